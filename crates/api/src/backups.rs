@@ -68,7 +68,8 @@ pub struct BackupPin {
     pub backup: String,
     /// Why it is kept.
     pub reason: PinReason,
-    /// When the pin ends, in milliseconds since 1970. Absent while `status` warns of the lost keys.
+    /// When the pin ends, in milliseconds since 1970. Absent while `status` warns of the lost keys, and while the
+    /// volume of the backup is retained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_at_ms: Option<u64>,
     /// For a recovery point: the segments from the backup up to this revision are pinned too.
@@ -93,9 +94,12 @@ pub enum PinReason {
     BeforeUpgrade,
     /// The backup has keys that a later one lacks.
     BeforeKeyLoss,
+    /// The backup is of a volume that is still retained.
+    RetainedVolume = 4,
     /// A reason of a later release.
+    // serde needs it last, and the discriminant that it was released with has to stay.
     #[serde(other)]
-    Unknown,
+    Unknown = 3,
 }
 
 impl BackupPin {
@@ -116,6 +120,9 @@ impl BackupPin {
     pub fn describe(&self, format_time: impl FnOnce(u64) -> String) -> String {
         let end = match self.ends_at_ms {
             Some(ends_at_ms) => format!("until {}", format_time(ends_at_ms)),
+            None if self.reason == PinReason::RetainedVolume => {
+                "until the volume is deleted".to_owned()
+            }
             None => "while `status` warns of lost keys".to_owned(),
         };
         let reason = match (self.reason, &self.etcd_version) {
@@ -125,6 +132,9 @@ impl BackupPin {
             }
             (PinReason::BeforeKeyLoss, _) => {
                 "it is from before keys were lost".to_owned()
+            }
+            (PinReason::RetainedVolume, _) => {
+                "it has the data of a retained volume".to_owned()
             }
             _ => "the scheduler needs it".to_owned(),
         };

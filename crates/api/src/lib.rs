@@ -34,6 +34,7 @@ pub mod next_step;
 pub mod openapi;
 pub mod plans;
 pub mod pods;
+pub mod retained_volumes;
 pub mod routes;
 pub mod sealed;
 pub mod snapshot;

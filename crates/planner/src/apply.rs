@@ -122,6 +122,7 @@ impl Model {
                 secret,
                 result,
             } => {
+                compat::record_unnamed_upload(self, &secret, &result);
                 restore::saving::note_received(self, cluster_id, &secret, result);
             }
             Event::NewestBackup(newest) => compat::set_newest_backup(self, newest),
@@ -519,6 +520,7 @@ impl Model {
                 (id, effect)
             })
             .collect();
+        restore::retained::record_pass(self);
         readers::record_pass(self);
         effects
     }

@@ -3,12 +3,14 @@
 
 use etcd_launch::PodIndex;
 
+use crate::changes::restore::retained;
 use crate::health::assess;
 use crate::health::quorum::count_without;
 use crate::model::Model;
 use crate::model::inventory::{StoredBackup, StoredBackups};
 use crate::model::observed::NewestBackup;
 use crate::model::record::Record;
+use crate::model::retained::VolumeBackup;
 
 /// The number of healthy voters other than this one that reach each other, and the number of
 /// all voters. A voter that was told to stop, or that is to be paused, may still answer but no
@@ -54,4 +56,15 @@ fn list_for_current_cluster(model: &mut Model, newest: &NewestBackup) {
             StoredBackups::Listed(listed)
         }
     };
+}
+
+/// Lets [`Event::ReplacedDataReceived`](crate::Event::ReplacedDataReceived) end the upload of a retained volume. The
+/// scheduler reports those by an observation, since the event cannot name the backup.
+pub(crate) fn record_unnamed_upload(
+    model: &mut Model,
+    secret: &str,
+    result: &Result<(), String>,
+) {
+    let unnamed = VolumeBackup::new("unnamed".to_owned(), false);
+    retained::record_upload(model, secret, result.clone().map(|()| unnamed));
 }

@@ -49,6 +49,7 @@ pub mod plan_command;
 pub mod programs;
 pub mod record;
 pub mod refusal;
+pub mod retained;
 pub(crate) mod retries;
 pub mod seen;
 pub mod target;

@@ -182,6 +182,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
             "/v1/pod/{pod}/retained-volumes/save",
             retained_volumes::save,
         )
+        .get("/v1/pod/{pod}/retained-volumes", retained_volumes::list)
         .get("/v1/tls", certificates::status)
         .get("/v1/tls/authority", certificates::authority)
         .get("/v1/tls/authorities", certificates::sealed)

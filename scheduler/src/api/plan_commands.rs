@@ -97,7 +97,7 @@ async fn send(
         };
         match orders::carry_out(state, by.clone(), Command::TellPlan { verb, part }).await
         {
-            Ok(_) => result = Ok(None),
+            Ok(remarks) => result = Ok(remarks),
             Err(Refusal::Command(CommandRefusal::Plan(PlanRefusal::NothingToDo))) => {}
             Err(refusal) => return Err(refusal),
         }

@@ -1,11 +1,13 @@
-//! `backup create --retained`: the request to save a pod's retained volumes.
+//! `backup create --retained`: the request to save a pod's retained volumes, and its result.
 
 use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use etcd_api::Message;
+use etcd_api::retained_volumes as api;
 use etcd_conditions::Pod;
-use etcd_planner::changes::restore::retained::SaveError;
+use etcd_planner::changes::restore::retained::{RetainedVolume, SaveError};
+use etcd_planner::model::retained::VolumeState;
 
 use super::refusal::{Answer, Refused};
 use super::{ApiState, answer, asking};
@@ -31,4 +33,46 @@ pub(super) async fn save(
             ))
         }
     }
+}
+
+pub(super) async fn list(
+    State(state): State<ApiState>,
+    Path(pod): Path<String>,
+) -> Answer {
+    let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
+    let volumes = state.backups.context.retained_volumes.borrow().clone();
+    let mut list = api::RetainedVolumes::default();
+    let of_pod = volumes.iter().filter(|volume| volume.pod == pod);
+    list.volumes = of_pod.map(describe).collect();
+    // A client acts on a result, so the next scheduler has to know it too.
+    state.backups.context.persist().await;
+    Ok(answer::ok(&list))
+}
+
+fn describe(volume: &RetainedVolume) -> api::RetainedVolume {
+    let mut described = api::RetainedVolume::default();
+    described.host.clone_from(&volume.host.0);
+    described
+        .reservation_id
+        .clone_from(&volume.reservation_id.0);
+    described.detail.clone_from(&volume.detail);
+    described.state = match &volume.state {
+        VolumeState::Unread => api::VolumeState::Unread,
+        VolumeState::Reading => api::VolumeState::Reading,
+        VolumeState::Empty => api::VolumeState::Empty,
+        VolumeState::Saving(_) => api::VolumeState::Saving,
+        VolumeState::Saved(_) => api::VolumeState::Saved,
+        VolumeState::Failed(_) => api::VolumeState::Failed,
+        VolumeState::Released => api::VolumeState::Released,
+        _ => api::VolumeState::Unknown,
+    };
+    if let VolumeState::Saved(backups) = &volume.state {
+        for backup in backups {
+            let mut named = api::VolumeBackup::default();
+            (named.id, named.is_database_only) =
+                (backup.id.clone(), backup.is_database_only);
+            described.backups.push(named);
+        }
+    }
+    described
 }

@@ -1,6 +1,6 @@
 //! What every worker needs of the scheduler.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -13,6 +13,7 @@ use etcd_config::Options;
 use etcd_keys::Scratch;
 use etcd_planner::Event;
 use etcd_planner::alarms::megabytes;
+use etcd_planner::changes::restore::retained::RetainedVolume;
 use etcd_planner::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -83,6 +84,8 @@ pub(crate) struct Context {
     pub(crate) save_requests: watch::Sender<mpsc::Sender<oneshot::Sender<()>>>,
     /// To the event loop. It is closed unless the start has connected it.
     pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
+    /// Only the event loop writes them.
+    pub(crate) retained_volumes: watch::Sender<Vec<RetainedVolume>>,
     /// Puts a stand-in around each backup store.
     #[cfg(test)]
     pub(crate) store_layer:
@@ -116,6 +119,7 @@ impl Context {
             task_faults: watch::Sender::default(),
             save_requests: watch::Sender::new(mpsc::channel(1).0),
             volume_orders: mpsc::channel(1).0,
+            retained_volumes: watch::Sender::default(),
             #[cfg(test)]
             store_layer: Arc::new(|store| store),
             mesos_credential: None,
@@ -133,6 +137,13 @@ impl Context {
         self.sandbox
             .as_ref()
             .is_some_and(|sandbox| sandbox.is_temporary)
+    }
+
+    /// The IDs of the backups that have been made of retained volumes.
+    pub(crate) fn volume_backups(&self) -> BTreeSet<String> {
+        let volumes = self.retained_volumes.borrow();
+        let backups = volumes.iter().flat_map(|volume| volume.state.backups());
+        backups.map(|backup| backup.id.clone()).collect()
     }
 
     pub(crate) fn members(&self) -> &Client {

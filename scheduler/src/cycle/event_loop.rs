@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_launch::PodIndex;
+use etcd_planner::changes::restore::retained;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::effect::Outcome;
 use etcd_planner::health::member_status;
@@ -51,7 +52,7 @@ mod preview;
 mod storing;
 
 use inverse_offers::InverseOffers;
-use orders::Answer;
+use orders::{Answer, SaveAnswer};
 
 /// Events in one turn. One plan is enough for the thousand statuses after a failover,
 /// but a flood of events must not stop the planner.
@@ -157,6 +158,7 @@ pub struct EventLoop {
     launch_errors: BTreeMap<String, &'static str>,
     /// To be given once the record is stored.
     answers: Vec<Answer>,
+    save_answers: Vec<SaveAnswer>,
     /// Offers that came before the master's list of agents.
     early_offers: Vec<Offer>,
     inverse_offers: InverseOffers,
@@ -185,6 +187,7 @@ impl EventLoop {
             acknowledgements: Vec::new(),
             launch_errors: BTreeMap::new(),
             answers: Vec::new(),
+            save_answers: Vec::new(),
             early_offers: Vec::new(),
             inverse_offers: InverseOffers::default(),
             refused_certificates: Refusals::default(),
@@ -396,6 +399,8 @@ impl EventLoop {
                 .jobs
                 .cancel(&JobKind::RestoreCheck);
         }
+        let volumes = &self.wiring.backups.context.retained_volumes;
+        volumes.send_replace(retained::volumes(&self.model));
         let early = self.give_back_early_offers(now);
         let (waiting, service_waiting) = std::mem::take(&mut self.waiting);
         self.answer_inverse_offers();

@@ -142,6 +142,7 @@ pub(super) async fn build(
     context.mesos_credential.clone_from(&credentials.mesos);
     context.sandbox = marathon.sandbox_with_state(options);
     let backups = Backups::open(options, context, &store)?;
+    backups.resume_saves(&mut beginning.model);
     let api = ApiState {
         published,
         commands,

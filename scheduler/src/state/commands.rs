@@ -26,7 +26,7 @@ pub struct Order {
     pub reply: Reply,
 }
 
-/// The request to save a pod's retained volumes. It is not stored, so it is no [`Command`].
+/// The request to save a pod's retained volumes. It has a refusal of its own, so it is no [`Command`].
 #[derive(Debug)]
 pub(crate) struct SaveOrder {
     pub(crate) by: Actor,

@@ -13,6 +13,7 @@ use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
 use crate::diagnostic::Diagnostic;
 use crate::doctor::DoctorReport;
 use crate::keys::{NOW, PartialRestore};
+use crate::retained_volumes::RetainedVolumes;
 use crate::routes::Method::{Delete, Get, Post, Put};
 use crate::routes::Who::{Anyone, Operators, Readers, Writers};
 use crate::routes::*;
@@ -285,9 +286,13 @@ pub static ASKS: &[Ask] = {
             refuses("409", "It would be refused."), NO_STORE]),
     api("Save the retained volumes of a pod as safety backups, and start no member on them.")
         .at(Post, "/v1/pod/{pod}/retained-volumes/save", Operators).with(&[POD])
-        .answers(&[gives::<Message>("200", "They are being saved. The status has the progress."),
+        .answers(&[gives::<Message>("200", "They are being saved. `GET /v1/pod/{pod}/retained-volumes` has the result."),
             says("400", "That is no pod's name."), says("404", "The pod has no retained volume."),
             says_or_refuses("409", "They cannot be saved now.")]),
+    api("List the retained volumes of a pod, with the progress or the result of their saves.")
+        .at(Get, "/v1/pod/{pod}/retained-volumes", Readers).with(&[POD])
+        .answers(&[gives::<RetainedVolumes>("200", "The volumes, which may be none."),
+            says("400", "That is no pod's name.")]),
     ask("backup discard-kept-data", "Delete the data from before a restore, which could not be saved as a backup.\n\n\
             `status` names such data, and why it is not saved.")
         .at(Delete, "/v1/kept-data", Writers).with(&[YES])

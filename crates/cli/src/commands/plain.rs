@@ -21,6 +21,12 @@ use crate::output::tree;
 use crate::output::utc;
 use crate::output::{Output, laid_out, one_line};
 
+/// What the scheduler adds to the answer of a plan command.
+#[derive(serde::Deserialize)]
+struct Remarks {
+    remarks: String,
+}
+
 /// Asks, shows the answer, and with `--wait` follows the plan of the row.
 pub(crate) async fn run(
     client: &Client,
@@ -37,6 +43,11 @@ pub(crate) async fn run(
         _ => ask(client, &request).await?,
     };
     output.prose(&drawn(given, &answer, output)?)?;
+    if let Ok(Remarks { remarks }) = answer.parse()
+        && !output.json
+    {
+        output.prose(&remarks)?;
+    }
     match given.is_set(arg::WAIT) {
         true => wait::until_so(client, waiting, wish.as_ref()).await,
         false => Ok(()),

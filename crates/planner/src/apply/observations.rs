@@ -1,6 +1,7 @@
 //! Takes in what the scheduler has seen by itself.
 
 use crate::changes::lifecycle::adoption;
+use crate::changes::restore::retained;
 use crate::health::history;
 use crate::model::Model;
 use crate::model::event::Event;
@@ -39,6 +40,10 @@ impl Model {
             Observation::SnapshotPrecedes(version) => {
                 self.inventory.snapshot_precedes = Some(version)
             }
+            Observation::VolumeUploaded(secret, result) => {
+                retained::record_upload(self, &secret, result)
+            }
+            Observation::VolumeBackups(checks) => retained::record_checks(self, &checks),
             other => event = other.into_event(at),
         }
         self.apply(event.unwrap_or(Event::Tick), now.timestamp());

@@ -357,7 +357,10 @@ fn judge(
         Event::PauseAsked { pod, .. } => {
             pause::judge(model, *pod).map_err(|why| R::Pause(*pod, why))?;
         }
-        Event::PlanCommand(command) => plan_commands::judge(model, command)?,
+        Event::PlanCommand(command) => {
+            plan_commands::judge(model, command)?;
+            return Ok(plan_commands::release_remarks(model, command));
+        }
         Event::MaintenanceAsked(request) => {
             defragment::judge(model, request).map_err(R::Maintain)?;
         }

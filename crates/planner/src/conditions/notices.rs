@@ -3,6 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::OpenFiles;
 
+use crate::changes::restore::retained;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
@@ -158,8 +159,8 @@ fn volumes(model: &Model) -> Vec<Condition> {
         .iter()
         .filter(|old| !is_explained(old))
         .map(|old| {
-            if let Some(saving) = kept_volumes::being_saved(model, old) {
-                return saving;
+            if let Some(save) = kept_volumes::of_save(model, old) {
+                return save;
             }
             let is_protected = record.protection(&old.placement.reservation_id).is_some();
             let what_follows = if record.is_unwritable(&old.placement) {
@@ -176,10 +177,13 @@ fn volumes(model: &Model) -> Vec<Condition> {
                 "The volume is kept until all members are healthy without it."
             };
             let (volume, host) = (&old.placement.volume_id, &old.placement.hostname);
-            let cause = format!(
+            let mut cause = format!(
                 "{} left its volume {volume} on agent {host} ({}). {what_follows}",
                 old.pod, old.why
             );
+            if let Some(result) = kept_volumes::describe_success(retained::state(model, old)) {
+                cause += &format!(" It {result}.");
+            }
             Condition::new(Code::VolumeLeft, old.pod, cause)
         });
     unknown.chain(left).collect()

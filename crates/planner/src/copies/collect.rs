@@ -32,7 +32,7 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
         }
         copies.extend(set_aside_beside(model, seat));
     }
-    for volume in idle::volumes(record) {
+    for volume in idle::volumes(record, &model.inventory) {
         copies.extend(on_idle_volume(model, volume));
     }
     for copy in in_ledger(model) {

@@ -4,6 +4,7 @@ use etcd_launch::PodIndex;
 
 use crate::health::quorum;
 use crate::model::Model;
+use crate::model::inventory::Inventory;
 use crate::model::record::{
     Fate, Lifecycle, Placement, Protection, Record, Seat, SwitchStep,
 };
@@ -17,7 +18,10 @@ pub(crate) struct IdleVolume<'r> {
     pub(crate) is_retained: bool,
 }
 
-pub(crate) fn volumes(record: &Record) -> impl Iterator<Item = IdleVolume<'_>> {
+pub(crate) fn volumes<'r>(
+    record: &'r Record,
+    inventory: &Inventory,
+) -> impl Iterator<Item = IdleVolume<'r>> {
     let in_slots = record.seats.values().filter(|seat| is_idle(seat));
     let in_slots = in_slots.filter_map(|seat| {
         Some(IdleVolume {
@@ -29,9 +33,10 @@ pub(crate) fn volumes(record: &Record) -> impl Iterator<Item = IdleVolume<'_>> {
     let former = record.abandoned.iter();
     // A release waits for the end of an export.
     let retained = former.filter(|former| {
+        let volume = &former.placement.reservation_id;
         former.fate != Fate::GiveBack
-            || record.protection(&former.placement.reservation_id)
-                == Some(Protection::Unsaved)
+            || inventory.is_being_saved(volume)
+            || record.protection(volume) == Some(Protection::Unsaved)
     });
     in_slots.chain(retained.map(|former| IdleVolume {
         pod: former.pod,

@@ -1,4 +1,4 @@
-//! What the scheduler has learned about data that no running member has. None of it is stored.
+//! What the scheduler has learned about data that no running member has. None of it is in the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +7,7 @@ use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex};
 
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::record::{Failures, Holds};
+use super::retained::VolumeState;
 use super::time::Timestamp;
 
 /// The best backup of one cluster.
@@ -73,16 +74,23 @@ pub(crate) struct Inventory {
     pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
     /// The volumes that are being read, or have been.
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
-    /// The retained volumes that an operator wants saved.
-    pub(crate) to_save: BTreeSet<ReservationId>,
-    /// Why the last attempt to save a retained volume was given up.
-    pub(crate) not_saved: BTreeMap<ReservationId, String>,
+    /// The retained volumes that an operator has wanted saved, or has released.
+    pub(crate) retained: BTreeMap<ReservationId, VolumeState>,
     /// Whether an operator has restored the CAs of the lost state.
     pub(crate) has_restored_cas: bool,
     /// When a volume last came within reach. A wait for unread volumes counts from then.
     pub(crate) grown_at: Timestamp,
     /// Every reservation that this scheduler has had. An outdated list of agents may still show a released one.
     pub(crate) known_reservations: BTreeSet<ReservationId>,
+}
+
+impl Inventory {
+    /// Whether the save of a retained volume has been requested, and has no result yet.
+    pub(crate) fn is_being_saved(&self, volume: &ReservationId) -> bool {
+        self.retained
+            .get(volume)
+            .is_some_and(VolumeState::is_in_progress)
+    }
 }
 
 /// The reading of one volume on which no member runs.

@@ -14,6 +14,7 @@ use super::event::Event;
 use super::evidence::{AuthState, ClientCheckError};
 use super::inventory::StoredBackups;
 use super::observed::{HashRound, HashSeen, MemberAnswer, NoAnswer, Probe};
+use super::retained::{BackupChecks, VolumeBackup};
 use super::time::Timestamp;
 
 /// A reading of the planner's clock, which never steps and which includes a suspension of the host.
@@ -68,6 +69,10 @@ pub enum Observation {
     Reservations(Vec<PlaceFound>),
     /// The etcd version of the update that the recorded snapshot precedes. The record has only the ID of that target.
     SnapshotPrecedes(EtcdVersion),
+    /// The upload of a retained volume that had this secret has become a backup, or why not.
+    VolumeUploaded(String, Result<VolumeBackup, String>),
+    /// Whether the backups of retained volumes can be restored now.
+    VolumeBackups(BackupChecks),
 }
 
 impl Observation {
@@ -96,7 +101,9 @@ impl Observation {
             | Self::Pause
             | Self::Backups(_)
             | Self::Reservations(_)
-            | Self::SnapshotPrecedes(_) => return None,
+            | Self::SnapshotPrecedes(_)
+            | Self::VolumeUploaded(..)
+            | Self::VolumeBackups(_) => return None,
         })
     }
 }

@@ -58,6 +58,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         let reservation_id = &place.placement.reservation_id;
         if release_guard::is_needed(&draft.record, &place)
             || is_being_given_back(draft, reservation_id)
+            || draft.model.inventory.is_being_saved(reservation_id)
         {
             kept.push(place);
             continue;

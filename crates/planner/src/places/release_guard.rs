@@ -110,6 +110,19 @@ pub(crate) fn release_for_operator(record: &mut Record, volume: &ReservationId) 
     }
 }
 
+/// Protects a volume whose save has failed. A release that was approved in the meantime counted on the backup.
+pub(crate) fn withdraw_approval(record: &mut Record, volume: &ReservationId) {
+    if record.uninstall.is_some() {
+        return;
+    }
+    record.mark_unread(volume);
+    for former in &mut record.abandoned {
+        if former.placement.reservation_id == *volume && former.fate == Fate::GiveBack {
+            former.fate = Fate::KeepForOperator;
+        }
+    }
+}
+
 /// Approves the release of all former volumes of a service that is being uninstalled. Returns whether one was kept.
 pub(crate) fn release_for_uninstall(record: &mut Record) -> bool {
     let mut was_kept = false;

@@ -3,110 +3,118 @@
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Precondition, Remedy};
 use etcd_launch::PodIndex;
 
-use crate::changes::restore::retained::{self, SaveError};
+use crate::changes::restore::retained;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::record::{AbandonedPlacement, Record};
+use crate::model::retained::{VolumeBackup, VolumeState};
 
 pub(crate) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
     let kept = model.record.kept_for_operator();
-    kept.map(|place| being_saved(model, place).unwrap_or_else(|| condition(model, place)))
+    kept.map(|place| of_save(model, place).unwrap_or_else(|| condition(model, place)))
 }
 
-/// The progress of `backup create --retained`, if it has named this volume.
-pub(crate) fn being_saved(
-    model: &Model,
-    place: &AbandonedPlacement,
-) -> Option<Condition> {
-    let volume = &place.placement.reservation_id;
-    if !model.inventory.to_save.contains(volume) {
-        return None;
-    }
-    let (pod, host) = (place.pod, &place.placement.hostname);
-    let reader = model.inventory.readers.get(volume);
-    let progress = match reader.and_then(|reader| reader.failures.last.as_ref()) {
-        Some(why) => format!("its reader has failed, and is launched again: {why}"),
-        None if reader.is_some_and(|reader| reader.task.is_some()) => {
-            "a reader task exports it".to_owned()
-        }
-        None => "waiting for the agent to offer it with its resources".to_owned(),
+/// The progress or the failure of `backup create --retained`, if it has named this volume.
+///
+/// The CLI of 1.6.0 reads these two codes, and takes the absence of both for a success.
+pub(crate) fn of_save(model: &Model, place: &AbandonedPlacement) -> Option<Condition> {
+    let (record, pod, host) = (&model.record, place.pod, &place.placement.hostname);
+    let VolumeState::Failed(failure) = retained::state(model, place) else {
+        let progress = retained::progress(model, place)?;
+        let cause =
+            format!("saving the former volume of {pod} on agent {host}: {progress}");
+        return Some(Condition::new(Code::SavingReplacedData, pod, cause));
     };
-    let cause = format!("saving the former volume of {pod} on agent {host}: {progress}");
-    Some(Condition::new(Code::SavingReplacedData, pod, cause))
+    let cause = format!(
+        "the former volume of {pod} on agent {host} is not saved: {}",
+        failure.cause
+    );
+    let is_releasable = record.releasable().any(|other| other == place);
+    let release = is_releasable.then(|| release_remedy(record, pod));
+    let remedies = save_remedy(model, place).into_iter().chain(release);
+    Some(Condition::new(Code::VolumeUnread, pod, cause).with(remedies))
+}
+
+/// The result of a save that has succeeded, as the predicate of a sentence about the volume.
+pub(crate) fn describe_success(state: &VolumeState) -> Option<String> {
+    let describe = |backup: &VolumeBackup| {
+        let limit = if backup.is_database_only {
+            " (its database alone)"
+        } else {
+            ""
+        };
+        format!("backup {}{limit}", backup.id)
+    };
+    match state {
+        VolumeState::Empty => Some("is empty".to_owned()),
+        VolumeState::Saved(backups) => {
+            let backups: Vec<String> = backups.iter().map(describe).collect();
+            Some(format!("is saved as {}", backups.join(" and ")))
+        }
+        _ => None,
+    }
 }
 
 fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
     let (record, pod, host) = (&model.record, place.pod, &place.placement.hostname);
-    let is_unread = is_unread(record, place);
-    let bring_back = Remedy::manual(format!("To save it, bring back agent {host} first"));
-    let save = match retained::validate(model, pod) {
-        _ if !is_unread || record.is_unwritable(&place.placement) => None,
-        Ok(volumes)
-            if volumes
-                .iter()
-                .all(|(volume, _)| *volume != place.placement.reservation_id) =>
-        {
-            Some(bring_back)
-        }
-        Ok(_)
-            if let Some(why) = model
-                .inventory
-                .not_saved
-                .get(&place.placement.reservation_id) =>
-        {
-            let (repair, save) = (
-                Action::RepairHost {
-                    host: host.0.clone(),
-                },
-                Action::SaveVolume { pod: Pod(pod) },
-            );
-            let text =
-                format!("Saving it has failed: {why}. Repair that, then run {save}");
-            Some(Remedy::new(text, [repair, save]))
-        }
-        Ok(_) => Some(Remedy::command(
-            "To save it as a backup, run",
-            Action::SaveVolume { pod: Pod(pod) },
-        )),
-        Err(SaveError::AgentAway(_)) => Some(bring_back),
-        Err(_) => None,
-    };
-    let (code, cause) = if record.is_unwritable(&place.placement) {
-        (
-            Code::VolumeUnwritable,
-            format!(
-                "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent exit"
-            ),
-        )
-    } else if is_unread {
-        (
-            Code::VolumeUnread,
-            format!(
-                "a former volume of {pod} on agent {host} may have data from before a restore that is in no backup"
-            ),
-        )
-    } else if retained::is_saved(record, &place.placement.reservation_id) {
-        let cause =
-            format!("its former volume on agent {host} is saved: see `backup list`");
-        return Condition::new(
-            Code::VolumeKept,
-            pod,
-            format!("{cause}. {}", release_remedy(record, pod).text),
-        );
-    } else {
-        let release = Action::plan(PlanCommand::Resume, PlanName::Decommission);
-        let who = if record.seats.has(pod) {
-            "its former member "
-        } else {
-            ""
-        };
+    if record.is_unwritable(&place.placement) {
         let cause = format!(
-            "{who}left the cluster. Its volume on {host} is kept until you run {release}"
+            "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent exit"
         );
-        return Condition::new(Code::VolumeKept, pod, cause);
+        return Condition::new(Code::VolumeUnwritable, pod, cause)
+            .with([release_remedy(record, pod)]);
+    }
+    if is_unread(record, place) {
+        let cause = format!(
+            "a former volume of {pod} on agent {host} may have data that is in no backup"
+        );
+        let remedies = save_remedy(model, place)
+            .into_iter()
+            .chain([release_remedy(record, pod)]);
+        return Condition::new(Code::VolumeUnread, pod, cause).with(remedies);
+    }
+    let cause = match describe_success(retained::state(model, place)) {
+        Some(result) => {
+            let release = release_remedy(record, pod).text;
+            format!("its former volume on agent {host} {result}. {release}")
+        }
+        None => {
+            let release = Action::plan(PlanCommand::Resume, PlanName::Decommission);
+            let who = if record.seats.has(pod) {
+                "its former member "
+            } else {
+                ""
+            };
+            format!(
+                "{who}left the cluster. Its volume on {host} is kept until you run {release}"
+            )
+        }
     };
-    Condition::new(code, pod, cause)
-        .with(save.into_iter().chain([release_remedy(record, pod)]))
+    Condition::new(Code::VolumeKept, pod, cause)
+}
+
+/// How to save a volume, unless that is impossible for now.
+fn save_remedy(model: &Model, place: &AbandonedPlacement) -> Option<Remedy> {
+    let (pod, host) = (place.pod, &place.placement.hostname);
+    if !retained::is_agent_listed(model, place) {
+        return Some(Remedy::manual(format!(
+            "To save it, bring back agent {host} first"
+        )));
+    }
+    if !retained::can_be_saved(model, &place.placement.reservation_id) {
+        return None;
+    }
+    let save = Action::SaveVolume { pod: Pod(pod) };
+    Some(match retained::state(model, place) {
+        VolumeState::Failed(failure) if failure.unusable.is_empty() => {
+            let text = format!("Repair that, then run {save}");
+            let repair = Action::RepairHost {
+                host: host.0.clone(),
+            };
+            Remedy::new(text, [repair, save])
+        }
+        _ => Remedy::command("To save it as a backup, run", save),
+    })
 }
 
 /// The command releases all retained volumes of the pod, so its advice depends on all of them.

@@ -16,6 +16,7 @@ use etcd_planner::conditions::{self, command_for};
 use etcd_planner::effect::Operation;
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::retained::VolumeBackup;
 use etcd_planner::observed::{NewestBackup, TaskEnd, TaskState};
 use etcd_planner::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
 use etcd_planner::plans::plans;
@@ -116,6 +117,9 @@ pub(super) struct Hosts {
     pub(super) second_slot_launches: usize,
     /// Whether the executor is that of 1.5.0, which knows no readers.
     pub(super) has_old_executor: bool,
+    pub(super) makes_offers: bool,
+    /// The agents whose volumes were destroyed.
+    pub(super) destroyed: BTreeSet<u16>,
     /// Why the backup store refuses uploads, if it does.
     pub(super) store_error: Option<&'static str>,
     pub(super) conditions: Vec<Condition>,
@@ -168,6 +172,8 @@ impl Hosts {
             exported: BTreeSet::new(),
             second_slot_launches: 0,
             has_old_executor: false,
+            makes_offers: true,
+            destroyed: BTreeSet::new(),
             store_error: None,
             conditions: Vec::new(),
         }
@@ -235,6 +241,9 @@ impl Hosts {
         self.apply(Event::NewestBackup(NewestBackup::None));
         for (agent, host) in up {
             let Some((_, spec)) = self.tasks.get(&agent) else {
+                if !self.makes_offers {
+                    continue;
+                }
                 let mut offer = offer_of_place(PodIndex(agent), self.run.now);
                 for reserved in offer.reserved.values_mut() {
                     reserved.pod = Some(PodIndex(host.pod));
@@ -297,6 +306,9 @@ impl Hosts {
                 } if self.tasks.remove(&number(&agent_id)).is_some() => {
                     self.send_status(task_id, TaskVerdict::Over(TaskEnd::Killed), None);
                 }
+                Effect::Release { placement, .. } => {
+                    self.destroyed.insert(number(&placement.agent_id));
+                }
                 Effect::AskVolume {
                     agent_id, request, ..
                 } => self.answer(number(&agent_id), &request),
@@ -354,11 +366,11 @@ impl Hosts {
         })));
         if let Some(export) = &request.export {
             self.exported.insert((agent, export.owner.cluster_id.0));
-            self.apply(Event::ReplacedDataReceived {
-                cluster_id: export.owner.cluster_id,
-                secret: export.url.clone(),
-                result: self.store_error.map_or(Ok(()), |why| Err(why.to_owned())),
-            });
+            let result = match self.store_error {
+                Some(why) => Err(why.to_owned()),
+                None => Ok(VolumeBackup::new(format!("of-{agent}"), false)),
+            };
+            self.observe(Observation::VolumeUploaded(export.url.clone(), result));
         }
     }
 

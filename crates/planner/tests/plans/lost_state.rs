@@ -313,3 +313,10 @@ fn an_unlabelled_task_holds_a_volume_back_until_its_host_is_gone() {
     hosts.follow(&gone(3));
     assert_eq!(started(&hosts), [0, 1]);
 }
+
+#[test]
+fn a_volume_that_the_adoption_may_still_start_is_not_exported() {
+    let mut hosts = Hosts::adopted(&after_two_replacements(NEW, false));
+    let refusal = retained::save(&mut hosts.run.model, PodIndex(1)).unwrap_err();
+    assert!(matches!(refusal, SaveError::MayStillStart(_)), "{refusal}");
+}

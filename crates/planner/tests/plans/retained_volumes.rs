@@ -2,10 +2,12 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::PodIndex;
-use etcd_planner::Event;
-use etcd_planner::changes::restore::retained::{self, SaveError};
+use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveError};
+use etcd_planner::commands::judging::Command;
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::retained::VolumeState;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::{PlanCommand, PlanVerb};
+use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::record::{AbandonedPlacement, Fate, PlacementStage};
 
 use super::hosts::{Host, Hosts};
@@ -47,18 +49,44 @@ fn advises_saving(hosts: &Hosts) -> bool {
     remedies.any(|remedy| remedy.actions == [Action::SaveVolume { pod: Pod(POD) }])
 }
 
-fn release(hosts: &mut Hosts) {
+/// `plan resume decommission etcd-1`. Returns what the operator is told.
+fn release(hosts: &mut Hosts) -> Option<String> {
     let plan = PlanName::Decommission;
-    let command = PlanCommand {
+    let command = Command::TellPlan {
         verb: PlanVerb::Continue,
         part: PlanPart::phase(plan, PhaseName::of(plan, POD)),
-        by: "alice".into(),
     };
-    etcd_planner::plan_commands::judge(&hosts.run.model, &command).unwrap();
+    let (event, remarks) = command.judge(&hosts.run.model, "alice".into()).unwrap();
+    hosts.run.model.apply(event, hosts.run.now);
+    remarks
+}
+
+fn state(hosts: &Hosts) -> VolumeState {
+    retained::volumes(&hosts.run.model).remove(0).state
+}
+
+fn saved() -> Hosts {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    hosts.pass(10);
     hosts
-        .run
-        .model
-        .apply(Event::PlanCommand(command), hosts.run.now);
+}
+
+fn check_backup(hosts: &mut Hosts, result: Result<(), &str>) {
+    let check = ("of-5".to_owned(), result.map_err(str::to_owned));
+    hosts.observe(Observation::VolumeBackups([check].into()));
+    hosts.pass(1);
+}
+
+/// The next scheduler gets the record and the stored results.
+fn restart_scheduler(before: &Hosts) -> Hosts {
+    let volumes = retained::volumes(&before.run.model);
+    let results = volumes.iter().filter_map(RetainedVolume::result).collect();
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    hosts.run.model.record = before.run.model.record.clone();
+    retained::resume(&mut hosts.run.model, results);
+    hosts.pass(5);
+    hosts
 }
 
 #[test]
@@ -80,17 +108,117 @@ fn the_advice_ends_with_the_backup() {
 }
 
 #[test]
-fn a_release_waits_for_the_export() {
+fn a_release_waits_for_the_save_and_is_withdrawn_if_that_fails() {
+    for store_error in [None, Some("the store is full")] {
+        let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+        hosts.store_error = store_error;
+        retained::save(&mut hosts.run.model, POD).unwrap();
+        let told = release(&mut hosts).unwrap();
+        assert!(told.contains("kept if it fails"), "{told}");
+        while state(&hosts).is_in_progress() {
+            assert!(
+                hosts.destroyed.is_empty() && hosts.run.now.since(NOW).as_secs() < 60
+            );
+            hosts.pass(1);
+        }
+        hosts.pass(10);
+        assert_eq!(hosts.exported, [(5, EARLIER)].into());
+        assert_eq!(hosts.destroyed.is_empty(), store_error.is_some());
+    }
+}
+
+#[test]
+fn an_operator_who_releases_an_unsaved_volume_is_told_so() {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    hosts.makes_offers = false;
+    hosts.run.model.observed.offers.clear();
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    hosts.pass(125);
+    let told = release(&mut hosts).unwrap();
+    assert!(
+        told.contains("NOT saved: the agent does not offer"),
+        "{told}"
+    );
+    assert_eq!(state(&hosts), VolumeState::Released);
+    hosts.makes_offers = true;
+    hosts.pass(5);
+    assert_eq!(hosts.destroyed, [5].into());
+    assert_eq!(release(&mut saved()), None);
+}
+
+#[test]
+fn a_volume_is_saved_only_while_the_catalog_has_its_backup() {
+    let mut hosts = saved();
+    let kept = hosts.condition(Code::VolumeKept).to_string();
+    assert!(kept.contains("is saved as backup of-5"), "{kept}");
+    check_backup(&mut hosts, Err("it was deleted"));
+    let unread = hosts.condition(Code::VolumeUnread).to_string();
+    assert!(
+        unread.contains("it was deleted") && advises_saving(&hosts),
+        "{unread}"
+    );
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    hosts.pass(10);
+    assert!(matches!(state(&hosts), VolumeState::Saved(_)));
+}
+
+#[test]
+fn a_release_that_counted_on_a_backup_ends_with_that_backup() {
+    let mut hosts = saved();
+    hosts.makes_offers = false;
+    hosts.run.model.observed.offers.clear();
+    release(&mut hosts);
+    check_backup(&mut hosts, Err("it was deleted"));
+    hosts.makes_offers = true;
+    hosts.pass(10);
+    assert!(hosts.destroyed.is_empty() && advises_saving(&hosts));
+}
+
+#[test]
+fn the_next_scheduler_calls_a_volume_saved_once_it_has_found_the_backup() {
+    let mut hosts = restart_scheduler(&saved());
+    assert!(state(&hosts).is_in_progress() && hosts.exported.is_empty());
+    assert_eq!(state(&hosts).backups()[0].id, "of-5");
+    check_backup(&mut hosts, Ok(()));
+    assert!(matches!(state(&hosts), VolumeState::Saved(_)));
+}
+
+#[test]
+fn a_restart_of_the_scheduler_fails_a_save_and_withdraws_the_release() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     retained::save(&mut hosts.run.model, POD).unwrap();
-    while hosts.run.model.record.replaced.is_empty() {
-        assert!(hosts.run.now.since(NOW).as_secs() < 10);
-        hosts.pass(1);
-    }
-    assert!(hosts.exported.is_empty());
     release(&mut hosts);
+    let hosts = restart_scheduler(&hosts);
+    let unread = hosts.condition(Code::VolumeUnread).to_string();
+    assert!(unread.contains("restarted during the save"), "{unread}");
+    assert!(hosts.destroyed.is_empty());
+}
+
+#[test]
+fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    let record = &mut hosts.run.model.record;
+    let volume = record.unread_volumes.pop_first().unwrap();
+    let end = serde_json::json!({"term": 2, "index": 40});
+    let entry = serde_json::json!({
+        "cluster_id": "7", "replaced_by": null, "read_quorum": 1, "is_released": true, "upload": null,
+        "copies": [{"reservation_id": volume, "is_voter": false, "reached": 0, "is_corrupt": false, "found": ["a", end]}],
+        "releases": [{"Copy": {"owner": {"cluster_id": "7", "member_id": "a"}, "log_end": end}}],
+        "failures": {"in_a_row": 0, "last": null, "retry_at": null},
+    });
+    record.replaced.push(serde_json::from_value(entry).unwrap());
+    hosts.pass(3);
+    assert!(advises_saving(&hosts) && hosts.run.model.record.replaced.is_empty());
+}
+
+#[test]
+fn a_volume_without_data_is_called_empty_only_after_it_was_read() {
+    let mut hosts = retaining(&[Host::new(1, 0, 0)]);
+    assert_eq!(state(&hosts), VolumeState::Unread);
+    retained::save(&mut hosts.run.model, POD).unwrap();
     hosts.pass(10);
-    assert_eq!(hosts.exported, [(5, EARLIER)].into());
+    assert_eq!(state(&hosts), VolumeState::Empty);
+    assert!(hosts.condition(Code::VolumeKept).cause.contains("is empty"));
 }
 
 #[test]

@@ -36,6 +36,8 @@ pub(crate) struct Requests {
     pub(crate) in_use: InUse,
     /// The backup before the last change of etcd's version.
     pub(crate) upgrade: Option<SnapshotTaken>,
+    /// The backups of volumes that are still retained.
+    pub(crate) of_retained_volumes: BTreeSet<String>,
 }
 
 #[derive(Clone, Default)]
@@ -212,7 +214,11 @@ impl Decision {
 
 pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Decision {
     let mut decision = Decision {
-        pins: pins.updated(catalog, requests.upgrade.as_ref()),
+        pins: pins.updated(
+            catalog,
+            requests.upgrade.as_ref(),
+            &requests.of_retained_volumes,
+        ),
         ..Decision::default()
     };
     if let Some(take) = &requests.take {

@@ -7,6 +7,8 @@ use std::time::Duration;
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupList, BackupOverview};
 use etcd_backup::catalog::{Catalog, Latest, Warning};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::retained::BackupChecks;
 use tokio::time::{Instant, timeout};
 
 use super::full::FullBackups;
@@ -19,6 +21,7 @@ use super::snapshots::resolution::Resolved;
 use super::verification::Verifier;
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoBackup;
+use crate::state::clock;
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -255,8 +258,19 @@ impl Monitor {
 
     /// Runs as long as the event loop.
     pub(crate) async fn run(&self) {
+        let mut reported = BackupChecks::new();
         while !self.context.results.is_closed() {
             self.publish();
+            let checks =
+                check_backups(&self.repository.catalog(), self.context.volume_backups());
+            if checks != reported {
+                reported.clone_from(&checks);
+                let observation = Observation::VolumeBackups(checks);
+                self.context
+                    .members()
+                    .report(clock::monotonic_time(), observation)
+                    .await;
+            }
             let _ = timeout(TICK, self.repository.changed()).await;
         }
     }
@@ -298,4 +312,27 @@ impl Monitor {
             }
         }
     }
+}
+
+/// Whether each of these backups can be restored now. Nothing is said before the first listing has ended.
+fn check_backups(catalog: &Catalog, ids: BTreeSet<String>) -> BackupChecks {
+    let listing = catalog.listing();
+    let check = |id: &str| {
+        if let Some(entry) = catalog.get(id) {
+            let defect = catalog.defect(&entry.manifest);
+            return Some(defect.map_or(Ok(()), |defect| Err(defect.to_string())));
+        }
+        let unreadable = listing.unreadable_stores.first().map(|(_, why)| why);
+        match listing.error.as_ref().or(unreadable) {
+            Some(why) => Some(Err(format!("the backup store cannot be listed: {why}"))),
+            None if listing.has_backups_listed => {
+                Some(Err("the backup store no longer has it".to_owned()))
+            }
+            None => None,
+        }
+    };
+    let checks = ids
+        .into_iter()
+        .filter_map(|id| Some((id.clone(), check(&id)?)));
+    checks.collect()
 }

@@ -4,6 +4,8 @@
 //! in the middle of a repair, would displace the very backup that the repair needs. Pins are persisted, so they outlast
 //! the scheduler. They never stop `backup delete`, so they cannot keep a store full.
 
+use std::collections::BTreeSet;
+
 use etcd_api::backup_id::{self, Point};
 use etcd_api::backups::{BackupPin, PinReason};
 use etcd_backup::catalog::{Catalog, Entry, TimelineId};
@@ -56,15 +58,17 @@ impl Pins {
         }
     }
 
-    /// The pins at the catalog's time, with those that follow from the catalog and from the last upgrade.
+    /// The pins at the catalog's time, with those that follow from the catalog, the last upgrade and the retained volumes.
     ///
     /// A pin stays although the catalog lacks its backup, since that may be a store that cannot be listed now.
     pub(super) fn updated(
         &self,
         catalog: &Catalog,
         upgrade: Option<&SnapshotTaken>,
+        of_retained_volumes: &BTreeSet<String>,
     ) -> Pins {
         let mut pins = self.clone();
+        pins.remove(|pin| pin.reason == PinReason::RetainedVolume);
         if let Some(snapshot) = upgrade {
             pins.follow_upgrade(catalog, snapshot);
         }
@@ -75,6 +79,9 @@ impl Pins {
             pin.ends_at_ms
                 .is_some_and(|ends_at_ms| ends_at_ms <= catalog.now_ms())
         });
+        for id in of_retained_volumes {
+            pins.replace(BackupPin::new(id, PinReason::RetainedVolume, None));
+        }
         pins
     }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 use etcd_api::backups::{Backup, VerifiedMoment};
 use etcd_backup::catalog::TimelineInfo;
 use etcd_config::Options;
+use etcd_planner::Model;
+use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveResult};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -21,6 +23,9 @@ use crate::controllers::context::Context;
 const KEY: &str = "backup-state";
 /// An entry of its own, which 1.5.0 leaves as it is after a rollback.
 const PINS_KEY: &str = "backup-pins";
+
+/// How the saves of retained volumes have ended. Releases before 1.7.0 leave it as it is.
+const VOLUMES_KEY: &str = "retained-volumes";
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -60,6 +65,9 @@ struct Continuous {
 pub(super) struct Entries {
     state: Entry<Persisted>,
     pins: Entry<Pins>,
+    volumes: Entry<Vec<SaveResult>>,
+    /// The results that the previous scheduler has left.
+    earlier_saves: Vec<SaveResult>,
 }
 
 impl Backups {
@@ -71,6 +79,7 @@ impl Backups {
     ) -> Result<Self, StoreError> {
         let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
         let (pins_entry, pins) = Entry::<Pins>::open(store, PINS_KEY)?;
+        let (volumes, earlier_saves) = Entry::open(store, VOLUMES_KEY)?;
         context.fence = store.fence();
         context.findings.send_modify(|findings| {
             findings.is_migration_incomplete = saved.is_migration_incomplete
@@ -79,6 +88,8 @@ impl Backups {
             persisted: Some(Entries {
                 state: entry,
                 pins: pins_entry,
+                volumes,
+                earlier_saves,
             }),
             ..Backups::with_context(options, context)
         };
@@ -110,6 +121,16 @@ impl Backups {
         Ok(backups)
     }
 
+    /// Gives the planner the results of earlier saves. That has to precede any retention, since it pins their backups.
+    pub(crate) fn resume_saves(&self, model: &mut Model) {
+        if let Some(entries) = &self.persisted {
+            retained::resume(model, entries.earlier_saves.clone());
+        }
+        self.context
+            .retained_volumes
+            .send_replace(retained::volumes(model));
+    }
+
     /// Runs as long as the event loop.
     pub(crate) async fn keep_persisted(self: Arc<Self>) {
         let (sender, mut requests) = mpsc::channel(1);
@@ -125,7 +146,11 @@ impl Backups {
         if let Some(entries) = &self.persisted {
             tokio::join!(
                 entries.state.save(|| self.to_persisted()),
-                entries.pins.save(|| self.repository.pins().clone())
+                entries.pins.save(|| self.repository.pins().clone()),
+                entries.volumes.save(|| {
+                    let volumes = self.context.retained_volumes.borrow();
+                    volumes.iter().filter_map(RetainedVolume::result).collect()
+                })
             );
         }
     }

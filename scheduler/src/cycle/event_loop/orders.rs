@@ -2,9 +2,10 @@
 //! decision, and is answered then.
 
 use etcd_launch::{PodIndex, TlsStage};
-use etcd_planner::changes::restore::retained;
+use etcd_planner::changes::restore::retained::{self, SaveError};
 use etcd_planner::overrides::PlanName;
 use etcd_planner::{Event, plan_commands};
+use tokio::sync::oneshot;
 use tracing::info;
 
 use super::EventLoop;
@@ -21,6 +22,12 @@ pub(super) struct Answer {
     is_dry_run: bool,
     said: Taken,
     reply: Reply,
+}
+
+/// The answer to a [`SaveOrder`], which waits until the volumes' protection is stored and their states are published.
+pub(super) struct SaveAnswer {
+    reply: oneshot::Sender<Result<String, SaveError>>,
+    message: String,
 }
 
 impl EventLoop {
@@ -69,7 +76,7 @@ impl EventLoop {
         is_of_plan
     }
 
-    /// Has the retained volumes of a pod saved, and answers at once.
+    /// Has the retained volumes of a pod saved.
     pub(super) fn take_save_order(&mut self, SaveOrder { by, pod, reply }: SaveOrder) {
         self.apply(Event::Tick);
         let request = format!("save the retained volumes of {pod}");
@@ -81,21 +88,22 @@ impl EventLoop {
                 hosts.join(" and on ")
             )
         });
-        if answer.is_ok() {
-            self.wiring.journal.note_request(
-                &by,
-                &request,
-                None,
-                &Ok(None),
-                clock::now(),
-            );
+        match answer {
+            Ok(message) => {
+                let journal = &mut self.wiring.journal;
+                journal.note_request(&by, &request, None, &Ok(None), clock::now());
+                self.save_answers.push(SaveAnswer { reply, message });
+            }
+            // The client may have disconnected.
+            Err(refusal) => drop(reply.send(Err(refusal))),
         }
-        // The client may have disconnected. The request stays valid.
-        let _ = reply.send(answer);
     }
 
     /// Answers the commands that are stored.
     pub(super) fn answer(&mut self) {
+        for SaveAnswer { reply, message } in self.save_answers.drain(..) {
+            let _ = reply.send(Ok(message));
+        }
         for answer in std::mem::take(&mut self.answers) {
             let Answer {
                 by,

@@ -1,7 +1,8 @@
-//! `backup create --retained`: saves the retained volumes of a pod, and waits for their backups.
+//! `backup create --retained`: saves the retained volumes of a pod, and prints the results that the scheduler reports.
 
 use etcd_api::asks::{Given, arg};
 use etcd_api::backups::{Backup, BackupList};
+use etcd_api::retained_volumes::{RetainedVolume, RetainedVolumes, VolumeState};
 use etcd_api::{Message, ServiceStatus};
 use etcd_conditions::{Code, Condition};
 
@@ -11,6 +12,9 @@ use crate::commands::wait::{self, Look, SAME_LOOKS, Waiting};
 use crate::failure::Failure;
 use crate::output::progress::Row;
 use crate::output::{Output, one_line};
+
+const NOT_FOUND: u16 = 404;
+const STILL_SAVING: &str = "the scheduler continues to save the volume. See `status`";
 
 pub(crate) async fn save(
     client: &Client,
@@ -24,58 +28,166 @@ pub(crate) async fn save(
             "--verify does not go with --retained. Run `backup verify ID` afterwards";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let before = backups(client).await?;
-    let request = Request::post(&["v1", "pod", pod, "retained-volumes", "save"]);
-    let _: Message = client.read(&request).await?;
+    let list = Request::get(&["v1", "pod", pod, "retained-volumes"]);
+    let before: RetainedVolumes = match client.read(&list).await {
+        Err(Failure::Refused(refusal)) if refusal.status == NOT_FOUND => {
+            return save_with_earlier_scheduler(client, pod, waiting, output).await;
+        }
+        listed => listed?,
+    };
+    request_save(client, pod).await?;
 
     let polling = client.for_polling();
-    let late = "the scheduler continues to save the volume. See `status`";
-    // The request shows in the status some milliseconds after its answer.
-    let mut idle_looks = 0;
-    let status = wait::until(waiting, late, async || {
-        let status: ServiceStatus = polling.read(&status_request()).await?;
-        let conditions = status.all_conditions();
-        let Some(saving) = find(&conditions, pod, Code::SavingReplacedData) else {
-            idle_looks += 1;
-            drop(conditions);
-            return Ok(if idle_looks > SAME_LOOKS {
-                Look::Done(status)
-            } else {
-                Look::Waits(Vec::new())
-            });
-        };
-        idle_looks = 0;
-        let failure = conditions
-            .iter()
-            .find(|other| other.code == Code::UnsavedData);
-        let progress = failure.unwrap_or(saving);
-        Ok(Look::Waits(vec![Row::working(
-            pod,
-            "saving",
-            &one_line(&progress.cause),
-        )]))
+    let after = wait::until(waiting, STILL_SAVING, async || {
+        let now: RetainedVolumes = polling.read(&list).await?;
+        let in_progress = now.volumes.iter().filter(|volume| {
+            matches!(volume.state, VolumeState::Reading | VolumeState::Saving)
+        });
+        let rows: Vec<Row> = in_progress.map(|volume| progress(pod, volume)).collect();
+        Ok(if rows.is_empty() {
+            Look::Done(now)
+        } else {
+            Look::Waits(rows)
+        })
     })
     .await?;
 
-    let mut added = backups(client).await?;
+    let lines =
+        results(pod, &before.volumes, &after.volumes).map_err(Failure::NotDone)?;
+    let mut backups = Vec::new();
+    for backup in after.volumes.iter().flat_map(|volume| &volume.backups) {
+        let request = Request::get(&["v1", "backups", &backup.id]);
+        backups.push(client.read::<Backup>(&request).await?);
+    }
+    output.data(&backups, |_| lines.join("\n"))
+}
+
+async fn request_save(client: &Client, pod: &str) -> Result<Message, Failure> {
+    let request = Request::post(&["v1", "pod", pod, "retained-volumes", "save"]);
+    client.read(&request).await
+}
+
+fn progress(pod: &str, volume: &RetainedVolume) -> Row {
+    let detail = one_line(volume.detail.as_deref().unwrap_or_default());
+    Row::working(
+        pod,
+        "saving",
+        &format!("the volume on {}: {detail}", volume.host),
+    )
+}
+
+/// A line for each result. It is an error unless every volume that the pod had is reported as saved or empty.
+fn results(
+    pod: &str,
+    before: &[RetainedVolume],
+    after: &[RetainedVolume],
+) -> Result<Vec<String>, String> {
+    let (mut done, mut not_done) = (Vec::new(), Vec::new());
+    for volume in before
+        .iter()
+        .filter(|volume| volume.state != VolumeState::Released)
+    {
+        let name = format!("volume of {pod} on {}", volume.host);
+        let now = after
+            .iter()
+            .find(|other| other.reservation_id == volume.reservation_id);
+        match now.map(|now| (now.state, now)) {
+            Some((VolumeState::Saved, now)) => {
+                for backup in &now.backups {
+                    done.push(describe_backup(&backup.id, backup.is_database_only));
+                }
+            }
+            Some((VolumeState::Empty, _)) => {
+                done.push(format!("The {name} was read, and has no data that needs a backup."));
+            }
+            Some((VolumeState::Failed, now)) => {
+                let cause = now.detail.as_deref().unwrap_or_default().trim_end_matches('.');
+                not_done.push(format!("the {name} is not saved: {cause}. It is kept"));
+            }
+            Some((VolumeState::Released, _)) | None => not_done.push(format!(
+                "the {name} is no longer retained, and its save has no result. See `backup list`"
+            )),
+            Some(_) => not_done.push(format!("the {name} is not saved. `status` says why")),
+        }
+    }
+    if done.is_empty() && not_done.is_empty() {
+        not_done.push(format!(
+            "the scheduler reports no result for {pod}. See `status`"
+        ));
+    }
+    if not_done.is_empty() {
+        return Ok(done);
+    }
+    let mut lines = vec![not_done.join("; ")];
+    lines.extend(done);
+    Err(lines.join("\n"))
+}
+
+fn describe_backup(id: &str, is_database_only: bool) -> String {
+    let limit = if is_database_only {
+        " It has the database alone, without the WAL, so it may lack the member's last writes."
+    } else {
+        ""
+    };
+    format!("Saved as backup {id}.{limit} Compare it with `backup diff {id} now`.")
+}
+
+/// A scheduler of 1.6.0 reports no result. Only a new backup of the pod counts as a success there.
+async fn save_with_earlier_scheduler(
+    client: &Client,
+    pod: &str,
+    waiting: &Waiting,
+    output: &Output,
+) -> Result<(), Failure> {
+    let list = Request::get(&["v1", "backups"]);
+    let before: BackupList = client.read(&list).await?;
+    request_save(client, pod).await?;
+
+    let polling = client.for_polling();
+    // The request shows in the status some milliseconds after its answer.
+    let mut idle_looks = 0;
+    let unread = wait::until(waiting, STILL_SAVING, async || {
+        let status: ServiceStatus = polling.read(&status_request()).await?;
+        let conditions = status.all_conditions();
+        if let Some(saving) = find(&conditions, pod, Code::SavingReplacedData) {
+            idle_looks = 0;
+            let row = Row::working(pod, "saving", &one_line(&saving.cause));
+            return Ok(Look::Waits(vec![row]));
+        }
+        idle_looks += 1;
+        Ok(if idle_looks > SAME_LOOKS {
+            Look::Done(find(&conditions, pod, Code::VolumeUnread).cloned())
+        } else {
+            Look::Waits(Vec::new())
+        })
+    })
+    .await?;
+    if let Some(unread) = unread {
+        return Err(Failure::NotDone(format!(
+            "not all data of {pod} is saved: {unread}"
+        )));
+    }
+
+    let mut added = client.read::<BackupList>(&list).await?.backups;
     added.retain(|backup| {
         let is_of_pod = backup
             .content
             .as_ref()
             .is_some_and(|content| content.pod == pod);
-        is_of_pod && before.iter().all(|earlier| earlier.id != backup.id)
+        is_of_pod && before.backups.iter().all(|earlier| earlier.id != backup.id)
     });
-    if let Some(unread) = find(&status.all_conditions(), pod, Code::VolumeUnread) {
+    if added.is_empty() {
         return Err(Failure::NotDone(format!(
-            "not all data of {pod} is saved: {unread}"
+            "no new backup of {pod} exists, and this scheduler does not tell an empty volume from a failed save. Keep \
+             the volume, upgrade the scheduler, and try again"
         )));
     }
-    output.data(&added, |added| describe(pod, added))
-}
-
-async fn backups(client: &Client) -> Result<Vec<Backup>, Failure> {
-    let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
-    Ok(list.backups)
+    output.data(&added, |added| {
+        let lines = added
+            .iter()
+            .map(|backup| describe_backup(&backup.id, false));
+        lines.collect::<Vec<_>>().join("\n")
+    })
 }
 
 fn find<'c>(conditions: &'c [Condition], pod: &str, code: Code) -> Option<&'c Condition> {
@@ -85,15 +197,48 @@ fn find<'c>(conditions: &'c [Condition], pod: &str, code: Code) -> Option<&'c Co
     })
 }
 
-fn describe(pod: &str, added: &[Backup]) -> String {
-    if added.is_empty() {
-        return format!(
-            "The retained volumes of {pod} have no data that needs a backup."
-        );
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn volume(reservation: &str, state: &str) -> RetainedVolume {
+        let backups = json!([{"id": "b", "is_database_only": true}]);
+        let fields = json!({
+            "host": "h", "reservation_id": reservation, "state": state, "detail": "the store is full", "backups": backups,
+        });
+        serde_json::from_value(fields).unwrap()
     }
-    let lines = added.iter().map(|backup| {
-        let id = &backup.id;
-        format!("Saved as backup {id}. Compare it with `backup diff {id} now`.")
-    });
-    lines.collect::<Vec<_>>().join("\n")
+
+    #[test]
+    fn only_saved_and_empty_are_a_success() {
+        let before = [volume("r", "unread")];
+        for (state, expected) in [
+            ("saved", Ok("Saved as backup b. It has the database alone")),
+            ("empty", Ok("was read, and has no data")),
+            ("failed", Err("not saved: the store is full")),
+            ("unread", Err("not saved")),
+            ("released", Err("no result")),
+            ("of_a_later_release", Err("not saved")),
+        ] {
+            let result = results("etcd-1", &before, &[volume("r", state)]);
+            assert_eq!(result.is_ok(), expected.is_ok(), "{state}");
+            let text = result.map_or_else(|error| error, |lines| lines.concat());
+            assert!(
+                text.contains(expected.unwrap_or_else(|words| words)),
+                "{text}"
+            );
+        }
+        assert!(results("etcd-1", &before, &[]).is_err());
+        assert!(results("etcd-1", &[], &[]).is_err());
+    }
+
+    #[test]
+    fn one_saved_volume_does_not_excuse_another() {
+        let before = [volume("r", "unread"), volume("s", "unread")];
+        let after = [volume("r", "saved"), volume("s", "unread")];
+        let error = results("etcd-1", &before, &after).unwrap_err();
+        assert!(error.contains("not saved") && error.contains("Saved as backup b"));
+    }
 }

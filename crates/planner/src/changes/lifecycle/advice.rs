@@ -246,7 +246,7 @@ pub(super) fn command(
             };
             if is_source {
                 judge_member(model, volume.pod, &[]).map(|()| Action::Reseed { pod })
-            } else if retained::is_unsaved(&model.record, &volume.reservation) {
+            } else if retained::can_be_saved(model, &volume.reservation) {
                 Ok(Action::SaveVolume { pod })
             } else {
                 Err(RestoreRefusal::DataUnusable(volume.pod))

@@ -42,7 +42,7 @@ pub(crate) mod readers;
 pub(crate) mod reseed;
 mod reseed_policy;
 pub(crate) mod rollback;
-mod selection;
+pub(crate) mod selection;
 mod slots;
 pub(crate) mod switching;
 pub(crate) mod transition;

@@ -12,7 +12,7 @@ use etcd_launch::{
     LogPosition, MemberId, Phase, PodGeneration, PodIndex, TlsStage,
 };
 
-use crate::changes::restore::{jobs, retained, saving};
+use crate::changes::restore::{jobs, retained};
 use crate::copies::READ_WITHIN;
 use crate::copies::idle::{self, IdleVolume};
 use crate::model::Model;
@@ -22,6 +22,7 @@ use crate::model::inventory::{Reader, ReaderTask};
 use crate::model::observed::TaskState;
 use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
 use crate::model::record::{Failures, Holds, Placement};
+use crate::model::retained::VolumeState;
 use crate::turn::draft::Draft;
 
 /// A reader has nothing to finish, so it needs no time to stop.
@@ -31,7 +32,7 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
     let inventory = &model.inventory;
     let are_candidates = idle::are_candidates(model);
-    if !are_candidates && inventory.to_save.is_empty() {
+    if !are_candidates && inventory.retained.is_empty() {
         return Vec::new();
     }
     let is_wanted = |volume: &IdleVolume<'_>| {
@@ -41,9 +42,15 @@ fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
             .get(id)
             .and_then(Reader::contents)
             .is_some();
-        inventory.to_save.contains(id) || are_candidates && !is_read
+        let is_requested = inventory
+            .retained
+            .get(id)
+            .is_some_and(VolumeState::needs_reader);
+        is_requested || are_candidates && !is_read
     };
-    idle::volumes(&model.record).filter(is_wanted).collect()
+    idle::volumes(&model.record, inventory)
+        .filter(is_wanted)
+        .collect()
 }
 
 /// The wanted volumes without a task, unless their readers back off.
@@ -73,7 +80,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         let pod = volume.pod;
         let is_idle = |now: IdleVolume<'_>| now.placement == volume.placement;
         // This pass may have given the volume to a member.
-        if !idle::volumes(&draft.record).any(is_idle)
+        if !idle::volumes(&draft.record, &model.inventory).any(is_idle)
             || draft.accepts.contains_key(&pod)
             || draft.accept_in_flight(pod)
         {
@@ -91,18 +98,21 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         let Some(task) = reader.task.as_ref().filter(|task| task.is_running) else {
             continue;
         };
-        match task.asked_at.map(|at| at.plus(jobs::ASK_AGAIN)) {
-            Some(next) if next > draft.now() => draft.wake_at(next),
-            _ => draft.effects.push(Effect::AskVolume {
-                pod: task.pod,
-                agent_id: task.agent_id.clone(),
-                executor_id: task.executor_id.clone(),
-                request: Box::new(VolumeRequest {
-                    export: saving::job(&draft.record, volume),
-                    ..VolumeRequest::default()
-                }),
-            }),
+        let next = task.asked_at.map(|at| at.plus(jobs::ASK_AGAIN));
+        if let Some(next) = next.filter(|next| *next > draft.now()) {
+            draft.wake_at(next);
+            continue;
         }
+        let request = VolumeRequest {
+            export: retained::job(draft, volume),
+            ..VolumeRequest::default()
+        };
+        draft.effects.push(Effect::AskVolume {
+            pod: task.pod,
+            agent_id: task.agent_id.clone(),
+            executor_id: task.executor_id.clone(),
+            request: Box::new(request),
+        });
     }
 }
 
@@ -185,14 +195,27 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
             heard_at: now,
             asked_at: None,
         });
-    } else if let Effect::AskVolume { executor_id, .. } = effect {
-        for task in readers
-            .values_mut()
-            .filter_map(|reader| reader.task.as_mut())
-        {
-            if task.executor_id == *executor_id {
-                task.asked_at = Some(now);
-            }
+    } else if let Effect::AskVolume {
+        executor_id,
+        request,
+        ..
+    } = effect
+    {
+        let is_asked = |task: &ReaderTask| task.executor_id == *executor_id;
+        let mut readers = readers.iter_mut();
+        let Some((volume, reader)) =
+            readers.find(|(_, reader)| reader.task.as_ref().is_some_and(is_asked))
+        else {
+            return;
+        };
+        if let Some(task) = &mut reader.task {
+            task.asked_at = Some(now);
+        }
+        if let Some(export) = &request.export {
+            // The export sets the data aside and changes it, so no member may start on it again.
+            reader.in_place = None;
+            let volume = volume.clone();
+            retained::record_issued(model, &volume, export);
         }
     }
 }
@@ -280,16 +303,10 @@ pub(crate) fn record_report(model: &mut Model, mut report: VolumeReport) {
     if let Some(task) = &mut reader.task {
         task.heard_at = now;
     }
-    if report.export.is_some() {
-        // An export may set the data aside, and no member can start on it then.
-        reader.in_place = None;
-    }
     (reader.report, reader.failures) = (Some(report), Failures::default());
 
     let volume = volume.clone();
-    if model.inventory.to_save.contains(&volume) {
-        retained::note_retained(&mut model.record, &volume, &kept);
-    }
+    retained::record_contents(model, &volume, &kept);
 }
 
 /// Ends the readers that are done or silent, and forgets what a member may have changed since it was read.
@@ -298,8 +315,9 @@ pub(crate) fn record_pass(model: &mut Model) {
         return;
     }
     let id_of = |volume: IdleVolume<'_>| volume.placement.reservation_id.clone();
-    let idle: BTreeSet<ReservationId> = idle::volumes(&model.record).map(id_of).collect();
-    retained::end_requests(model);
+    let idle: BTreeSet<ReservationId> = idle::volumes(&model.record, &model.inventory)
+        .map(id_of)
+        .collect();
     let wanted: BTreeSet<ReservationId> = wanted(model).into_iter().map(id_of).collect();
 
     let (now, readers) = (model.clock, &mut model.inventory.readers);

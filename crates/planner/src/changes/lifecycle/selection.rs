@@ -11,10 +11,11 @@ use std::time::Duration;
 use etcd_launch::{ClusterId, PodIndex};
 
 use super::transition;
-use crate::copies::{Access, KnownCopy, Ranking, Volume};
+use crate::copies::{self, Access, KnownCopy, Ranking, Volume};
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::inventory::StoredBackups;
+use crate::model::offer::ReservationId;
 use crate::model::record::VolumeFault;
 
 /// Volumes and backups that have not been read after this time are no longer waited for.
@@ -80,14 +81,7 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         return Selection::Doubt(Doubt::NoReadableVolume);
     };
 
-    let is_newer = |cluster: &ClusterId| {
-        ranking.is_later(*cluster, found) && !has_never_formed(ranking, *cluster)
-    };
-    if let Some(newer) = ranking
-        .iter()
-        .filter_map(|copy| copy.cluster)
-        .find(is_newer)
-    {
+    if let Some(newer) = later_cluster(ranking, found) {
         return Selection::Doubt(Doubt::NewerCluster { found, newer });
     }
 
@@ -114,6 +108,38 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         volumes: volumes.into_iter().cloned().collect(),
         held_back,
     }
+}
+
+/// A cluster that came after this one, and may have served.
+fn later_cluster(ranking: &Ranking, cluster: ClusterId) -> Option<ClusterId> {
+    let mut clusters = ranking.iter().filter_map(|copy| copy.cluster);
+    clusters.find(|other| {
+        ranking.is_later(*other, cluster) && !has_never_formed(ranking, *other)
+    })
+}
+
+/// Whether an unfinished adoption may still start a member on a volume, now or when more hosts are back.
+pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
+    if !model.record.is_adopting() {
+        return false;
+    }
+    let ranking = copies::rank(model);
+    let selected = transition::selected_cluster(&model.record);
+    let may_be_selected = |cluster: ClusterId| {
+        selected.is_none_or(|selected| selected == cluster)
+            && later_cluster(&ranking, cluster).is_none()
+    };
+    ranking.iter().any(|copy| {
+        let Some(volume) = copy.in_place() else {
+            return false;
+        };
+        let is_damaged =
+            copy.position.is_some() && matches!(copy.access, Access::Unreadable(_));
+        volume.reservation == *reservation
+            && model.record.seats.has(volume.pod)
+            && !is_damaged
+            && copy.cluster.is_none_or(may_be_selected)
+    })
 }
 
 /// The end of the wait for evidence. It begins again whenever more may be read.

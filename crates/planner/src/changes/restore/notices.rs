@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 
-use super::retained::is_only_retained;
 use super::saving::to_be_saved;
 use crate::model::Model;
-use crate::model::record::{Record, ReplacedData};
+use crate::model::record::Record;
 use crate::model::time::Timestamp;
 
 const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -34,11 +33,7 @@ pub fn newer_data(
 /// Names unsaved data and where it is, for `status`.
 pub(crate) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
     let record = &model.record;
-    // A retained volume that is being saved has a condition of its own.
-    let is_shown = |data: &&ReplacedData| {
-        data.failures.last.is_some() || !is_only_retained(model, data)
-    };
-    to_be_saved(record).filter(is_shown).map(|data| {
+    to_be_saved(record).map(|data| {
         let current = record.seats.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
         let places = current.chain(record.abandoned.iter().map(|it| (it.pod, &it.placement)));
         let volumes: Vec<String> = places

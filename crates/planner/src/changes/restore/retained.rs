@@ -1,19 +1,27 @@
 //! `backup create --retained`: stores the data on a pod's retained volumes as safety backups.
 //!
-//! A reader task reports what a volume has, the ledger takes that in, and the upload is that of any replaced data. The
-//! request is not stored. After a restart of the scheduler the volume is still protected, and `status` advises the
-//! command again.
+//! Each volume has a [`VolumeState`]. A reader task lists its copies of the data, and exports them one at a time.
+//!
+//! The record marks a volume as unread from the request until it is saved or found empty, and again if a backup is lost.
+//! The release guard goes by that mark, so the volume stays protected even if the result of its save is forgotten.
+
+mod exports;
+mod results;
 
 use etcd_launch::PodIndex;
 use etcd_launch::volume_jobs::KeptData;
 
-use crate::copies::{READ_WITHIN, READER_ATTEMPTS};
+pub(crate) use self::exports::{job, record_issued, record_pass, record_upload};
+pub(crate) use self::results::progress;
+pub use self::results::{RetainedVolume, SaveResult, resume, volumes};
+use crate::changes::lifecycle::selection;
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::record::{
-    AbandonedPlacement, Clearance, DataCopy, Failures, Fate, LedgerInput, PlacementStage,
-    Record, ReplacedData,
+    AbandonedPlacement, Clearance, Failures, Fate, PlacementStage,
 };
+use crate::model::retained::{BackupChecks, Input, VolumeState};
+use crate::places::release_guard;
 
 /// Why the retained volumes of a pod are not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,6 +44,12 @@ pub enum SaveError {
     /// The volumes are about to be deleted.
     #[error("the service is being uninstalled")]
     Uninstalling,
+    /// After an export, no member can start on the data.
+    #[error(
+        "the scheduler has lost its state, and may still start a member on the volume on {0}, which an export would \
+         prevent. Follow the next step of `status` first"
+    )]
+    MayStillStart(Hostname),
 }
 
 /// Has the retained volumes of a pod saved, and returns their hosts.
@@ -46,13 +60,12 @@ pub enum SaveError {
 pub fn save(model: &mut Model, pod: PodIndex) -> Result<Vec<Hostname>, SaveError> {
     let volumes = validate(model, pod)?;
     for (volume, _) in &volumes {
-        // Until it is read, nothing may release it.
-        model.record.mark_unread(volume);
-        if model.inventory.to_save.insert(volume.clone()) {
-            model.inventory.not_saved.remove(volume);
-            let reader = model.inventory.readers.entry(volume.clone()).or_default();
-            (reader.wanted_since, reader.failures) = (model.clock, Failures::default());
+        if model.inventory.is_being_saved(volume) {
+            continue;
         }
+        step(model, volume, Input::Requested);
+        let reader = model.inventory.readers.entry(volume.clone()).or_default();
+        (reader.wanted_since, reader.failures) = (model.clock, Failures::default());
     }
     Ok(volumes.into_iter().map(|(_, host)| host).collect())
 }
@@ -68,137 +81,138 @@ pub(crate) fn validate(
     }
     let former = record.abandoned.iter();
     let mut volumes: Vec<&AbandonedPlacement> = former
-        .filter(|former| former.pod == pod && former.fate != Fate::GiveBack)
+        .filter(|former| {
+            former.pod == pod && state(model, former) != &VolumeState::Released
+        })
         .collect();
     if volumes.is_empty() {
         return Err(SaveError::NoVolume(pod));
     }
-    volumes.retain(|former| is_unsaved(record, &former.placement.reservation_id));
+
+    volumes.retain(|former| !matches!(state(model, former), VolumeState::Saved(_)));
     let Some(first) = volumes.first().copied() else {
         return Err(SaveError::AlreadySaved(pod));
     };
-    let agents = model.observed.agents.as_ref();
-    volumes.retain(|former| {
-        agents.is_none_or(|agents| agents.contains_key(&former.placement.agent_id))
-    });
-    if volumes.is_empty() {
+    volumes.retain(|former| is_agent_listed(model, former));
+    let Some(reachable) = volumes.first().copied() else {
         return Err(SaveError::AgentAway(first.placement.hostname.clone()));
-    }
+    };
     if record.is_restoring() && !record.cluster.is_formed() {
         return Err(SaveError::Restoring);
     }
+    volumes
+        .retain(|former| !selection::may_start(model, &former.placement.reservation_id));
+    if volumes.is_empty() {
+        return Err(SaveError::MayStillStart(
+            reachable.placement.hostname.clone(),
+        ));
+    }
+
     let volumes = volumes.into_iter().map(|former| &former.placement);
     Ok(volumes
         .map(|placement| (placement.reservation_id.clone(), placement.hostname.clone()))
         .collect())
 }
 
-/// Takes in what a reader has found on a retained volume that an operator wants saved.
-pub(crate) fn note_retained(
-    record: &mut Record,
+pub(crate) fn is_agent_listed(model: &Model, former: &AbandonedPlacement) -> bool {
+    let agents = model.observed.agents.as_ref();
+    agents.is_none_or(|agents| agents.contains_key(&former.placement.agent_id))
+}
+
+fn find<'m>(model: &'m Model, volume: &ReservationId) -> Option<&'m AbandonedPlacement> {
+    let mut former = model.record.abandoned.iter();
+    former.find(|former| former.placement.reservation_id == *volume)
+}
+
+/// The state of a former volume.
+pub(crate) fn state<'m>(
+    model: &'m Model,
+    former: &AbandonedPlacement,
+) -> &'m VolumeState {
+    let volume = &former.placement.reservation_id;
+    let is_released =
+        former.fate == Fate::GiveBack && model.record.protection(volume).is_none();
+    match model.inventory.retained.get(volume) {
+        Some(state) => state,
+        None if is_released => &VolumeState::Released,
+        None => &VolumeState::Unread,
+    }
+}
+
+/// Whether `backup create --retained` would save this volume, which is not known to be saved or empty.
+pub(crate) fn can_be_saved(model: &Model, volume: &ReservationId) -> bool {
+    find(model, volume).is_some_and(|former| {
+        let accepted = validate(model, former.pod).unwrap_or_default();
+        state(model, former).is_unsaved() && accepted.iter().any(|(id, _)| id == volume)
+    })
+}
+
+/// Gives a volume's state machine an input.
+fn step(model: &mut Model, volume: &ReservationId, input: Input<'_>) {
+    let before = model
+        .inventory
+        .retained
+        .get(volume)
+        .cloned()
+        .unwrap_or_default();
+    let after = before.clone().next(input);
+    if after != before {
+        enter(model, volume, after);
+    }
+}
+
+/// Sets a state, and the protection in the record that follows from it.
+fn enter(model: &mut Model, volume: &ReservationId, state: VolumeState) {
+    let record = &mut model.record;
+    match state {
+        VolumeState::Unread => {
+            model.inventory.retained.remove(volume);
+            return;
+        }
+        VolumeState::Reading | VolumeState::Saving(_) => record.mark_unread(volume),
+        VolumeState::Empty | VolumeState::Saved(_) => {
+            record.clear_unread(volume, Clearance::Saved)
+        }
+        VolumeState::Failed(_) => release_guard::withdraw_approval(record, volume),
+        VolumeState::Released => {}
+    }
+    model.inventory.retained.insert(volume.clone(), state);
+}
+
+/// Takes in an operator's release of a volume. One that is being saved is deleted only if that succeeds.
+pub(crate) fn release(model: &mut Model, volume: &ReservationId) {
+    release_guard::release_for_operator(&mut model.record, volume);
+    step(model, volume, Input::Released);
+    if model.inventory.is_being_saved(volume) {
+        model.record.mark_unread(volume);
+    }
+}
+
+/// Takes in what a reader has found on a volume.
+pub(crate) fn record_contents(
+    model: &mut Model,
     volume: &ReservationId,
-    kept: &[KeptData],
+    copies: &[KeptData],
 ) {
-    record.clear_unread(volume, Clearance::Reported);
+    if !model.inventory.is_being_saved(volume) {
+        return;
+    }
     // An operator may have declared its host gone.
-    for former in &mut record.abandoned {
+    for former in &mut model.record.abandoned {
         if former.placement.reservation_id == *volume {
             former.placement.stage = PlacementStage::Confirmed;
         }
     }
-    for cluster_id in kept.iter().map(|copy| copy.owner.cluster_id) {
-        if record
-            .replaced
-            .iter()
-            .all(|data| data.cluster_id != cluster_id)
-        {
-            record
-                .replaced
-                .insert(0, ReplacedData::new(cluster_id, 1, Vec::new()));
-        }
-    }
-    record.step_entries(|_| true, LedgerInput::Reported(volume, kept));
+    step(model, volume, Input::Listed(copies));
 }
 
-/// Whether all that is left to save of this data is on volumes that `backup create --retained` has named.
-pub(super) fn is_only_retained(model: &Model, data: &ReplacedData) -> bool {
-    let is_requested =
-        |copy: &DataCopy| model.inventory.to_save.contains(&copy.reservation_id);
-    data.uncovered().next().is_some() && data.uncovered().all(is_requested)
-}
-
-/// Ends the requests whose volumes are saved, no longer retained, or cannot be saved now.
-pub(crate) fn end_requests(model: &mut Model) {
-    for volume in model.inventory.to_save.clone() {
-        let mut former = model.record.abandoned.iter();
-        let is_open = former.any(|former| former.placement.reservation_id == volume)
-            && model.record.protection(&volume).is_some();
-        let failure = failure(model, &volume).filter(|_| is_open);
-        if !is_open || failure.is_some() {
-            model.inventory.to_save.remove(&volume);
-        }
-        if failure.is_some() {
-            // Reading has ended the mark, and the CLI goes by its condition.
-            model.record.mark_unread(&volume);
-        }
-        model
-            .inventory
-            .not_saved
-            .extend(failure.map(|why| (volume, why)));
+/// Takes in what the catalog says of the volumes' backups.
+pub(crate) fn record_checks(model: &mut Model, checks: &BackupChecks) {
+    for volume in known_volumes(model) {
+        step(model, &volume, Input::BackupsChecked(checks));
     }
 }
 
-/// Why further attempts need an operator first.
-fn failure(model: &Model, volume: &ReservationId) -> Option<String> {
-    let mut former = model
-        .record
-        .abandoned
-        .iter()
-        .map(|former| &former.placement);
-    let placement = former.find(|placement| placement.reservation_id == *volume)?;
-    if model
-        .observed
-        .agents
-        .as_ref()
-        .is_some_and(|agents| !agents.contains_key(&placement.agent_id))
-    {
-        return Some("Mesos has lost its agent".to_owned());
-    }
-    let reader = model.inventory.readers.get(volume)?;
-    let is_on_volume = |entry: &&ReplacedData| {
-        entry.uncovered().any(|copy| copy.reservation_id == *volume)
-    };
-    let entries = model.record.replaced.iter().filter(is_on_volume);
-    let mut failures = entries
-        .map(|entry| &entry.failures)
-        // Those from before the request do not count.
-        .filter(|failures| failures.retry_at > Some(reader.wanted_since))
-        .chain([&reader.failures]);
-    if let Some(failed) = failures.find(|failures| failures.in_a_row >= READER_ATTEMPTS) {
-        return failed.last.clone();
-    }
-    let waits_since = reader
-        .wanted_since
-        .max(reader.failures.retry_at.unwrap_or_default());
-    let is_unoffered =
-        reader.task.is_none() && model.clock.since(waits_since) >= READ_WITHIN;
-    is_unoffered.then(|| {
-        "the agent does not offer the volume with its CPUs and memory".to_owned()
-    })
-}
-
-/// Whether this is a retained volume with data that is not known to be in a backup.
-pub(crate) fn is_unsaved(record: &Record, volume: &ReservationId) -> bool {
-    let mut former = record.abandoned.iter();
-    former.any(|former| former.placement.reservation_id == *volume)
-        && !is_saved(record, volume)
-}
-
-/// Whether all that a reader has found on a volume is in backups.
-pub(crate) fn is_saved(record: &Record, volume: &ReservationId) -> bool {
-    record.protection(volume).is_none()
-        && record
-            .replaced
-            .iter()
-            .any(|entry| entry.is_released_on(volume))
+fn known_volumes(model: &Model) -> Vec<ReservationId> {
+    model.inventory.retained.keys().cloned().collect()
 }

@@ -14,7 +14,7 @@ use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 use self::upload::{
     begin_upload, follow_upload, may_upload, set_former_volumes_apart, state,
 };
-use super::{preview, retained};
+use super::preview;
 use crate::copies;
 use crate::health::{alarms, links, quorum};
 use crate::model::Model;
@@ -239,9 +239,6 @@ pub(crate) fn note_received(
         return;
     };
     let (before, at) = (model.record.replaced[position].releases.len(), model.clock);
-    let upload = model.record.replaced[position].upload.as_ref();
-    let is_requested =
-        upload.is_some_and(|upload| model.inventory.to_save.contains(&upload.from));
     let input = match &result {
         Ok(()) => LedgerInput::Saved(secret),
         Err(why) => LedgerInput::NotSaved { secret, why, at },
@@ -263,8 +260,7 @@ pub(crate) fn note_received(
     };
     let (earlier, added) = data.releases.split_at(before);
     let is_newer = added.iter().map(end).max() > earlier.iter().map(end).max();
-    // Nothing is known of a volume that an operator has had saved, and the command names its backup.
-    let is_saved = result.is_ok() && is_newer && !is_requested;
+    let is_saved = result.is_ok() && is_newer;
     // Whoever restores a cluster that is down wants its newest data, and no rollback.
     if let Some(restore) = &mut model.record.restore
         && is_saved
@@ -423,7 +419,7 @@ pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
 pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> {
     let record = &model.record;
     let data = to_be_saved(record)
-        .filter(|it| it.failures.in_a_row == 0 && !retained::is_only_retained(model, it))
+        .filter(|it| it.failures.in_a_row == 0)
         .last()?;
     let upload = data.upload.as_ref();
     let uploader = upload.and_then(|it| Some((pod_with(record, &it.from)?, it)));

@@ -140,6 +140,19 @@ fn the_backup_before_each_upgrade_stays_for_two_weeks() {
 }
 
 #[test]
+fn the_backup_of_a_volume_stays_as_long_as_that_is_retained() {
+    let catalog = catalog(&three_backups(), 1000 * DAY_MS);
+    let requests = Requests {
+        of_retained_volumes: ["a".to_owned()].into(),
+        ..retention()
+    };
+    let retained = decide(&catalog, &requests, &Pins::default());
+    assert_eq!(deleted(&retained), "b 11 16 21 26");
+    let released = decide(&catalog, &retention(), &retained.pins);
+    assert_eq!(deleted(&released), "a b 11 16 21 26");
+}
+
+#[test]
 fn the_point_before_a_key_loss_stays_until_a_day_after_the_warning() {
     let doubted = Manifest {
         doubt: Some(Doubt {

@@ -1,28 +1,52 @@
-//! Stores what an executor uploads of a replaced cluster as the safety backup of its restore.
+//! Stores what an executor uploads as a safety backup: the data that a restore has replaced, or that of a retained volume.
 
 use std::sync::Arc;
 
 use etcd_backup::Manifest;
 use etcd_backup::catalog::BackupKind;
-use etcd_launch::ClusterId;
+use etcd_launch::volume_jobs::DATABASE_ONLY;
+use etcd_launch::{ClusterId, EtcdVersion, PodIndex};
 use etcd_planner::Event;
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::retained::VolumeBackup;
 
 use super::FullBackups;
 use super::importing::Upload;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::Job;
+use crate::state::clock;
 
 /// An upload that the planner waits for.
 pub(crate) struct Expected {
-    cluster_id: ClusterId,
     secret: String,
+    source: Source,
     manifest: Manifest,
+}
+
+enum Source {
+    Replaced(ClusterId),
+    RetainedVolume { is_database_only: bool },
 }
 
 impl FullBackups {
     /// The upload with this path: its secret, a slash, and the revision of the data.
     pub(crate) fn expected_upload(&self, path: &str) -> Option<Expected> {
         let (secret, revision) = path.split_once('/')?;
+        let revision = revision.parse().ok()?;
+        let (source, manifest) = self
+            .of_replaced_cluster(secret)
+            .or_else(|| self.of_retained_volume(secret, revision))?;
+        Some(Expected {
+            secret: secret.to_owned(),
+            source,
+            manifest: Manifest {
+                revision,
+                ..manifest
+            },
+        })
+    }
+
+    fn of_replaced_cluster(&self, secret: &str) -> Option<(Source, Manifest)> {
         let published = self.context.published.borrow().clone();
         let record = &published.record;
         let mut uploads = record
@@ -30,56 +54,72 @@ impl FullBackups {
             .filter_map(|it| Some((it, it.upload.as_ref()?)));
         let (data, upload) = uploads.find(|(_, it)| it.secret == secret)?;
         let mut slots = record.seats.iter();
-        let slot =
-            slots.find(|(pod, _)| record.reservation_of(*pod) == Some(&upload.from));
-        // The version is that of the etcd that has applied the WAL.
-        let (pod, version, by) = match slot {
-            Some((pod, seat)) => {
-                let replaced_by = data.replaced_by.as_deref();
-                let replaced_by =
-                    replaced_by.unwrap_or("a member's data (a reseed or rollback)");
-                let version = seat
-                    .launched_recipe()
-                    .and_then(|recipe| recipe.program.version);
-                (
-                    pod,
-                    version,
-                    format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX),
-                )
-            }
-            None => {
-                let mut retained = record.abandoned.iter();
-                let former = retained
-                    .find(|former| former.placement.reservation_id == upload.from)?;
-                let by = format!("the retained volume on {}", former.placement.hostname);
-                (former.pod, published.target.program.version, by)
-            }
+        let (pod, seat) =
+            slots.find(|(pod, _)| record.reservation_of(*pod) == Some(&upload.from))?;
+        let replaced_by = data.replaced_by.as_deref();
+        let replaced_by = replaced_by.unwrap_or("a member's data (a reseed or rollback)");
+        let by = format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX);
+        let version = seat
+            .launched_recipe()
+            .and_then(|recipe| recipe.program.version);
+        let manifest = self.safety_manifest(data.cluster_id, pod, version, by);
+        Some((Source::Replaced(data.cluster_id), manifest))
+    }
+
+    fn of_retained_volume(
+        &self,
+        secret: &str,
+        revision: i64,
+    ) -> Option<(Source, Manifest)> {
+        let volumes = self.context.retained_volumes.borrow().clone();
+        let (volume, export) = volumes.iter().find_map(|volume| {
+            let export = volume
+                .state
+                .export()
+                .filter(|export| export.url == secret)?;
+            Some((volume, export))
+        })?;
+        let is_database_only =
+            revision == DATABASE_ONLY || export.copy.is_some_and(|copy| copy.lacks_wal);
+        let limit = if is_database_only {
+            ", without its WAL"
+        } else {
+            ""
         };
-        Some(Expected {
-            cluster_id: data.cluster_id,
-            secret: secret.to_owned(),
-            manifest: Manifest {
-                cluster_id: data.cluster_id.to_string(),
-                pod: pod.to_string(),
-                etcd_version: version.map(|it| it.to_string()).unwrap_or_default(),
-                revision: revision.parse().ok()?,
-                kind: Some(BackupKind::Safety),
-                timeline: self
-                    .repository
-                    .catalog()
-                    .info(&data.cluster_id.to_string())
-                    .cloned(),
-                by,
-                ..Manifest::default()
-            },
-        })
+        let by = format!("the retained volume on {}{limit}", volume.host);
+        let version = self.context.published.borrow().target.program.version;
+        let manifest =
+            self.safety_manifest(export.owner.cluster_id, volume.pod, version, by);
+        Some((Source::RetainedVolume { is_database_only }, manifest))
+    }
+
+    /// `version` is that of the etcd that has applied the WAL.
+    fn safety_manifest(
+        &self,
+        cluster_id: ClusterId,
+        pod: PodIndex,
+        version: Option<EtcdVersion>,
+        by: String,
+    ) -> Manifest {
+        let cluster_id = cluster_id.to_string();
+        Manifest {
+            timeline: self.repository.catalog().info(&cluster_id).cloned(),
+            cluster_id,
+            pod: pod.to_string(),
+            etcd_version: version
+                .map(|version| version.to_string())
+                .unwrap_or_default(),
+            kind: Some(BackupKind::Safety),
+            by,
+            ..Manifest::default()
+        }
     }
 
     /// Stores a database, reads the backup back, and tells the planner how that has ended.
     pub(crate) async fn receive(self: Arc<Self>, expected: Expected, upload: Upload) {
         let Expected {
-            cluster_id,
             secret,
+            source,
             manifest,
         } = expected;
         let saved = caught(async {
@@ -94,16 +134,29 @@ impl FullBackups {
             };
             self.follow_copy(backup, &Job::default(), stored).await
         });
-        let result = saved.await.map(drop).map_err(|why| match why {
+        let result = saved.await.map_err(|why| match why {
             NoBackup::NotImported(why) => why,
             why => why.to_string(),
         });
-        let event = Event::ReplacedDataReceived {
-            cluster_id,
-            secret,
-            result,
-        };
-        // Fails only when the event loop is gone.
-        let _ = self.context.results.send(event).await;
+        match source {
+            Source::Replaced(cluster_id) => {
+                let event = Event::ReplacedDataReceived {
+                    cluster_id,
+                    secret,
+                    result: result.map(drop),
+                };
+                // Fails only when the event loop is gone.
+                let _ = self.context.results.send(event).await;
+            }
+            Source::RetainedVolume { is_database_only } => {
+                let result =
+                    result.map(|stored| VolumeBackup::new(stored.id, is_database_only));
+                let observation = Observation::VolumeUploaded(secret, result);
+                self.context
+                    .members()
+                    .report(clock::monotonic_time(), observation)
+                    .await;
+            }
+        }
     }
 }

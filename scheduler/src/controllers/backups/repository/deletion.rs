@@ -48,6 +48,7 @@ impl Repository {
         let catalog = self.catalog();
         let requests = Requests {
             upgrade: self.upgrade_snapshot(),
+            of_retained_volumes: self.context.volume_backups(),
             ..requests
         };
         let mut pins = self.pins();
@@ -62,6 +63,7 @@ impl Repository {
             requests: Requests {
                 delete: Some(DeleteRequest::Expired(keep)),
                 upgrade: self.upgrade_snapshot(),
+                of_retained_volumes: self.context.volume_backups(),
                 ..Requests::default()
             },
             pins: self.decide(Requests::default()).pins,

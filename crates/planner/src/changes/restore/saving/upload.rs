@@ -27,17 +27,13 @@ pub(super) fn may_upload(draft: &Draft<'_>) -> bool {
                     || draft.now().since(new.since) >= REPORTS_WITHIN)
         }
         Cluster::Forming(_) => waits_for_space(record),
-        Cluster::Unborn => !draft.model.inventory.to_save.is_empty(),
-        Cluster::Abandoning { .. } => false,
+        Cluster::Unborn | Cluster::Abandoning { .. } => false,
     }
 }
 
 /// The pod whose executor can read this volume now.
 fn reader(draft: &Draft<'_>, id: &ReservationId) -> Option<PodIndex> {
-    let Some(pod) = pod_with(&draft.record, id) else {
-        let task = draft.model.inventory.readers.get(id)?.task.as_ref()?;
-        return task.is_running.then_some(task.pod);
-    };
+    let pod = pod_with(&draft.record, id)?;
     let runs = draft.seat(pod).running().is_some_and(|it| !it.paused);
     (runs && draft.is_reachable(pod)).then_some(pod)
 }
@@ -59,8 +55,6 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
         .max(joined.map(|launch| launch.issued).max())
         .unwrap_or(now);
     let is_early = now.since(since) < REPORTS_WITHIN;
-    let is_requested =
-        |copy: &DataCopy| draft.model.inventory.to_save.contains(&copy.reservation_id);
     let is_readable = |copy: &DataCopy| reader(draft, &copy.reservation_id).is_some();
     if is_early
         && data
@@ -73,8 +67,7 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     let mut sources = data.sources();
     // The first safety backup is the one that operators take for complete.
     sources.retain(|copy| {
-        is_readable(copy)
-            && (!data.releases.is_empty() || data.is_complete(copy) || is_requested(copy))
+        is_readable(copy) && (!data.releases.is_empty() || data.is_complete(copy))
     });
     if sources.iter().any(|it| !it.is_corrupt) {
         sources.retain(|it| !it.is_corrupt);
@@ -93,7 +86,7 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
                 .record
                 .step_entry(data, LedgerInput::UploadBegan(&upload));
         }
-        None if is_early || data.uncovered().any(is_requested) => {}
+        None if is_early => {}
         None if set_former_volumes_apart(draft, data) => {
             draft.wake_in(Duration::from_secs(1))
         }
@@ -110,7 +103,6 @@ pub(super) fn set_former_volumes_apart(
     let uncovered = data.uncovered().map(|copy| copy.reservation_id.clone());
     let former: Vec<ReservationId> = uncovered
         .filter(|id| pod_with(&draft.record, id).is_none())
-        .filter(|id| !draft.model.inventory.to_save.contains(id))
         .collect();
     for volume in &former {
         draft.record.step_entry(data, LedgerInput::Unread(volume));
@@ -136,8 +128,6 @@ pub(super) fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
             Some(JobState::Failed(why) | JobState::NoCapacity(why)) => {
                 format!("{pod}: {why}")
             }
-            // A reader that is silent is ended.
-            _ if pod_with(&draft.record, &upload.from).is_none() => return,
             _ if jobs::silence(draft, pod, upload.since) >= REPORTS_WITHIN => {
                 format!("the executor of {pod} does not answer")
             }
@@ -152,10 +142,7 @@ pub(super) fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
 }
 
 pub(super) fn state<'m>(model: &'m Model, upload: &Upload) -> Option<&'m JobState> {
-    let report = match pod_with(&model.record, &upload.from) {
-        Some(pod) => jobs::report(model, pod)?,
-        None => model.inventory.readers.get(&upload.from)?.report.as_ref()?,
-    };
+    let report = jobs::report(model, pod_with(&model.record, &upload.from)?)?;
     let job = report.export.as_ref()?;
     (job.id == upload.since.0.to_string()).then_some(&job.state)
 }

@@ -13,6 +13,8 @@ pub(crate) enum Clearance {
     Serving,
     /// An operator has named the volume's pod, after a warning that it may have unsaved data.
     Released,
+    /// The catalog has a backup of each copy that a reader has found on the retained volume, if there was any.
+    Saved,
 }
 
 impl Record {

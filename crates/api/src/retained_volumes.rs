@@ -1,0 +1,67 @@
+//! `GET /v1/pod/{pod}/retained-volumes`: the volumes that a pod has left, and the results of their saves.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The retained volumes of one pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RetainedVolumes {
+    /// The oldest first.
+    pub volumes: Vec<RetainedVolume>,
+}
+
+/// A volume that a pod has left, and that has not been deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RetainedVolume {
+    /// The host name of its agent.
+    pub host: String,
+    /// The ID of its reservation.
+    pub reservation_id: String,
+    /// Only `saved` and `empty` mean that the volume has no data outside a backup.
+    pub state: VolumeState,
+    /// What its save waits for, or why that has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+    /// If it is saved, one backup for each copy of the data on it. They are pinned while the volume is retained.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<VolumeBackup>,
+}
+
+/// What is known of the data on a retained volume.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum VolumeState {
+    /// No save was requested.
+    #[default]
+    Unread,
+    /// A save waits for a task that lists the volume's data.
+    Reading,
+    /// The volume was read, and has no data that a client could have written.
+    Empty,
+    /// Its data is being exported.
+    Saving,
+    /// The backup store has its data.
+    Saved,
+    /// The save has failed, or its backup can no longer be restored.
+    Failed,
+    /// The volume will be deleted without a backup.
+    Released,
+    /// A state of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// A backup of a retained volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct VolumeBackup {
+    /// Its ID in `backup list`.
+    pub id: String,
+    /// Whether the WAL could not be applied, so that the backup may lack the member's last writes.
+    pub is_database_only: bool,
+}
