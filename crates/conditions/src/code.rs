@@ -389,6 +389,9 @@ codes! {
     StateDeleted before Overdue = "state_deleted", Some(Serious), Attention, Health, "The scheduler's state file was deleted or replaced, so the state is lost when the scheduler exits";
     TaskCrashed before Overdue = "task_crashed", Some(Serious), Attention, Health, "A background task of the scheduler has ended unexpectedly, and is being restarted";
     OptionsIgnored before OptionsOverridden = "options_ignored", Some(Info), Healthy, Notice, "The stored options have keys that this release does not know";
+
+    // Since 1.7.0.
+    OtherCluster before ShutOut = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks name a cluster that the scheduler's state has never known, so that state may be out of date";
 }
 
 #[cfg(test)]

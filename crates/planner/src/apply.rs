@@ -249,6 +249,7 @@ impl Model {
         self.observed.not_adopted = None;
         self.observed.stray_tasks.clear();
         let now = self.clock;
+        self.inventory.labels.restart_wait(now);
         self.evidence.master_heard_at = Some(now);
         self.observed.mesos = MesosLink::Connected(Session {
             epoch,

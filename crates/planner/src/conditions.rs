@@ -32,7 +32,7 @@ use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
 use crate::model::record::{HowToReplace, Lifecycle, NewPlace};
 use crate::view::plans::PlanView;
-use crate::view::{kept_volumes, risks};
+use crate::view::{kept_volumes, other_clusters, risks};
 use crate::words::WaitingReason;
 
 pub use waiting::of_service;
@@ -66,6 +66,19 @@ pub fn all(
         }
         reason => reason.and_then(of_service),
     });
+    if let Some(later) = other_clusters::of_later_cluster(model) {
+        // All else follows from a state that may be out of date, and its remedies could destroy the current data.
+        conditions.push(later);
+        let held = waiting
+            .iter()
+            .filter(|(_, reason)| reason.condition_code() == Code::OtherCluster);
+        conditions.extend(
+            held.filter_map(|(pod, reason)| waiting::of_pod(model, *pod, reason)),
+        );
+        conditions.sort_by_key(|condition| condition.code);
+        return conditions;
+    }
+    conditions.extend(other_clusters::of_earlier_clusters(model));
     let unmanaged = earlier_members(model);
     let is_managed = model.record.uninstall.is_none() && unmanaged.is_none();
     conditions.extend(unmanaged);

@@ -11,6 +11,7 @@ pub(crate) mod history;
 pub(crate) mod links;
 pub(crate) mod member_list;
 pub mod member_status;
+pub(crate) mod other_clusters;
 pub mod planned;
 pub mod quorum;
 pub(crate) mod quorum_loss;

@@ -36,6 +36,7 @@ pub mod view;
 pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
 pub use changes::update::rolling::restart_order;
 pub use commands::plan_commands;
+pub use health::other_clusters::needs_task_list;
 pub use health::{alarms, quorum};
 pub use model::{
     Model, adoption, alarm, effect, event, observed, offer, overrides, plan_command,

@@ -53,6 +53,7 @@ pub mod retained;
 pub(crate) mod retries;
 pub mod seen;
 pub mod target;
+pub mod task_list;
 pub mod time;
 pub mod versions;
 pub(crate) mod waits;

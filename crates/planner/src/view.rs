@@ -3,5 +3,6 @@
 pub(crate) mod explain;
 pub(crate) mod kept_volumes;
 pub mod notes;
+pub(crate) mod other_clusters;
 pub mod plans;
 pub(crate) mod risks;

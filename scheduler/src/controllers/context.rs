@@ -86,6 +86,8 @@ pub(crate) struct Context {
     pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
     /// Only the event loop writes them.
     pub(crate) retained_volumes: watch::Sender<Vec<RetainedVolume>>,
+    /// Whether the planner needs the master's list of tasks. Only the event loop writes it.
+    pub(crate) needs_task_list: watch::Sender<bool>,
     /// Puts a stand-in around each backup store.
     #[cfg(test)]
     pub(crate) store_layer:
@@ -120,6 +122,7 @@ impl Context {
             save_requests: watch::Sender::new(mpsc::channel(1).0),
             volume_orders: mpsc::channel(1).0,
             retained_volumes: watch::Sender::default(),
+            needs_task_list: watch::Sender::default(),
             #[cfg(test)]
             store_layer: Arc::new(|store| store),
             mesos_credential: None,

@@ -15,7 +15,7 @@ use etcd_planner::offer::Offer;
 use etcd_planner::record::Cluster;
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, Record, Timestamp, Turn, WaitingReason,
-    quorum,
+    needs_task_list, quorum,
 };
 use mesos_v1::scheduler::Call;
 use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};
@@ -399,8 +399,6 @@ impl EventLoop {
                 .jobs
                 .cancel(&JobKind::RestoreCheck);
         }
-        let volumes = &self.wiring.backups.context.retained_volumes;
-        volumes.send_replace(retained::volumes(&self.model));
         let early = self.give_back_early_offers(now);
         let (waiting, service_waiting) = std::mem::take(&mut self.waiting);
         self.answer_inverse_offers();
@@ -410,6 +408,13 @@ impl EventLoop {
         published.conditions.extend(self.inverse_offers.condition());
         let published = Arc::new(published);
         let before = self.wiring.published.send_replace(Arc::clone(&published));
+        let context = &self.wiring.backups.context;
+        context
+            .retained_volumes
+            .send_replace(retained::volumes(&self.model));
+        context
+            .needs_task_list
+            .send_replace(needs_task_list(&self.model));
         // Only now, so that a client that reads after its command sees that command.
         self.answer();
         self.wiring.journal.note_turn(&before, &published);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use etcd_config::{Options, Signer};
 use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
+use etcd_planner::model::task_list::TaskList;
 use etcd_planner::programs::Programs;
 use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
@@ -123,12 +124,16 @@ pub(super) async fn build(
         .with_credentials(tls, secrets),
     );
     report_snapshot_target(&store, &beginning.model, &readers.client).await?;
-    // Nothing is chosen before the reader of the backups has started and reported.
-    let unlisted = Observation::Backups(StoredBackups::Pending);
-    readers
-        .client
-        .report(clock::monotonic_time(), unlisted)
-        .await;
+    // The planner waits for the backups and the tasks only if it knows that somebody lists them.
+    for unlisted in [
+        Observation::Backups(StoredBackups::Pending),
+        Observation::Tasks(TaskList::Pending),
+    ] {
+        readers
+            .client
+            .report(clock::monotonic_time(), unlisted)
+            .await;
+    }
     let mut context = Context::new(
         options,
         published.clone(),

@@ -15,7 +15,7 @@ use super::supervisor::Supervisor;
 use super::{StartError, masters};
 use crate::adapters::mesos::adoption::{EVENT_QUEUE, Looker, LostState, NoStart};
 use crate::adapters::mesos::witness::Witness;
-use crate::adapters::mesos::{agents, framework, role};
+use crate::adapters::mesos::{agents, framework, role, task_list};
 use crate::adapters::service_account::Login;
 use crate::cycle::effects::{self, MesosJob};
 
@@ -49,7 +49,7 @@ impl Subscriber {
         supervisor.spawn(
             "agent-list",
             &(operator_client()?, api.clone()),
-            watch_agents,
+            watch_agents_and_tasks,
         );
         supervisor.spawn("mesos-role", &(operator_client()?, api.clone()), watch_role);
 
@@ -161,19 +161,28 @@ async fn forward_events(
     }
 }
 
-async fn watch_agents((master, api): (OperatorClient, ApiState)) {
-    let results = api.backups.context.results.clone();
-    let observer = api.readers.client.observer(&results);
-    let service = api.options.service.name.as_str().to_owned();
-    agents::watch_agents(
-        master,
-        service,
+async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
+    let context = &api.backups.context;
+    let observer = api.readers.client.observer(&context.results);
+    let tasks = task_list::watch_tasks(
+        &master,
+        context.needs_task_list.subscribe(),
+        api.published.clone(),
+        observer.clone(),
+    );
+    let agents = agents::watch_agents(
+        master.clone(),
+        api.options.service.name.as_str().to_owned(),
         api.agent_list,
         api.published,
-        results,
+        context.results.clone(),
         observer,
-    )
-    .await;
+    );
+    // Either ends only with the event loop.
+    tokio::select! {
+        () = agents => {}
+        () = tasks => {}
+    }
 }
 
 async fn watch_role((master, api): (OperatorClient, ApiState)) {

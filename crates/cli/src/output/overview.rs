@@ -53,7 +53,10 @@ pub(crate) fn status(
             && (next.impact == Verdict::Down || said.conditions.contains(next));
     }
     let copies = candidates::of(&conditions);
-    if candidates::have_commands(copies) {
+    let has_two_clusters = conditions
+        .iter()
+        .any(|condition| condition.code == Code::OtherCluster);
+    if candidates::have_commands(copies) || has_two_clusters {
         text.push_str(&format!("\n{}", candidates::drawn(copies, paint)));
     }
     if !status.pods.is_empty() {

@@ -44,6 +44,7 @@ impl Model {
                 retained::record_upload(self, &secret, result)
             }
             Observation::VolumeBackups(checks) => retained::record_checks(self, &checks),
+            Observation::Tasks(list) => self.inventory.labels.record(list, began),
             other => event = other.into_event(at),
         }
         self.apply(event.unwrap_or(Event::Tick), now.timestamp());

@@ -88,6 +88,9 @@ impl Model {
     }
 
     pub(super) fn apply_status(&mut self, status: TaskStatus, now: Timestamp) {
+        if matches!(status.verdict, TaskVerdict::Over(_)) {
+            self.inventory.labels.record_end(&status.task_id);
+        }
         if readers::record_status(self, &status) {
             return;
         }
@@ -280,6 +283,9 @@ impl Model {
         match (status.verdict, status.agent_id) {
             (TaskVerdict::Alive(state), agent_id) if !state.is_out_of_reach() => {
                 let strays = &mut self.observed.stray_tasks;
+                if !strays.contains_key(&status.task_id) {
+                    self.inventory.labels.mark_outdated(self.clock);
+                }
                 strays.extend(agent_id.map(|agent_id| (status.task_id, agent_id)));
             }
             _ => {

@@ -26,6 +26,7 @@ pub fn of_service(reason: &WaitingReason) -> Option<Condition> {
     let advice = match reason.condition_code() {
         Code::NoQuorum
         | Code::ShutOut
+        | Code::OtherCluster
         | Code::UsersAreOn
         | Code::NoSpace
         | Code::DataDiffers => return None,

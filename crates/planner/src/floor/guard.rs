@@ -7,7 +7,8 @@ use super::relaunch;
 use super::stopping::runs_no_etcd;
 use crate::health::quorum::VoterCount;
 use crate::health::{
-    availability, defragmenting, links, member_list, member_status, planned, quorum,
+    availability, defragmenting, links, member_list, member_status, other_clusters,
+    planned, quorum,
 };
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -39,7 +40,7 @@ pub(super) enum StopGround {
     Uninstall,
     /// An earlier permit is in the record.
     AlreadyStopping,
-    /// The task is no pod's.
+    /// The task is no pod's, and no member of a cluster that may be the current one.
     StrayTask,
 }
 
@@ -163,8 +164,11 @@ impl Witnesses {
     }
 }
 
-pub(super) fn permits_for_stray_tasks(model: &Model) -> impl Iterator<Item = StopPermit> {
+pub(super) fn permits_for_stray_tasks(
+    model: &Assessment<'_>,
+) -> impl Iterator<Item = StopPermit> {
     let tasks = model.observed.stray_tasks.iter();
+    let tasks = tasks.filter(|(task_id, _)| !other_clusters::is_spared(model, task_id));
     tasks.map(|(task_id, agent_id)| StopPermit {
         pod: None,
         task_id: task_id.clone(),

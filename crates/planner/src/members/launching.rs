@@ -6,6 +6,7 @@ use etcd_launch::{
 };
 
 use crate::floor::plan_order;
+use crate::health::other_clusters::{self, Hold};
 use crate::health::{member_list, quorum};
 use crate::members::{peer_url, recipe};
 use crate::model::effect::{LaunchOrder, Operation};
@@ -23,8 +24,22 @@ use crate::words::{Cause, WaitingReason};
 /// Launches every pod that has a member id, an offer of its reserved resources, and no
 /// running task.
 pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
+    let hold = other_clusters::hold(draft.model);
     for index in draft.seat_names() {
         if !is_to_be_launched(draft, index) {
+            continue;
+        }
+        if let Some(hold) = hold {
+            let reason = match hold {
+                Hold::AwaitingList => {
+                    waits!(Reconciling, "waiting for Mesos to list the service's tasks")
+                }
+                Hold::LaterCluster(cluster) => waits!(
+                    OtherCluster,
+                    "not started, since cluster {cluster} may be newer"
+                ),
+            };
+            draft.wait(index, reason);
             continue;
         }
         if let Some(reason) = back_off(draft, index) {

@@ -8,6 +8,7 @@ use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex};
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::record::{Failures, Holds};
 use super::retained::VolumeState;
+use super::task_list::Labels;
 use super::time::Timestamp;
 
 /// The best backup of one cluster.
@@ -76,6 +77,8 @@ pub(crate) struct Inventory {
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
     /// The retained volumes that an operator has wanted saved, or has released.
     pub(crate) retained: BTreeMap<ReservationId, VolumeState>,
+    /// Which clusters the service's tasks name.
+    pub(crate) labels: Labels,
     /// Whether an operator has restored the CAs of the lost state.
     pub(crate) has_restored_cas: bool,
     /// When a volume last came within reach. A wait for unread volumes counts from then.

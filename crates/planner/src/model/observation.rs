@@ -15,6 +15,7 @@ use super::evidence::{AuthState, ClientCheckError};
 use super::inventory::StoredBackups;
 use super::observed::{HashRound, HashSeen, MemberAnswer, NoAnswer, Probe};
 use super::retained::{BackupChecks, VolumeBackup};
+use super::task_list::TaskList;
 use super::time::Timestamp;
 
 /// A reading of the planner's clock, which never steps and which includes a suspension of the host.
@@ -73,6 +74,8 @@ pub enum Observation {
     VolumeUploaded(String, Result<VolumeBackup, String>),
     /// Whether the backups of retained volumes can be restored now.
     VolumeBackups(BackupChecks),
+    /// The service's tasks, as the master lists them.
+    Tasks(TaskList),
 }
 
 impl Observation {
@@ -103,7 +106,8 @@ impl Observation {
             | Self::Reservations(_)
             | Self::SnapshotPrecedes(_)
             | Self::VolumeUploaded(..)
-            | Self::VolumeBackups(_) => return None,
+            | Self::VolumeBackups(_)
+            | Self::Tasks(_) => return None,
         })
     }
 }

@@ -15,7 +15,7 @@ use crate::model::offer::Hostname;
 use crate::model::record::{Membership, PlacementStage};
 use crate::places::placing;
 use crate::turn::draft::Draft;
-use crate::view::risks;
+use crate::view::{other_clusters, risks};
 use crate::words::{Cause, WaitingReason};
 
 /// etcd accepts no client any more when it has so many files less than its limit. It opens some for a
@@ -25,6 +25,9 @@ const FILES_IN_RESERVE: u64 = 5;
 /// Sets a reason for every unhealthy pod that has none yet. Also for the service, if it
 /// has lost quorum.
 pub(crate) fn explain(draft: &mut Draft<'_>) {
+    if let Some(later) = other_clusters::of_later_cluster(draft.model) {
+        draft.service_waiting = Some(later.into());
+    }
     // The remedies for a full database and for inconsistent data need a quorum.
     if matches!(
         draft.service_waiting,

@@ -28,6 +28,7 @@ mod maintenance;
 mod moved_hosts;
 mod moving;
 mod next_step;
+mod older_state;
 mod only_voter;
 mod planned_maintenance;
 mod refused_operations;

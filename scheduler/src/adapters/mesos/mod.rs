@@ -10,6 +10,7 @@ pub mod framework;
 pub mod log_lines;
 pub mod logs;
 pub(crate) mod role;
+pub(crate) mod task_list;
 pub mod translate;
 pub mod unused;
 pub mod witness;

@@ -9,7 +9,7 @@ use super::transition::Request;
 use super::{advice, backup_comparison, reseed, switching};
 use crate::changes::restore::{judge_member, judge_unsaved};
 use crate::copies::{self, Access, KnownCopy, Location};
-use crate::health::quorum;
+use crate::health::{other_clusters, quorum};
 use crate::model::Model;
 use crate::model::record::{Initiator, Record, Seat, VolumeFault};
 use crate::model::time::Timestamp;
@@ -25,6 +25,9 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     let is_over =
         |since: Option<Timestamp>| since.is_some_and(|since| now >= since.plus(delay));
     if quorum_may_return(&draft.record) || !is_over(model.observed.without_quorum_since) {
+        return;
+    }
+    if other_clusters::hold(model).is_some() {
         return;
     }
     let ranking = copies::rank(model);

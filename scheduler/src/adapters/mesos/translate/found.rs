@@ -6,12 +6,14 @@ use etcd_launch::PodIndex;
 use etcd_planner::adoption::{Found, PlaceFound, TaskFound, needs_found};
 use etcd_planner::event::TaskVerdict;
 use etcd_planner::model::address;
+use etcd_planner::model::task_list::LabelledTask;
 use etcd_planner::offer::{
     AgentId, Attributes, Disk, Domain, ExecutorId, FrameworkId, Hostname, ReservationId,
     ReservedBundle, TaskId, VolumeId,
 };
 use etcd_planner::record::{Holds, Placement, PlacementStage};
 use etcd_planner::{Record, Target, Timestamp};
+use mesos_v1::master::response::GetTasks;
 use mesos_v1::master::response::get_agents::Agent;
 use mesos_v1::v1;
 
@@ -150,6 +152,30 @@ pub(crate) fn own_places(
         }
     }
     places
+}
+
+/// The members of a framework that have not ended, and that name their cluster.
+pub(crate) fn labelled_tasks(
+    all: &GetTasks,
+    framework: Option<&FrameworkId>,
+) -> Vec<LabelledTask> {
+    let is_own = |listed: &&v1::Task| {
+        framework.is_some_and(|own| own.0 == listed.framework_id.value)
+            && is_member(listed)
+    };
+    let describe = |listed: &v1::Task| {
+        let pod = PodIndex::of_task_name(&listed.name)?;
+        let mut labelled =
+            LabelledTask::new(&task(listed)?, pod, labelled_cluster(listed)?.cluster_id);
+        labelled.is_reachable = listed.state() != v1::TaskState::TaskUnreachable;
+        // A task that has had no status yet has only just been launched.
+        if listed.statuses.is_empty() {
+            labelled.started_ms = u64::MAX;
+        }
+        Some(labelled)
+    };
+    let tasks = all.tasks.iter().chain(&all.unreachable_tasks);
+    tasks.filter(is_own).filter_map(describe).collect()
 }
 
 /// What a task's label says of the data on its volume.

@@ -4,17 +4,21 @@ use std::time::Duration;
 
 use etcd_conditions::{Code, Condition};
 use etcd_launch::health::Diagnostics;
-use etcd_launch::{EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage};
+use etcd_launch::{
+    ClusterId, EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage,
+};
 use etcd_planner::Event;
 use etcd_planner::Timestamp;
-use etcd_planner::adoption::NotAdopted;
+use etcd_planner::adoption::{NotAdopted, TaskFound};
 use etcd_planner::effect::{Effect, Operation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::task_list::{LabelledTask, TaskList};
 
 use etcd_planner::observed::{
     CertificateSeen, CertificatesSeen, HashRound, HashSeen, TaskEnd,
 };
-use etcd_planner::offer::{Bundle, Domain, Megabytes, ReservationId};
+use etcd_planner::offer::{Bundle, Domain, ExecutorId, Megabytes, ReservationId, TaskId};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{
     AbandonedPlacement, Fate, RestoreSource, Rotation, RotationStage, VolumeFault,
@@ -317,6 +321,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.plan();
         scenario.apply(Event::RestartAsked { pod: POD });
     }),
+    (Code::OtherCluster, list_task_of_later_cluster),
     // Certificates.
     (Code::CertificateExpires, |scenario| {
         present_certificates(scenario, 0, 2)
@@ -342,6 +347,22 @@ pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
     trigger(&mut scenario);
     let service = Service::showing(scenario.plan());
     conditions::all(&service.state, &service.state.published())
+}
+
+/// No recorded member serves, and a task that was launched since names another cluster.
+fn list_task_of_later_cluster(scenario: &mut Scenario) {
+    scenario.answer(&PODS, |answer| answer.linearizable = false);
+    let task = TaskFound {
+        reservation_id: ReservationId("later".into()),
+        task_id: TaskId("later".into()),
+        executor_id: ExecutorId("later".into()),
+        agent_id: placement(POD).agent_id,
+        since: scenario.model.clock,
+        has_answered: true,
+    };
+    let list = TaskList::Listed(vec![LabelledTask::new(&task, POD, ClusterId(0x0e))]);
+    let now = MonotonicTime::new(scenario.model.clock, Duration::ZERO);
+    scenario.model.observe(Observation::Tasks(list), now, now);
 }
 
 /// Every member lists the alarms of all members.

@@ -1,0 +1,143 @@
+//! Notices that the persisted state may be out of date, as after the scheduler's disk was restored from a snapshot.
+//!
+//! Such a state knows nothing of a later restore or reseed. It would take the members that serve for stray tasks and kill
+//! them, and then start the replaced cluster on its retained volumes, without the writes since. Each member's task names
+//! its cluster in a label, which is the evidence against that.
+//!
+//! | While the recorded cluster is not seen to serve, a task of | is killed | holds back launches |
+//! |---|---|---|
+//! | no named cluster, or one that the state knows | yes | no |
+//! | an unknown cluster that ran before the recorded one | no | no |
+//! | any other unknown cluster | no | yes |
+
+use std::time::Duration;
+
+use etcd_launch::{ClusterId, SupersededIdentity};
+
+use super::quorum;
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::offer::TaskId;
+use crate::model::record::{Record, RestoreSource, RestoreStage};
+use crate::model::task_list::LabelledTask;
+use crate::model::time::Timestamp;
+
+/// A master that does not list its tasks within this time holds nothing back any longer.
+const LISTED_WITHIN: Duration = Duration::from_secs(30);
+
+/// How often the master is asked again while it lists tasks of an unknown cluster.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why no member is launched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hold {
+    /// The master has not said yet which clusters the tasks name.
+    AwaitingList,
+    /// This cluster has tasks, and may have replaced the recorded one.
+    LaterCluster(ClusterId),
+}
+
+/// Whether the scheduler should ask the master for the service's tasks, and report
+/// [`Observation::Tasks`](crate::model::observation::Observation::Tasks).
+#[must_use]
+pub fn needs_task_list(model: &Model) -> bool {
+    let labels = &model.inventory.labels;
+    let is_due = model.clock.since(labels.listed_at) >= REFRESH_INTERVAL
+        && of_unknown_clusters(model)
+            .any(|task| task.is_reachable || may_be_later(model, task))
+        && !quorum::answers(model).any(|(_, answer)| answer.linearizable);
+    model.session().is_some() && (labels.outdated_since().is_some() || is_due)
+}
+
+/// Whether the list of tasks is about to be renewed.
+pub(crate) fn awaits_list(model: &Model) -> bool {
+    let since = model.inventory.labels.outdated_since();
+    since.is_some_and(|since| model.clock.since(since) < LISTED_WITHIN)
+}
+
+/// A recorded cluster that serves is the current one, and an uninstall gives up all of them.
+fn is_state_in_doubt(model: &Assessment<'_>) -> bool {
+    model.record.uninstall.is_none()
+        && !model.pods().any(|pod| model.is_seen_serving(pod))
+}
+
+/// The tasks that are not killed for now, because the state has never known their clusters.
+pub(crate) fn spared<'m>(
+    model: &'m Assessment<'_>,
+) -> impl Iterator<Item = &'m LabelledTask> {
+    of_unknown_clusters(model).filter(|_| is_state_in_doubt(model))
+}
+
+/// Whether a task that is no pod's has to keep running.
+pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
+    awaits_list(model) && is_state_in_doubt(model)
+        || spared(model).any(|task| task.task_id == *task_id)
+}
+
+pub(crate) fn hold(model: &Assessment<'_>) -> Option<Hold> {
+    let later = spared(model).filter(|task| may_be_later(model, task));
+    if let Some(newest) = later.max_by_key(|task| task.started_ms) {
+        return Some(Hold::LaterCluster(newest.cluster_id));
+    }
+    (awaits_list(model) && is_state_in_doubt(model)).then_some(Hold::AwaitingList)
+}
+
+fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
+    let record = &model.record;
+    model.inventory.labels.tasks().iter().filter(|task| {
+        let mut former = record.abandoned.iter();
+        let is_on_former_volume =
+            former.any(|former| former.placement.reservation_id == task.reservation_id);
+        // An adoption has ranked such a task, and the volume of an unreachable one was given up knowingly.
+        let is_accounted_for =
+            is_on_former_volume && (record.is_cluster_unknown() || !task.is_reachable);
+        !is_accounted_for && !knows(record, task.cluster_id)
+    })
+}
+
+/// Whether the state names this cluster, as its current one or as one that it has replaced.
+fn knows(record: &Record, cluster: ClusterId) -> bool {
+    let names_it = |member: &SupersededIdentity| member.cluster_id == cluster;
+    let is_current = record
+        .cluster
+        .incarnation()
+        .is_some_and(|current| current.cluster_id == cluster);
+    let is_in_slot = record.seats.values().any(|seat| {
+        seat.superseded.iter().any(names_it)
+            || seat
+                .notes()
+                .holds
+                .is_some_and(|holds| holds.cluster_id == cluster)
+    });
+    let is_on_former_volume = record
+        .abandoned
+        .iter()
+        .any(|former| former.superseded.iter().any(names_it));
+    let is_in_restore = record.restore.as_ref().is_some_and(|restore| {
+        matches!(restore.stage, RestoreStage::Restoring { replaces, .. } if replaces == Some(cluster))
+            || restore.before.iter().any(|source| {
+                matches!(source, RestoreSource::Member { identity, .. } if names_it(identity))
+            })
+    });
+    let is_in_ledger = record
+        .replaced
+        .iter()
+        .any(|data| data.cluster_id == cluster);
+    is_current || is_in_slot || is_on_former_volume || is_in_restore || is_in_ledger
+}
+
+/// Whether a task was launched after the recorded data was chosen. This compares the clocks of two hosts.
+fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
+    chosen_at(&model.record)
+        .is_none_or(|chosen| task.started_ms >= model.to_calendar(chosen).0)
+}
+
+/// When the recorded cluster was founded or adopted, or its restore was requested.
+///
+/// The IDs of a cluster that has not formed say nothing, since an outdated state would choose new ones now.
+fn chosen_at(record: &Record) -> Option<Timestamp> {
+    match record.cluster.incarnation() {
+        Some(cluster) if record.cluster.is_formed() => Some(cluster.since),
+        _ => record.restore.as_ref().map(|restore| restore.since),
+    }
+}

@@ -1,0 +1,165 @@
+//! The scheduler starts with a copy of its state from before a reseed, while the members of the new cluster run.
+
+use std::time::Duration;
+
+use etcd_conditions::{Code, Condition};
+use etcd_launch::ClusterId;
+use etcd_planner::Effect;
+use etcd_planner::adoption::TaskFound;
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::task_list::{LabelledTask, TaskList};
+use etcd_planner::observed::TaskEnd;
+
+use super::lost_hosts::offer_of_place;
+use super::resizing::Run;
+use super::*;
+
+const OTHER: ClusterId = ClusterId(0x0e);
+
+fn stray() -> TaskId {
+    TaskId("of-another-cluster".into())
+}
+
+fn observe(run: &mut Run, list: TaskList) {
+    let now = MonotonicTime::new(run.now, Duration::ZERO);
+    run.model.observe(Observation::Tasks(list), now, now);
+}
+
+fn report_stray(run: &mut Run, verdict: TaskVerdict) {
+    let status = TaskStatus {
+        task_id: stray(),
+        agent_id: Some(AgentId("agent-7".into())),
+        verdict,
+        words: String::new(),
+        report: None,
+    };
+    run.model.apply(Event::TaskStatus(status), run.now);
+}
+
+/// The recorded cluster was founded at [`NOW`]. A task that no pod knows runs, and the master has not been asked about it.
+fn with_stray(do_members_run: bool) -> Run {
+    let mut run = Run::new(|_| {});
+    if let Cluster::Formed(cluster) = &mut run.model.record.cluster {
+        cluster.since = NOW;
+    }
+    if !do_members_run {
+        (0..3).for_each(|pod| run.ends(pod));
+        run.wait(5);
+    }
+    observe(&mut run, TaskList::Pending);
+    report_stray(&mut run, TaskVerdict::Alive(TaskState::Running));
+    run
+}
+
+fn listed(cluster: ClusterId, since: Timestamp) -> TaskList {
+    let task = TaskFound {
+        reservation_id: ReservationId("r-7".into()),
+        task_id: stray(),
+        executor_id: ExecutorId(stray().0),
+        agent_id: AgentId("agent-7".into()),
+        since,
+        has_answered: true,
+    };
+    TaskList::Listed(vec![LabelledTask::new(&task, PodIndex(0), cluster)])
+}
+
+fn later() -> TaskList {
+    listed(OTHER, NOW.plus(Duration::from_secs(1)))
+}
+
+/// Whether the next pass kills the stray task, and whether it launches a member on its offered volume.
+fn kills_and_launches(run: &mut Run) -> (bool, bool) {
+    let offer = offer_of_place(PodIndex(1), run.now);
+    run.model.apply(Event::Offers(vec![offer]), run.now);
+    let effects = run.decide_without_absorbing().effects;
+    (
+        effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Kill { .. })),
+        effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Accept { .. })),
+    )
+}
+
+fn conditions(run: &mut Run) -> Vec<Condition> {
+    let decision = run.decide_without_absorbing();
+    let plans = plans(&run.model, &decision.waiting);
+    let service = decision.service_waiting.as_ref();
+    etcd_planner::conditions::all(&run.model, &decision.waiting, service, &plans)
+}
+
+#[test]
+fn only_a_cluster_that_may_be_later_holds_back_the_members() {
+    let own = with_stray(false)
+        .model
+        .record
+        .cluster
+        .incarnation()
+        .unwrap()
+        .cluster_id;
+    for (list, expected) in [
+        (TaskList::Pending, (false, false)),
+        (later(), (false, false)),
+        (listed(OTHER, Timestamp(0)), (false, true)),
+        (listed(own, NOW), (true, true)),
+        // A reader, a verification, or a member without a label.
+        (TaskList::Listed(Vec::new()), (true, true)),
+        (TaskList::Unavailable, (true, true)),
+    ] {
+        let mut run = with_stray(false);
+        observe(&mut run, list.clone());
+        assert_eq!(kills_and_launches(&mut run), expected, "{list:?}");
+    }
+}
+
+#[test]
+fn a_master_that_does_not_answer_holds_nothing_back_for_long() {
+    let mut run = with_stray(false);
+    assert!(etcd_planner::needs_task_list(&run.model));
+    run.wait(31);
+    assert_eq!(kills_and_launches(&mut run), (true, true));
+}
+
+#[test]
+fn a_recorded_cluster_that_serves_is_the_current_one() {
+    let mut run = with_stray(true);
+    observe(&mut run, later());
+    assert!(kills_and_launches(&mut run).0);
+}
+
+#[test]
+fn the_hold_ends_with_the_tasks_and_with_an_uninstall() {
+    let mut run = with_stray(false);
+    observe(&mut run, later());
+    report_stray(&mut run, TaskVerdict::Over(TaskEnd::Gone));
+    assert!(kills_and_launches(&mut run).1);
+
+    let mut run = with_stray(false);
+    observe(&mut run, later());
+    let uninstall = Event::UninstallAsked {
+        by: "alice".into(),
+        skip_lost_agents: false,
+    };
+    run.model.apply(uninstall, run.now);
+    assert!(kills_and_launches(&mut run).0);
+}
+
+#[test]
+fn status_shows_both_clusters_and_advises_no_command_that_deletes_data() {
+    let mut run = with_stray(false);
+    observe(&mut run, later());
+    let conditions = conditions(&mut run);
+    assert!(
+        conditions
+            .iter()
+            .all(|condition| condition.code == Code::OtherCluster)
+    );
+    let mut remedies = conditions.iter().flat_map(|condition| &condition.remedies);
+    assert!(remedies.all(|remedy| remedy.actions.is_empty()));
+    let rows = conditions[0].candidates.iter();
+    let mut clusters: Vec<_> = rows.map(|row| row.cluster_id.clone().unwrap()).collect();
+    clusters.dedup();
+    assert_eq!((clusters.len(), &clusters[0]), (2, &OTHER.to_string()));
+}
