@@ -225,7 +225,12 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
     let Some((reader, contents)) =
         reader.and_then(|reader| Some((reader, reader.contents()?)))
     else {
-        return vec![unknown(Location::InPlace(volume), access)];
+        let label = label_on(model, &volume.reservation);
+        let copy = unknown(Location::InPlace(volume), access);
+        return vec![match label {
+            Some(holds) => with_holds(copy, holds),
+            None => copy,
+        }];
     };
 
     let mut copies: Vec<KnownCopy> = contents
@@ -250,6 +255,20 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
         copies.push(with_holds(copy, holds));
     }
     copies
+}
+
+/// What the task on a volume says in its label, while the record does not know the cluster. Only a slot has notes.
+fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
+    if !model.record.is_cluster_unknown() {
+        return None;
+    }
+    let mut tasks = model.inventory.labels.tasks().iter();
+    let task = tasks.find(|task| task.reservation_id == *volume)?;
+    Some(Holds {
+        cluster_id: task.cluster_id,
+        started_ms: task.started_ms,
+        members: None,
+    })
 }
 
 fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> Access {

@@ -17,6 +17,7 @@ use etcd_planner::effect::Operation;
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::retained::VolumeBackup;
+use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::observed::{NewestBackup, TaskEnd, TaskState};
 use etcd_planner::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
 use etcd_planner::plans::plans;
@@ -151,6 +152,14 @@ impl Hosts {
         run.model.record = adopt_remaining(&found, target, run.now).unwrap();
         run.model.observed.seats.clear();
         let mut adopted = Hosts::beside(run, numbered().collect());
+        let labelled = known().filter(|(_, host)| !host.is_up && host.has_label);
+        let labelled = labelled.map(|(agent, host)| {
+            let (pod, cluster) = (PodIndex(host.pod), ClusterId(host.cluster));
+            let mut task = LabelledTask::new(&task((agent, host)), pod, cluster);
+            task.is_reachable = false;
+            task
+        });
+        let labelled = TaskList::Listed(labelled.collect());
         for task in found.tasks {
             adopted.send_status(
                 task.task_id,
@@ -158,6 +167,7 @@ impl Hosts {
                 None,
             );
         }
+        adopted.observe(Observation::Tasks(labelled));
         adopted.pass(90);
         adopted
     }

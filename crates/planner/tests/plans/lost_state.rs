@@ -320,3 +320,16 @@ fn a_volume_that_the_adoption_may_still_start_is_not_exported() {
     let refusal = retained::save(&mut hosts.run.model, PodIndex(1)).unwrap_err();
     assert!(matches!(refusal, SaveError::MayStillStart(_)), "{refusal}");
 }
+
+/// Only one dead host of a pod gets its slot, and with that a note of its task's label.
+#[test]
+fn the_label_of_each_task_counts_if_a_pod_was_replaced_twice() {
+    let dead = |started_ms| Host {
+        has_label: true,
+        started_ms,
+        ..Host::new(1, NEW, 10).off()
+    };
+    let intact = |pod| Host::new(pod, NEW, 30);
+    let hosts = Hosts::adopted(&[intact(0), intact(1), dead(1_500), dead(1_800)]);
+    assert_eq!(started(&hosts), [0, 1]);
+}

@@ -9,7 +9,7 @@ use super::transition::{self, Input};
 use super::{readers, slots};
 use crate::copies::{self, Access, Ranking, Volume};
 use crate::floor::stopping;
-use crate::health::quorum;
+use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Availability;
 use crate::model::observed::TaskState;
@@ -206,6 +206,7 @@ fn start_pod(
 /// Whether a task is on its way to report the volume in this slot.
 fn is_being_read(draft: &Draft<'_>, seat: &Seat) -> bool {
     seat.runs()
+        && !quorum_loss::is_host_away(draft.model, seat.name())
         && draft
             .model
             .phase(seat.name())

@@ -12,7 +12,7 @@ use etcd_launch::{ClusterId, PodIndex};
 
 use super::transition;
 use crate::copies::{self, Access, KnownCopy, Ranking, Volume};
-use crate::health::quorum;
+use crate::health::{other_clusters, quorum};
 use crate::model::Model;
 use crate::model::inventory::StoredBackups;
 use crate::model::offer::ReservationId;
@@ -66,7 +66,9 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
             || copy.access == Access::Readable && copy.cluster.is_none()
     };
     let lacks_backups = model.inventory.backups == StoredBackups::Pending;
-    if may_wait && (lacks_backups || ranking.iter().any(is_pending)) {
+    if other_clusters::awaits_list(model)
+        || may_wait && (lacks_backups || ranking.iter().any(is_pending))
+    {
         return Selection::Pending;
     }
 
