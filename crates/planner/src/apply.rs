@@ -529,6 +529,9 @@ impl Model {
     fn note_issued(&mut self, id: EffectId, effect: &Effect, now: Timestamp) {
         retries::record_issued(self, effect);
         readers::record_issued(self, effect);
+        if let Effect::Release { placement, .. } = effect {
+            restore::retained::record_destruction(self, &placement.reservation_id);
+        }
         match effect {
             Effect::Accept { offer_id, .. } | Effect::Release { offer_id, .. } => {
                 self.observed.offers.remove(offer_id);

@@ -54,7 +54,7 @@ pub enum VolumeState {
     Saved(Vec<VolumeBackup>),
     /// A save was requested, and the data is in no usable backup.
     Failed(Failure),
-    /// The volume will be deleted without a backup.
+    /// The volume is being deleted, or will be without a backup.
     Released,
 }
 
@@ -95,6 +95,8 @@ pub(crate) enum Input<'a> {
     BackupsChecked(&'a BackupChecks),
     /// An operator gives up the volume. A save in progress ends first.
     Released,
+    /// Mesos has been told to delete the volume.
+    Destroyed,
     /// A restore has replaced a cluster whose data the volume may have after all.
     Doubted,
 }
@@ -105,6 +107,7 @@ impl VolumeState {
         match (self, input) {
             (Unread | Empty | Failed(_), Input::Requested) => Reading,
             (Unread | Failed(_), Input::Released) => Released,
+            (Empty | Saved(_), Input::Destroyed) => Released,
             (Empty | Released, Input::Doubted) => Unread,
 
             (Reading, Input::Listed([])) => Empty,

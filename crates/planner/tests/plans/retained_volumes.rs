@@ -175,6 +175,16 @@ fn a_release_that_counted_on_a_backup_ends_with_that_backup() {
 }
 
 #[test]
+fn a_deleted_volume_does_not_return_when_its_backup_is_lost() {
+    let mut hosts = saved();
+    release(&mut hosts);
+    hosts.pass(2);
+    assert_eq!(hosts.destroyed, [5].into());
+    check_backup(&mut hosts, Err("it was deleted"));
+    assert_eq!(state(&hosts), VolumeState::Released);
+}
+
+#[test]
 fn the_next_scheduler_calls_a_volume_saved_once_it_has_found_the_backup() {
     let mut hosts = restart_scheduler(&saved());
     assert!(state(&hosts).is_in_progress() && hosts.exported.is_empty());

@@ -188,6 +188,11 @@ pub(crate) fn release(model: &mut Model, volume: &ReservationId) {
     }
 }
 
+/// Notes that Mesos was told to delete a volume. It cannot be read or kept any more, whatever happens to its backup.
+pub(crate) fn record_destruction(model: &mut Model, volume: &ReservationId) {
+    step(model, volume, Input::Destroyed);
+}
+
 /// Takes in what a reader has found on a volume.
 pub(crate) fn record_contents(
     model: &mut Model,

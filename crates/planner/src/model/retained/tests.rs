@@ -71,6 +71,7 @@ fn every_state_with_every_input() {
         Input::BackupsChecked(&lost),
         Input::Released,
         Input::Doubted,
+        Input::Destroyed,
     ];
     let saved = VolumeState::Saved(vec![backup("b")]);
     let resumed = VolumeState::Saving(Saving {
@@ -80,19 +81,25 @@ fn every_state_with_every_input() {
     let deleted = saved.clone().next(Input::BackupsChecked(&lost));
     // A dot means that the state keeps its name.
     for (state, expected) in [
-        (VolumeState::Unread, "reading . . . . . . . . released ."),
-        (VolumeState::Reading, ". empty saving . . . failed . . . ."),
-        (VolumeState::Empty, "reading . . . . . . . . . unread"),
-        (exporting(&[1]), ". . . . saved . failed . . . ."),
-        (exporting(&[1, 2]), ". . . . . . failed . . . ."),
-        (resumed, ". . . . . . . saved failed . ."),
-        (saved, ". . . . . . . . failed . ."),
+        (VolumeState::Unread, "reading . . . . . . . . released . ."),
+        (
+            VolumeState::Reading,
+            ". empty saving . . . failed . . . . .",
+        ),
+        (
+            VolumeState::Empty,
+            "reading . . . . . . . . . unread released",
+        ),
+        (exporting(&[1]), ". . . . saved . failed . . . . ."),
+        (exporting(&[1, 2]), ". . . . . . failed . . . . ."),
+        (resumed, ". . . . . . . saved failed . . ."),
+        (saved, ". . . . . . . . failed . . released"),
         (
             VolumeState::failed("refused"),
-            "reading . . . . . . . . released .",
+            "reading . . . . . . . . released . .",
         ),
-        (deleted, "reading . . . . . . saved . released ."),
-        (VolumeState::Released, ". . . . . . . . . . unread"),
+        (deleted, "reading . . . . . . saved . released . ."),
+        (VolumeState::Released, ". . . . . . . . . . unread ."),
     ] {
         let outcomes =
             inputs
