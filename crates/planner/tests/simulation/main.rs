@@ -801,7 +801,33 @@ fn a_disturbed_view_costs_no_member() {
     });
 }
 
-/// After up to two restores, reseeds or shrinks, the state store or hosts are lost at any moment.
+/// Shrinks, replacements and restores leave volumes behind. They are saved while readers, exports and uploads fail,
+/// retention runs, and somebody deletes backups.
+#[test]
+fn retained_volumes_are_saved() {
+    let results = std::cell::RefCell::new(std::collections::BTreeSet::new());
+    let count = seeds(40);
+    check_seeds("retained_volumes_are_saved", count, |seed| {
+        let faults = Faults {
+            saves: 12,
+            changes: 40,
+            replacements: 60,
+            deaths: by_seed(seed / 2, &[0, 1]),
+            restores: by_seed(seed / 4, &[0, 0, 100]),
+            ..at_times(seed, faults(300, 60, 30))
+        };
+        explained(seed, World::new(seed, service(5, 2), faults), |world| {
+            let ending = run_world(world, 300);
+            results.borrow_mut().extend(world.save_results());
+            ending
+        })
+    });
+    if count >= 40 && !tracing() {
+        assert_eq!(results.into_inner(), ["empty", "failed", "saved"].into());
+    }
+}
+
+/// After up to three restores, reseeds, replacements or shrinks, the state store or hosts are lost at any moment.
 #[test]
 fn a_service_with_a_past_recovers() {
     check_seeds("a_service_with_a_past_recovers", seeds(300), |seed| {

@@ -65,10 +65,13 @@ mod refusals;
 mod refused_operations;
 mod restores;
 mod rollouts;
+mod saves;
+mod self_start;
 mod shut_out;
 mod sources;
 mod status;
 mod symptoms;
+mod task_list;
 mod updates;
 mod wishes;
 mod year;
@@ -206,6 +209,8 @@ pub(crate) struct Faults {
     pub(crate) restarts: u64,
     /// An operator restores a backup, or stops a restore, once in so many ticks; 0 for never.
     pub(crate) restores: u64,
+    /// An operator has a pod's retained volumes saved, once in so many ticks; 0 for never.
+    pub(crate) saves: u64,
     /// An operator wants databases defragmented, once in so many ticks; 0 for never.
     pub(crate) maintenance: u64,
     /// An operator changes the resources of members, once in so many ticks; 0 for never.
@@ -254,6 +259,7 @@ impl Faults {
         changes: 0,
         restarts: 0,
         restores: 0,
+        saves: 0,
         maintenance: 0,
         resizes: 0,
         etcds: 0,
@@ -288,6 +294,8 @@ pub(crate) struct World {
     tasks: BTreeMap<TaskId, Task>,
     pub(crate) etcd: Etcd,
     connected: bool,
+    /// Whether the scheduler has restarted, and not taken a turn yet.
+    is_scheduler_new: bool,
     masters_off_until: u64,
     /// Mesos has removed the framework.
     torn_down: bool,
@@ -317,6 +325,7 @@ pub(crate) struct World {
     operator: operator::Operator,
     shut_out: shut_out::ShutOut,
     restores: restores::Restores,
+    saves: saves::Saves,
     hidden: hidden_faults::HiddenFaults,
     reader: status::Reader,
     permanent: permanent_faults::PermanentFaults,
@@ -575,6 +584,7 @@ impl World {
             tasks: BTreeMap::new(),
             etcd: Etcd::default(),
             connected: false,
+            is_scheduler_new: false,
             masters_off_until: 0,
             torn_down: false,
             frameworks: 0,
@@ -594,6 +604,7 @@ impl World {
             operator: operator::Operator::default(),
             shut_out,
             restores: restores::Restores::default(),
+            saves: saves::Saves::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::Reader::default(),
             permanent: permanent_faults::PermanentFaults::default(),
@@ -700,6 +711,7 @@ impl World {
         self.tell_results();
         self.take_backups();
         self.list_backups();
+        self.saves_step();
         if self.faulty()
             && self.faults.restores > 0
             && self.chance.once_in(self.faults.restores)
@@ -716,6 +728,7 @@ impl World {
         }
         self.scheduler_step()?;
         self.check_trials()?;
+        self.check_saves()?;
         self.track_symptoms();
         self.check_faults()?;
         self.check_status()
@@ -746,6 +759,7 @@ impl World {
                 return Ok(());
             }
             (self.taken_statuses, self.taken_command) = self.take_in_events();
+            self.list_tasks();
             let turn = self.next_turn();
             match at_once(cycle::carry_out(self, &turn)) {
                 Err(Stop::Broken(why)) => return Err(why),
@@ -840,17 +854,24 @@ impl World {
     pub(crate) fn crash(&mut self) {
         self.note(|| "scheduler crashes".into());
         self.forget_unstored_reports();
+        self.start_scheduler();
+        self.delayed.clear();
+        for agent in &mut self.agents {
+            agent.offered = None;
+        }
+    }
+
+    /// A new process takes the place of the scheduler.
+    fn start_scheduler(&mut self) {
         self.model = Model::new(
             self.model.target_id.clone(),
             self.model.target.clone(),
             self.stored.clone(),
         );
+        self.is_scheduler_new = true;
+        self.resume_saves();
         self.inbox.clear();
         self.later.clear();
-        self.delayed.clear();
         self.connected = false;
-        for agent in &mut self.agents {
-            agent.offered = None;
-        }
     }
 }

@@ -57,15 +57,7 @@ impl World {
         false
     }
 
-    /// `backup create --retained`. Returns whether it is accepted.
-    pub(super) fn save_volumes(&mut self, pod: PodIndex) -> bool {
-        if let Some(digest) = &mut self.digest {
-            digest.add_command();
-        }
-        retained::save(&mut self.model, pod).is_ok()
-    }
-
-    fn agent_at(&self, host: &str) -> Option<usize> {
+    pub(super) fn agent_at(&self, host: &str) -> Option<usize> {
         self.agents
             .iter()
             .position(|agent| agent.host == host || agent.id.0 == host)
@@ -192,6 +184,15 @@ impl World {
                     == Some(VolumeFault::Missing) =>
             {
                 self.has_wal(pod.0)
+            }
+            Action::SaveVolume { pod } => {
+                let volumes = retained::volumes(&self.model).into_iter();
+                let mut named =
+                    volumes.filter(|volume| volume.pod == pod.0 && volume.host.0 == host);
+                named.all(|volume| {
+                    let held = self.agents[agent].reserved.get(&volume.reservation_id);
+                    held.is_some_and(|held| !held.volumes.is_empty())
+                })
             }
             _ => true,
         })

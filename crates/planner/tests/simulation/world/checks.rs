@@ -187,6 +187,7 @@ impl World {
             && !record.restore.as_ref().is_some_and(Restore::is_under_way)
             && nobody_else
             && self.are_volumes_tidy()
+            && !self.is_saving()
             && !self.is_stalled()
             && !self.has_hidden_fault()
             && (0..self.model.target.members).map(PodIndex).all(|index| {

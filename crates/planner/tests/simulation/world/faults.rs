@@ -35,6 +35,7 @@ impl World {
     /// A host that was off returns, without its tasks.
     pub(super) fn power_on(&mut self, number: usize) {
         self.note(|| format!("agent-{number} returns"));
+        self.lineage.given_up.remove(&number);
         self.lineage.switched_at.insert(number, self.tick);
         let agent = &mut self.agents[number];
         (agent.is_dead, agent.down_until) = (false, self.tick);
@@ -114,14 +115,7 @@ impl World {
             // The scheduler is killed at rest.
             6 => {
                 self.faults.crash = self.faults.crash.max(1);
-                self.model = Model::new(
-                    self.model.target_id.clone(),
-                    self.model.target.clone(),
-                    self.stored.clone(),
-                );
-                self.inbox.clear();
-                self.later.clear();
-                self.connected = false;
+                self.start_scheduler();
             }
             // An operator gives the agent up. After a power cut, Mesos may know it by another id.
             7 if self.faults.losses > 0 && !self.obeys => {

@@ -8,7 +8,7 @@ use etcd_conditions::Action;
 use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId};
 use etcd_planner::conditions::command_for;
 use etcd_planner::offer::ReservationId;
-use etcd_planner::record::{Membership, PlacementStage, Record, RestoreSource};
+use etcd_planner::record::{Membership, Record, RestoreSource};
 
 use super::{Agent, World};
 use crate::etcd::Wal;
@@ -30,6 +30,15 @@ pub(super) struct Lineage {
     started_in_doubt: BTreeMap<ClusterId, String>,
     /// The set-aside WALs that the scheduler has been told of.
     pub(super) reported: BTreeMap<MemberId, LogPosition>,
+    /// The hosts that the operator has fenced or declared gone, until they return.
+    pub(super) given_up: BTreeSet<usize>,
+    /// Whether the operator has ordered a restore or reseed, whose cluster has not served yet.
+    pub(super) is_replacement_ordered: bool,
+    pub(super) is_state_lost: bool,
+    /// Whether the scheduler runs with an older copy of its state.
+    pub(super) is_state_outdated: bool,
+    /// Since when the newest cluster could have started by itself.
+    pub(super) startable_since: Option<u64>,
     /// How often the operator has typed each command.
     followed: BTreeMap<String, u32>,
 }
@@ -62,6 +71,7 @@ impl World {
                 // One that was started without any evidence against it is the newest from now on.
                 self.lineage.clusters.retain(|known| known != id);
                 self.lineage.clusters.push(*id);
+                self.lineage.is_replacement_ordered = false;
             }
         }
         Ok(())
@@ -100,8 +110,9 @@ impl World {
         let is_later = |other: ClusterId| self.lineage.is_later(other, cluster);
         for (id, task) in &self.tasks {
             let is_same_pod = task.spec.pod.successor() == launched.pod.successor();
+            let is_given_up = self.lineage.given_up.contains(&task.agent);
             if is_later(task.spec.identity.cluster_id)
-                && (task.label.is_some() || is_same_pod)
+                && (task.label.is_some() || is_same_pod && !is_given_up)
             {
                 return Some(format!("Mesos lists task {id}"));
             }
@@ -124,7 +135,7 @@ impl World {
         switched_at.is_none_or(|at| self.tick >= at + NOTICED_AFTER)
     }
 
-    fn is_noticed_up(&self, agent: usize) -> bool {
+    pub(super) fn is_noticed_up(&self, agent: usize) -> bool {
         !self.agents[agent].is_dead && self.has_settled(agent)
     }
 
@@ -149,6 +160,15 @@ impl World {
             && let Some(newer) = self.newer_than(chosen)
         {
             self.broken = Some(format!("{action} leads to {chosen:?}, but {newer}"));
+        }
+        match action {
+            Action::AgentGone { host } => {
+                self.lineage.given_up.extend(self.agent_at(host))
+            }
+            Action::Reseed { .. } | Action::Restore { .. } => {
+                self.lineage.is_replacement_ordered = true;
+            }
+            _ => {}
         }
     }
 
@@ -206,9 +226,9 @@ impl World {
         };
         for (number, agent) in self.agents.iter().enumerate() {
             let counts = if agent.is_dead {
-                is_awaited(&self.stored, agent)
+                self.is_awaited(number)
             } else {
-                self.has_settled(number) && !self.is_declared_gone(agent)
+                self.has_settled(number)
             };
             let mut all = wals(agent, true);
             if counts
@@ -223,15 +243,20 @@ impl World {
         Some(format!("the backup of {other} is newer"))
     }
 
-    fn is_declared_gone(&self, agent: &Agent) -> bool {
-        let placements = self
-            .stored
-            .seats
-            .values()
-            .filter_map(|seat| seat.placement.as_ref());
-        placements
-            .filter(|placement| placement.agent_id == agent.id)
-            .any(|placement| placement.notes.host_gone)
+    /// Whether a scheduler can know of a voter's volume on this dead host, and no operator has given it up.
+    fn is_awaited(&self, agent: usize) -> bool {
+        let is_voter = |wal: &Wal| {
+            let cluster = self.etcd.clusters.get(&wal.identity.cluster_id);
+            let member =
+                cluster.and_then(|cluster| cluster.members.get(&wal.identity.member_id));
+            member.is_some_and(|member| !member.is_learner)
+        };
+        // Without its state, the scheduler has only the master's list.
+        let is_known = !self.lineage.is_state_lost
+            || self.tasks.values().any(|task| task.agent == agent);
+        is_known
+            && !self.lineage.given_up.contains(&agent)
+            && wals(&self.agents[agent], true).any(is_voter)
     }
 
     /// A scheduler that crashes loses the reports that it has not stored.
@@ -298,25 +323,5 @@ pub(super) fn wals(agent: &Agent, with_set_aside: bool) -> impl Iterator<Item = 
         disk.wal
             .iter()
             .chain(disk.kept.iter().filter(move |_| with_set_aside))
-    })
-}
-
-/// Whether the scheduler knows of a volume on this host that may be the newest, and no operator has given it up.
-fn is_awaited(record: &Record, agent: &Agent) -> bool {
-    let members = record
-        .seats
-        .values()
-        .filter(|seat| seat.membership.has_vote());
-    let in_slots = members.filter_map(|seat| seat.placement.as_ref());
-    // With its state, the scheduler knows that former volumes were fenced or outvoted.
-    let former = record
-        .abandoned
-        .iter()
-        .filter(|_| record.is_cluster_unknown());
-    let mut placements = in_slots.chain(former.map(|former| &former.placement));
-    placements.any(|placement| {
-        placement.agent_id == agent.id
-            && !placement.notes.host_gone
-            && placement.stage != PlacementStage::GivenUp
     })
 }

@@ -160,7 +160,23 @@ impl World {
                 })
             });
         }
-        let tasks = members().map(|(id, task)| TaskFound {
+        let answers = self.tasks.values();
+        let answers = answers.filter_map(|task| self.answer_of(&task.spec.identity));
+        Found {
+            framework_id: self.framework_id(),
+            reserved_as: (self.frameworks > 0).then(|| FrameworkId("f0".into())),
+            framework_user: USER.into(),
+            places,
+            tasks: self.member_tasks(),
+            answers: answers.collect(),
+        }
+    }
+
+    /// The tasks that the master lists, but for readers.
+    pub(super) fn member_tasks(&self) -> Vec<TaskFound> {
+        let tasks = self.tasks.iter();
+        let members = tasks.filter(|(_, task)| !task.spec.generation.is_reader());
+        let found = members.map(|(id, task)| TaskFound {
             reservation_id: task.placement.reservation_id.clone(),
             task_id: id.clone(),
             executor_id: ExecutorId(format!("of-{id}")),
@@ -172,16 +188,7 @@ impl World {
                 _ => true,
             },
         });
-        let answers = self.tasks.values();
-        let answers = answers.filter_map(|task| self.answer_of(&task.spec.identity));
-        Found {
-            framework_id: self.framework_id(),
-            reserved_as: (self.frameworks > 0).then(|| FrameworkId("f0".into())),
-            framework_user: USER.into(),
-            places,
-            tasks: tasks.collect(),
-            answers: answers.collect(),
-        }
+        found.collect()
     }
 
     fn place_found(&self, agent: &Agent, held: &Reserved) -> PlaceFound {

@@ -1,14 +1,15 @@
 //! A service with a past loses its state store, any of its hosts, or both. The operator follows only the remedies.
 //!
-//! Earlier restores, reseeds and shrinks leave volumes behind that nobody has released. The loss comes at rest, or at
-//! any moment of the last operation. The hosts then return in any order, or never.
+//! Earlier restores, reseeds, replacements and shrinks leave volumes behind that nobody has released, and tasks on hosts
+//! that never return. The loss comes at rest, at any moment of the last operation, or after the scheduler has run with
+//! an older copy of its state. The hosts then return in any order, or never.
 
 use etcd_launch::PodIndex;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::quorum;
-use etcd_planner::record::Cluster;
+use etcd_planner::record::{Cluster, HowToReplace};
 
 use super::World;
 
@@ -25,6 +26,8 @@ enum Operation {
     Restore(usize),
     Reseed,
     Shrink,
+    /// Of a pod whose host has died.
+    Replace,
     /// A restore that the operator stops once its members start.
     Rollback,
 }
@@ -38,19 +41,35 @@ impl World {
         self.reader.waits_until = u64::MAX;
         self.run_until(DONE_WITHIN, |world| world.has_all_voters())?;
 
-        for _ in 0..self.chance.below(3) {
+        let (mut older_state, mut never_return) = (None, Vec::new());
+        for _ in 0..self.chance.below(4) {
             let operation = self.pick_operation();
+            let copy = self.stored.clone();
             let fenced = self.begin_operation(operation)?;
             self.finish(operation)?;
+            match operation {
+                Operation::Restore(_) | Operation::Reseed => older_state = Some(copy),
+                // The options are not a part of the copy.
+                Operation::Shrink => older_state = None,
+                Operation::Replace | Operation::Rollback => {}
+            }
             for agent in fenced {
-                if !self.chance.once_in(4) {
+                if operation == Operation::Replace && self.chance.once_in(2) {
+                    never_return.push(agent);
+                } else if !self.chance.once_in(4) {
                     self.power_on(agent);
                 }
             }
             self.pass(NOTICED_WITHIN)?;
         }
-        let mut last = None;
-        if self.chance.once_in(2) {
+
+        // Only labels can show that a state is out of date.
+        let older_state =
+            older_state.filter(|_| self.labels_tasks && self.chance.once_in(3));
+        let (is_outdated, mut last) = (older_state.is_some(), None);
+        if let Some(copy) = older_state {
+            self.run_with_older_state(copy)?;
+        } else if self.chance.once_in(2) {
             let operation = self.pick_operation();
             self.begin_operation(operation)?;
             for _ in 0..self.chance.below(OPERATION_TAKES) {
@@ -59,8 +78,9 @@ impl World {
             last = Some(operation);
         }
 
-        let returns = self.lose_hosts();
-        if !self.chance.once_in(4) {
+        let mut returns = self.lose_hosts();
+        returns.retain(|(_, agent)| !never_return.contains(agent));
+        if is_outdated || !self.chance.once_in(4) {
             if !self.lose_the_state() {
                 return Ok(());
             }
@@ -72,7 +92,8 @@ impl World {
     fn pick_operation(&mut self) -> Operation {
         let members = self.model.target.members;
         let tolerated = usize::from(members / 2);
-        match self.chance.below(5) {
+        match self.chance.below(8) {
+            5.. => Operation::Replace,
             0 | 1 if members > 3 => Operation::Shrink,
             0 => Operation::Restore(self.pick(tolerated as u64 + 2)),
             1 => Operation::Restore(tolerated + 1),
@@ -88,6 +109,7 @@ impl World {
         let off = match operation {
             Operation::Restore(fenced) => fenced,
             Operation::Reseed => quorum::majority(members.into()),
+            Operation::Replace => 1,
             Operation::Shrink | Operation::Rollback => 0,
         };
         let mut pods: Vec<PodIndex> = (0..members).map(PodIndex).collect();
@@ -104,7 +126,20 @@ impl World {
         }
         self.pass(NOTICED_WITHIN)?;
 
+        if operation == Operation::Replace {
+            // That gives up the volume and no write, since the other members have all of them.
+            let volume = self.stored.reservation_of(fenced[0]).cloned();
+            self.restores.warned.extend(volume);
+        } else if operation != Operation::Shrink {
+            self.lineage.given_up.extend(&hosts);
+            self.lineage.is_replacement_ordered = true;
+        }
         let command = match operation {
+            Operation::Replace => Command::ReplacePod {
+                pod: fenced[0],
+                how: HowToReplace::default(),
+                dry_run: false,
+            },
             Operation::Restore(_) | Operation::Rollback => Command::Restore {
                 backup: "1".into(),
                 deletes_old: false,
@@ -230,6 +265,9 @@ impl World {
         self.faults.lost_records = 1;
         self.faults.teardowns = self.chance.once_in(4);
         self.lose_the_record();
+        (self.lineage.is_state_lost, self.lineage.is_state_outdated) = (true, false);
+        self.lineage.is_replacement_ordered = false;
+        self.lineage.given_up.clear();
         // Which cluster may serve is now up to the evidence.
         self.formed.clear();
         !self.found().places.is_empty()
@@ -259,6 +297,9 @@ impl World {
                 // From here on, the operator does only what `status` says.
                 operation = None;
                 self.etcd.blocks.clear();
+            }
+            if self.check_self_start()? {
+                self.reader.waits_until = self.reader.waits_until.max(self.tick + 2);
             }
             match operation {
                 Some(operation) => self.continue_operation(operation)?,

@@ -98,6 +98,7 @@ impl World {
             return Ok(());
         };
         let is_promised = self.model.record.uninstall.is_none()
+            && !self.lineage.is_state_outdated
             && preview::safety_backup(&self.model, &[]) == SafetyBackup::Complete;
         // The scheduler cannot know of a loss that nobody has reported yet.
         let is_reported = |pod: &PodIndex| {
@@ -398,6 +399,9 @@ impl World {
         }
         // The scheduler reads the backup back. Meanwhile, the attempt may be given up.
         let verified_at = self.tick + self.chance.below(25);
+        if self.is_volume_upload(secret) {
+            return self.receive_volume(id, owner, log, secret, verified_at);
+        }
         self.later.push((
             verified_at,
             Event::ReplacedDataReceived {

@@ -217,6 +217,7 @@ impl World {
         if self.tick.is_multiple_of(BACKUP_EVERY)
             && self.reaches_the_cluster()
             && let Some(cluster) = self.etcd.clusters.get(&id)
+            && cluster.leader.is_some()
         {
             self.shut_out
                 .backed_up_at

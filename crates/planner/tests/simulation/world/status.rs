@@ -92,6 +92,7 @@ impl World {
         let conditions =
             self.conditions_of(&(decision.waiting, decision.service_waiting));
         self.check_symptoms(&conditions)?;
+        self.check_earlier_cli(&conditions)?;
         self.check_deadlines(&conditions)?;
         // With a source that fails, the others need some time. `check_symptoms` bounds it.
         let is_informed = self
@@ -165,6 +166,8 @@ impl World {
         }
 
         let before = std::mem::take(&mut self.reader.missed);
+        // The pods of an outdated state are not those that serve.
+        let hears_all = hears_all && !self.lineage.is_state_outdated;
         for fault in self.injected_faults().into_iter().filter(|_| hears_all) {
             if conditions
                 .iter()

@@ -1,0 +1,243 @@
+//! Saves of retained volumes: a stand-in for their part of the backup catalog, and the property that "saved" and "empty"
+//! are true.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_conditions::{Code, Condition, Pod, Subject};
+use etcd_launch::{PodIndex, SupersededIdentity};
+use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveResult};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::retained::{BackupChecks, VolumeBackup, VolumeState};
+use etcd_planner::offer::{ReservationId, TaskId};
+
+use super::{World, lost_record};
+use crate::etcd::Wal;
+
+const RETENTION_EVERY: u64 = 9;
+
+/// While faults happen, somebody deletes a backup once in so many ticks.
+const DELETED_ONCE_IN: u64 = 60;
+
+/// What a backup has of a volume.
+struct Backup {
+    volume: ReservationId,
+    member: SupersededIdentity,
+    writes: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Saves {
+    catalog: BTreeMap<String, Backup>,
+    next_id: u64,
+    /// Uploads that are being read back: until which tick, their secrets, and what they have.
+    uploads: Vec<(u64, String, Option<Backup>)>,
+    /// The entry of the state store.
+    stored: Vec<SaveResult>,
+    /// What a CLI of 1.6.0 waits for: the volumes of each pod that its request has named.
+    awaited: BTreeMap<PodIndex, BTreeSet<ReservationId>>,
+    /// The kinds of results that the checks have seen.
+    seen: BTreeSet<&'static str>,
+}
+
+impl World {
+    /// `backup create --retained`. Returns whether it is accepted.
+    pub(super) fn save_volumes(&mut self, pod: PodIndex) -> bool {
+        if let Some(digest) = &mut self.digest {
+            digest.add_command();
+        }
+        if retained::save(&mut self.model, pod).is_err() {
+            return false;
+        }
+        self.note(|| format!("the volumes of {pod} are to be saved"));
+        let volumes = retained::volumes(&self.model).into_iter();
+        let named =
+            volumes.filter(|volume| volume.pod == pod && volume.state.is_in_progress());
+        let named = named.map(|volume| volume.reservation_id).collect();
+        self.saves.awaited.insert(pod, named);
+        true
+    }
+
+    pub(super) fn is_saving(&self) -> bool {
+        let volumes = retained::volumes(&self.model);
+        volumes.iter().any(|volume| volume.state.is_in_progress())
+    }
+
+    /// Whether the scheduler expects this upload from a retained volume.
+    pub(super) fn is_volume_upload(&self, secret: &str) -> bool {
+        retained::volumes(&self.model)
+            .iter()
+            .filter_map(|volume| volume.state.export())
+            .any(|export| export.url == secret)
+    }
+
+    /// `writes` is `None` if the upload has failed.
+    pub(super) fn receive_volume(
+        &mut self,
+        task: &TaskId,
+        member: SupersededIdentity,
+        writes: Option<u64>,
+        secret: &str,
+        verified_at: u64,
+    ) {
+        let volume = self.tasks[task].placement.reservation_id.clone();
+        let backup = writes.map(|writes| Backup {
+            volume,
+            member,
+            writes,
+        });
+        self.saves
+            .uploads
+            .push((verified_at, secret.to_owned(), backup));
+    }
+
+    /// A scheduler starts, and has only what the state store has.
+    pub(super) fn resume_saves(&mut self) {
+        self.saves.uploads.clear();
+        if !self.stored.has_begun() {
+            self.saves.stored.clear();
+        }
+        // A request is answered only once its volumes are protected. No answer comes while the state is lost.
+        let protected = &self.stored.unread_volumes;
+        let awaited = &mut self.saves.awaited;
+        awaited
+            .retain(|_, volumes| volumes.iter().all(|volume| protected.contains(volume)));
+        retained::resume(&mut self.model, self.saves.stored.clone());
+    }
+
+    /// What the operator, the scheduler's backup workers and the store do in one tick.
+    pub(super) fn saves_step(&mut self) {
+        let former = &self.model.record.abandoned;
+        if self.faults.saves > 0 && !former.is_empty() && self.faulty() {
+            let pods: Vec<PodIndex> = former.iter().map(|former| former.pod).collect();
+            if self.chance.once_in(self.faults.saves) {
+                let pod = pods[self.pick(pods.len() as u64)];
+                self.save_volumes(pod);
+            }
+            if self.chance.once_in(DELETED_ONCE_IN) {
+                self.saves.catalog.pop_last();
+            }
+        }
+        self.finish_uploads();
+        if self.saves.catalog.is_empty() && self.model.record.abandoned.is_empty() {
+            return;
+        }
+
+        let volumes = retained::volumes(&self.model);
+        let backups = volumes.iter().flat_map(|volume| volume.state.backups());
+        let pinned: BTreeSet<&String> = backups.map(|backup| &backup.id).collect();
+        if self.tick.is_multiple_of(RETENTION_EVERY) {
+            self.saves.catalog.retain(|id, _| pinned.contains(id));
+        }
+        let check = |id: &String| {
+            let found = self.saves.catalog.get(id);
+            let result = found.map(drop).ok_or_else(|| "it is deleted".to_owned());
+            (id.clone(), result)
+        };
+        let checks: BackupChecks = pinned.into_iter().map(check).collect();
+        self.saves.stored = volumes.iter().filter_map(RetainedVolume::result).collect();
+        if !checks.is_empty() {
+            self.observe(Observation::VolumeBackups(checks));
+        }
+    }
+
+    fn finish_uploads(&mut self) {
+        let tick = self.tick;
+        let uploads = self.saves.uploads.extract_if(.., |(at, ..)| *at <= tick);
+        for (_, secret, backup) in uploads.collect::<Vec<_>>() {
+            self.saves.next_id += 1;
+            let id = format!("volume-{:04}", self.saves.next_id);
+            let result = match backup {
+                Some(backup) => {
+                    self.saves.catalog.insert(id.clone(), backup);
+                    Ok(VolumeBackup::new(id, false))
+                }
+                None => Err("the store is down".to_owned()),
+            };
+            self.observe(Observation::VolumeUploaded(secret, result));
+        }
+    }
+
+    /// The results that the API reports, and `status` with it, are true.
+    pub(super) fn check_saves(&mut self) -> Result<(), String> {
+        if self.model.record.abandoned.is_empty() {
+            return Ok(());
+        }
+        for volume in retained::volumes(&self.model) {
+            let claim = match volume.state {
+                VolumeState::Saved(_) => "saved",
+                VolumeState::Empty => "empty",
+                VolumeState::Failed(_) => {
+                    self.saves.seen.insert("failed");
+                    continue;
+                }
+                _ => continue,
+            };
+            self.saves.seen.insert(claim);
+            let named = volume.state.backups().iter();
+            let backups: Vec<&Backup> = named
+                .filter_map(|backup| self.saves.catalog.get(&backup.id))
+                .collect();
+            if let Some(wal) = self.unsaved_wal(&volume.reservation_id, &backups) {
+                let host = volume.host;
+                return Err(format!("the volume on {host} is {claim}, and has {wal:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The CLI of 1.6.0 reports a success as soon as `status` has neither of two codes for the pod.
+    pub(super) fn check_earlier_cli(
+        &mut self,
+        conditions: &[Condition],
+    ) -> Result<(), String> {
+        for (pod, volumes) in self.saves.awaited.clone() {
+            let has = |code| {
+                conditions.iter().any(|condition| {
+                    condition.code == code && condition.subject == Subject::Pod(Pod(pod))
+                })
+            };
+            if has(Code::SavingReplacedData) {
+                continue;
+            }
+            self.saves.awaited.remove(&pod);
+            if has(Code::VolumeUnread) {
+                continue;
+            }
+            let backups: Vec<&Backup> = self.saves.catalog.values().collect();
+            let retained = retained::volumes(&self.model).into_iter();
+            let mut still_retained = retained
+                .filter(|volume| volume.state != VolumeState::Released)
+                .filter(|volume| volumes.contains(&volume.reservation_id));
+            let unsaved = still_retained
+                .find_map(|volume| self.unsaved_wal(&volume.reservation_id, &backups));
+            if let Some(wal) = unsaved {
+                return Err(format!(
+                    "the save of {pod} seems to be done, without {wal:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A WAL on the volume with writes that none of these backups has.
+    fn unsaved_wal(&self, volume: &ReservationId, backups: &[&Backup]) -> Option<&Wal> {
+        let held = self
+            .agents
+            .iter()
+            .filter_map(|agent| agent.reserved.get(volume));
+        let disks = held.flat_map(|held| held.volumes.values());
+        let wals = disks.flat_map(|disk| disk.wal.iter().chain(&disk.kept));
+        // A member that has seen no leader has only what its cluster began with.
+        wals.filter(|wal| wal.term > 1).find(|wal| {
+            !backups.iter().any(|backup| {
+                (&backup.volume, backup.member)
+                    == (volume, lost_record::ids(&wal.identity))
+                    && backup.writes >= wal.log
+            })
+        })
+    }
+
+    pub(crate) fn save_results(&self) -> impl Iterator<Item = &'static str> {
+        self.saves.seen.iter().copied()
+    }
+}

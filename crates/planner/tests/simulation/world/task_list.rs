@@ -1,0 +1,34 @@
+//! The stand-in for the master's list of tasks, which has their labels.
+
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::task_list::{LabelledTask, TaskList};
+use etcd_planner::needs_task_list;
+
+use super::World;
+
+/// In a world with a past, the master answers only in every third tick.
+const ANSWERS_EVERY: u64 = 3;
+
+impl World {
+    /// Answers the scheduler, if that has asked.
+    pub(super) fn list_tasks(&mut self) {
+        if std::mem::take(&mut self.is_scheduler_new) {
+            self.observe(Observation::Tasks(TaskList::Pending));
+        }
+        let is_slow = self.lineage.is_checked && !self.tick.is_multiple_of(ANSWERS_EVERY);
+        if is_slow || self.masters_off_until > self.tick || !needs_task_list(&self.model)
+        {
+            return;
+        }
+        let labelled = self.member_tasks().into_iter().filter_map(|mut found| {
+            let task = &self.tasks[&found.task_id];
+            found.since = self.liar.calendar(task.since);
+            let mut listed =
+                LabelledTask::new(&found, task.spec.pod.successor(), task.label?);
+            listed.is_reachable = !task.told_unreachable;
+            Some(listed)
+        });
+        let list = TaskList::Listed(labelled.collect());
+        self.observe(Observation::Tasks(list));
+    }
+}
