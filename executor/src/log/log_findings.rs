@@ -93,7 +93,9 @@ impl LogFindings {
             findings.failed_probes.remove(&peer);
             findings.unanswered.remove(&peer);
         }
-        if let Some(peer) = entry.peer.filter(|_| is(Finding::PeerSilent)) {
+        // Any other error is an answer of the peer's host, or a fault of this one.
+        let is_timeout = error.to_lowercase().contains("timeout");
+        if let Some(peer) = entry.peer.filter(|_| is(Finding::PeerSilent) && is_timeout) {
             let before = findings.unanswered.remove(&peer);
             let streak = Streak::extended(before, String::new(), now);
             findings.unanswered.insert(peer, streak);
@@ -244,11 +246,14 @@ mod tests {
     fn a_peer_is_silent_while_requests_to_it_keep_timing_out() {
         let (findings, at) = (LogFindings::default(), clock());
         let timeout = r#"{"level":"warn","msg":"failed to reach the peer URL","remote-member-id":"b1","error":"Client.Timeout exceeded"}"#;
+        let own_fault = timeout.replace("Client.Timeout exceeded", "too many open files");
         for (second, line, is_silent) in [
             (0, timeout, false),
             (11, timeout, true),
             (21, "", true),
             (42, "", false),
+            (43, &own_fault, false),
+            (54, &own_fault, false),
         ] {
             findings.record(&Entry::parse(line), at(second));
             let silent = findings.silent_peers(at(second));
