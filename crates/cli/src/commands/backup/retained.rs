@@ -35,27 +35,35 @@ pub(crate) async fn save(
         }
         listed => listed?,
     };
-    request_save(client, pod).await?;
+    let mut states = before.volumes.iter().map(|volume| volume.state);
+    // The scheduler refuses a request that has nothing to do, but its earlier result still holds.
+    let is_saved = states.clone().any(|state| state == VolumeState::Saved)
+        && states
+            .all(|state| matches!(state, VolumeState::Saved | VolumeState::Released));
+    if !is_saved {
+        request_save(client, pod).await?;
+    }
 
     let polling = client.for_polling();
-    let after = wait::until(waiting, STILL_SAVING, async || {
+    let mut after = Vec::new();
+    wait::until(waiting, STILL_SAVING, async || {
         let now: RetainedVolumes = polling.read(&list).await?;
         let in_progress = now.volumes.iter().filter(|volume| {
             matches!(volume.state, VolumeState::Reading | VolumeState::Saving)
         });
         let rows: Vec<Row> = in_progress.map(|volume| progress(pod, volume)).collect();
+        after = merge(std::mem::take(&mut after), now.volumes);
         Ok(if rows.is_empty() {
-            Look::Done(now)
+            Look::Done(())
         } else {
             Look::Waits(rows)
         })
     })
     .await?;
 
-    let lines =
-        results(pod, &before.volumes, &after.volumes).map_err(Failure::NotDone)?;
+    let lines = results(pod, &before.volumes, &after).map_err(Failure::NotDone)?;
     let mut backups = Vec::new();
-    for backup in after.volumes.iter().flat_map(|volume| &volume.backups) {
+    for backup in after.iter().flat_map(|volume| &volume.backups) {
         let request = Request::get(&["v1", "backups", &backup.id]);
         backups.push(client.read::<Backup>(&request).await?);
     }
@@ -65,6 +73,22 @@ pub(crate) async fn save(
 async fn request_save(client: &Client, pod: &str) -> Result<Message, Failure> {
     let request = Request::post(&["v1", "pod", pod, "retained-volumes", "save"]);
     client.read(&request).await
+}
+
+/// The newest states. A volume that was deleted after its save keeps that result, while others are still being saved.
+fn merge(
+    earlier: Vec<RetainedVolume>,
+    mut now: Vec<RetainedVolume>,
+) -> Vec<RetainedVolume> {
+    now.retain(|volume| volume.state != VolumeState::Released);
+    for volume in earlier {
+        let is_done = matches!(volume.state, VolumeState::Saved | VolumeState::Empty);
+        let mut retained = now.iter().map(|other| &other.reservation_id);
+        if is_done && retained.all(|id| *id != volume.reservation_id) {
+            now.push(volume);
+        }
+    }
+    now
 }
 
 fn progress(pod: &str, volume: &RetainedVolume) -> Row {
@@ -232,6 +256,22 @@ mod tests {
         }
         assert!(results("etcd-1", &before, &[]).is_err());
         assert!(results("etcd-1", &[], &[]).is_err());
+    }
+
+    #[test]
+    fn only_the_deletion_of_a_volume_keeps_its_earlier_result() {
+        let before = [volume("r", "unread")];
+        for (earlier, now, is_success) in [
+            ("saved", None, true),
+            ("saved", Some("released"), true),
+            ("saved", Some("failed"), false),
+            ("saving", None, false),
+        ] {
+            let listed = now.map(|state| volume("r", state)).into_iter().collect();
+            let after = merge(vec![volume("r", earlier)], listed);
+            let result = results("etcd-1", &before, &after);
+            assert_eq!(result.is_ok(), is_success, "{earlier}, then {now:?}");
+        }
     }
 
     #[test]
