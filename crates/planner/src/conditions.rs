@@ -75,6 +75,13 @@ pub fn all(
         conditions.extend(
             held.filter_map(|(pod, reason)| waiting::of_pod(model, *pod, reason)),
         );
+        // The CLI of 1.6.0 would take a save without a condition for a success.
+        for former in &model.record.abandoned {
+            conditions.extend(kept_volumes::of_save(model, former).map(|mut save| {
+                save.remedies.clear();
+                save
+            }));
+        }
         conditions.sort_by_key(|condition| condition.code);
         return conditions;
     }

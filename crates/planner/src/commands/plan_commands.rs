@@ -206,10 +206,8 @@ fn awaits_approval(model: &Assessment<'_>, part: &PlanPart) -> bool {
 fn kept<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m AbandonedPlacement> {
     let record = &model.record;
     let is_safe = |place: &AbandonedPlacement| {
-        let volume = &place.placement.reservation_id;
-        let is_protected = record.protection(volume).is_some()
-            && !model.inventory.is_being_saved(volume);
-        !is_protected && !record.is_unwritable(&place.placement)
+        record.protection(&place.placement.reservation_id).is_none()
+            && !record.is_unwritable(&place.placement)
     };
     record
         .releasable()

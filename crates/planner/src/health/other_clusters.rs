@@ -42,11 +42,13 @@ pub(crate) enum Hold {
 #[must_use]
 pub fn needs_task_list(model: &Model) -> bool {
     let labels = &model.inventory.labels;
+    let is_outdated = labels.outdated_since().is_some();
     let is_due = model.clock.since(labels.listed_at) >= REFRESH_INTERVAL
         && of_unknown_clusters(model)
-            .any(|task| task.is_reachable || may_be_later(model, task))
-        && !quorum::answers(model).any(|(_, answer)| answer.linearizable);
-    model.session().is_some() && (labels.outdated_since().is_some() || is_due)
+            .any(|task| task.is_reachable || may_be_later(model, task));
+    let serves = || quorum::answers(model).any(|(_, answer)| answer.linearizable);
+    model.session().is_some()
+        && (awaits_list(model) || (is_outdated || is_due) && !serves())
 }
 
 /// Whether the list of tasks is about to be renewed.
@@ -88,9 +90,11 @@ fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
         let mut former = record.abandoned.iter();
         let is_on_former_volume =
             former.any(|former| former.placement.reservation_id == task.reservation_id);
-        // An adoption has ranked such a task, and the volume of an unreachable one was given up knowingly.
-        let is_accounted_for =
-            is_on_former_volume && (record.is_cluster_unknown() || !task.is_reachable);
+        // An adoption has ranked such a task. Otherwise its volume was given up knowingly, unless it has started since.
+        let is_accounted_for = is_on_former_volume
+            && (record.is_cluster_unknown()
+                || !task.is_reachable
+                || !may_be_later(model, task));
         !is_accounted_for && !knows(record, task.cluster_id)
     })
 }

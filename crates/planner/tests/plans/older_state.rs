@@ -6,10 +6,12 @@ use etcd_conditions::{Code, Condition};
 use etcd_launch::ClusterId;
 use etcd_planner::Effect;
 use etcd_planner::adoption::TaskFound;
+use etcd_planner::changes::restore::retained;
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::observed::TaskEnd;
+use etcd_planner::record::{AbandonedPlacement, Fate};
 
 use super::lost_hosts::offer_of_place;
 use super::resizing::Run;
@@ -54,7 +56,7 @@ fn with_stray(do_members_run: bool) -> Run {
 
 fn listed(cluster: ClusterId, since: Timestamp) -> TaskList {
     let task = TaskFound {
-        reservation_id: ReservationId("r-7".into()),
+        reservation_id: pod(7).placement.unwrap().reservation_id,
         task_id: stray(),
         executor_id: ExecutorId(stray().0),
         agent_id: AgentId("agent-7".into()),
@@ -120,6 +122,52 @@ fn a_master_that_does_not_answer_holds_nothing_back_for_long() {
     assert!(etcd_planner::needs_task_list(&run.model));
     run.wait(31);
     assert_eq!(kills_and_launches(&mut run), (true, true));
+}
+
+#[test]
+fn a_master_that_does_not_answer_is_not_asked_for_ever_while_members_serve() {
+    let mut run = with_stray(true);
+    run.wait(31);
+    assert!(!etcd_planner::needs_task_list(&run.model));
+}
+
+fn retain_volume_of_stray(run: &mut Run) {
+    let placement = pod(7).placement.unwrap();
+    let former = AbandonedPlacement::new(
+        PodIndex(0),
+        placement,
+        NOW,
+        "fenced",
+        Fate::KeepForOperator,
+    );
+    run.model.record.abandoned.push(former);
+}
+
+/// Its member was fenced when the state knew no cluster, and a restore may need its volume.
+#[test]
+fn an_earlier_task_on_a_retained_volume_is_killed() {
+    for (list, is_killed) in [(listed(OTHER, Timestamp(0)), true), (later(), false)] {
+        let mut run = with_stray(false);
+        retain_volume_of_stray(&mut run);
+        observe(&mut run, list);
+        assert_eq!(kills_and_launches(&mut run).0, is_killed);
+    }
+}
+
+#[test]
+fn a_save_keeps_its_condition_during_the_hold() {
+    let mut run = with_stray(false);
+    retain_volume_of_stray(&mut run);
+    observe(&mut run, later());
+    run.model.observed.agents = None;
+    retained::save(&mut run.model, PodIndex(0)).unwrap();
+    let codes: Vec<Code> = conditions(&mut run)
+        .iter()
+        .map(|condition| condition.code)
+        .collect();
+    assert!(
+        codes.contains(&Code::OtherCluster) && codes.contains(&Code::SavingReplacedData)
+    );
 }
 
 #[test]

@@ -175,6 +175,19 @@ fn a_release_that_counted_on_a_backup_ends_with_that_backup() {
 }
 
 #[test]
+fn a_release_outlasts_a_store_that_is_out_of_reach_for_a_while() {
+    let mut hosts = saved();
+    hosts.makes_offers = false;
+    hosts.run.model.observed.offers.clear();
+    release(&mut hosts);
+    check_backup(&mut hosts, Err("the store cannot be listed"));
+    check_backup(&mut hosts, Ok(()));
+    hosts.makes_offers = true;
+    hosts.pass(10);
+    assert_eq!(hosts.destroyed, [5].into());
+}
+
+#[test]
 fn a_deleted_volume_does_not_return_when_its_backup_is_lost() {
     let mut hosts = saved();
     release(&mut hosts);

@@ -18,7 +18,10 @@ use crate::state::published::PublishedReceiver;
 
 /// The event loop has taken in an answer after this time.
 const AFTER_ANSWER: Duration = Duration::from_millis(250);
-const AFTER_ERROR: Duration = Duration::from_secs(2);
+
+/// The pause after an error doubles from the first of these to the second.
+const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
+const LONGEST_PAUSE: Duration = Duration::from_secs(120);
 
 /// Runs until the event loop ends.
 pub(crate) async fn watch_tasks(
@@ -27,6 +30,7 @@ pub(crate) async fn watch_tasks(
     published: PublishedReceiver,
     observer: Observer,
 ) {
+    let mut pause = SHORTEST_PAUSE;
     while is_needed.wait_for(|is_needed| *is_needed).await.is_ok() {
         let asked_at = clock::monotonic_time();
         let list = match master.get_tasks().await {
@@ -40,10 +44,12 @@ pub(crate) async fn watch_tasks(
             }
             Err(error) => {
                 warn!(%error, "cannot list the tasks of the service");
-                sleep(AFTER_ERROR).await;
+                sleep(pause).await;
+                pause = (pause * 2).min(LONGEST_PAUSE);
                 continue;
             }
         };
+        pause = SHORTEST_PAUSE;
         observer.send(asked_at, Observation::Tasks(list)).await;
         sleep(AFTER_ANSWER).await;
     }

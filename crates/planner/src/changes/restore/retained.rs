@@ -173,6 +173,10 @@ fn enter(model: &mut Model, volume: &ReservationId, state: VolumeState) {
         VolumeState::Empty | VolumeState::Saved(_) => {
             record.clear_unread(volume, Clearance::Saved)
         }
+        // The store may only be out of reach. A release ends if the volume is offered before the backups are back.
+        VolumeState::Failed(_) if !state.backups().is_empty() => {
+            record.mark_unread(volume)
+        }
         VolumeState::Failed(_) => release_guard::withdraw_approval(record, volume),
         VolumeState::Released => {}
     }
