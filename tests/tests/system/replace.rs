@@ -1,12 +1,15 @@
 //! `pod replace` on real Mesos with real etcd, under clients whose histories are
 //! checked: no acknowledged write is lost, nothing is left behind.
 
-use std::collections::BTreeSet;
+use std::time::Instant;
 
 use etcd_api::status::{PodStatus, ServiceStatus};
+use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
 use etcd_tests::service::{is_healthy, member_ids};
 use etcd_tests::witness::Witness;
 use etcd_tests::{Service, etcd};
+
+use crate::scale::{agents_with_reservations, hosts};
 
 const MEMBERS: usize = 3;
 
@@ -46,18 +49,19 @@ async fn wait_until_replaced(
     service.wait_for(&what, replaced).await.unwrap()
 }
 
-fn leaves_something(status: &ServiceStatus) -> bool {
-    let mut warnings = status.warnings.iter();
-    warnings.any(|warning| warning.contains("left its volume"))
-}
-
-/// Waits until old places are given back, and says which hosts hold reservations.
+/// Waits until Mesos has reservations only on the hosts of the members.
 async fn wait_until_nothing_is_left_behind(service: &mut Service) {
-    let none = |status: &ServiceStatus| !leaves_something(status);
-    let what = "old places are given back";
-    let status = service.wait_for(what, none).await.unwrap();
-    let hosts: BTreeSet<_> = status.pods.iter().map(|pod| pod.host.clone()).collect();
-    assert_eq!(hosts.len(), MEMBERS, "{hosts:?}");
+    let members = hosts(&service.status().await.unwrap());
+    assert_eq!(members.len(), MEMBERS, "{members:?}");
+    let started = Instant::now();
+    loop {
+        let holding = agents_with_reservations(service).await;
+        if holding == members {
+            return;
+        }
+        assert!(started.elapsed() < PATIENCE, "{holding:?}, not {members:?}");
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
 }
 
 #[tokio::test]

@@ -60,7 +60,7 @@ async fn plan(service: &UnderClients, name: &str) -> PlanInfo {
 }
 
 /// Agents on which something is reserved dynamically.
-async fn agents_with_reservations(service: &Service) -> BTreeSet<String> {
+pub(crate) async fn agents_with_reservations(service: &Service) -> BTreeSet<String> {
     let master = service.cluster.master_address().to_string();
     let operator =
         OperatorClient::new(master.parse().unwrap(), &Access::default()).unwrap();
@@ -72,7 +72,7 @@ async fn agents_with_reservations(service: &Service) -> BTreeSet<String> {
     holding.map(|agent| agent.agent_info.hostname).collect()
 }
 
-fn hosts(status: &ServiceStatus) -> BTreeSet<String> {
+pub(crate) fn hosts(status: &ServiceStatus) -> BTreeSet<String> {
     let hosts = status.pods.iter().map(|pod| pod.host.clone().unwrap());
     hosts.collect()
 }

@@ -49,10 +49,10 @@ async fn count(client: &mut Client, prefix: &str) -> i64 {
 /// question of the scheduler.
 #[tokio::test]
 async fn by_users_that_somebody_has_switched_on() {
-    if etcd_tests::tls::is_on() {
-        // There the scheduler is `root` by its certificate.
-        return;
-    }
+    assert!(
+        !etcd_tests::tls::is_on(),
+        "with TLS the scheduler is `root` by its certificate, so nothing can shut it out"
+    );
     let mut service = Service::deployed().await.unwrap();
     let operator = service.command_line().unwrap();
     operator.succeed("backup create").await.unwrap();
