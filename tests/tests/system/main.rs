@@ -71,6 +71,7 @@ mod replace;
 mod restore_checks;
 mod restore_faults;
 mod restore_refusals;
+mod retained_volumes;
 mod roles;
 mod rolling;
 mod routine_work;

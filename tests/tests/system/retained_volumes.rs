@@ -1,0 +1,159 @@
+//! `backup create --retained` on the volumes that a shrink has left, while each step of a save fails in turn.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Output;
+
+use etcd_tests::{Service, etcd};
+use serde_json::json;
+
+use crate::previous_release;
+use crate::shell::Shell;
+
+const POD: &str = "etcd-2";
+const SAVE: &str = "dcos-etcd backup create --retained etcd-2";
+
+struct Site {
+    service: Service,
+    shell: Shell,
+    volume: PathBuf,
+    agent_id: String,
+    /// Where the backup store keeps the cluster's backups.
+    folder: PathBuf,
+}
+
+impl Site {
+    /// A cluster of one, which has had three members and has `/key`.
+    async fn after_shrink() -> Self {
+        let mut service = Service::on_agents(3).await.unwrap();
+        let shell = Shell::for_service(&service, "");
+        let store = service.root().join("store");
+        fs::create_dir_all(store.join("etcd")).unwrap();
+        let url = format!("file://{}", store.display());
+        service.set_option("backup", "store", json!(url));
+        service.start_scheduler(None).unwrap();
+        let before = service.wait_until_healthy().await.unwrap();
+        etcd::put(&before, "/key", "monday").await.unwrap();
+
+        let agent = service.agent_of(&before, POD).unwrap();
+        let host = before.pods[2].host.clone().unwrap();
+        let cluster = shell.run("dcos-etcd status --json | jq -j .cluster.cluster_id");
+        shell.run(
+            "dcos-etcd update start --set node.count=1 --set service.allow_scale_in=true --wait",
+        );
+        shell.wait_for("dcos-etcd status", |status| {
+            status.matches("left the cluster").count() == 2
+        });
+        Site {
+            volume: service.volume_on(agent).unwrap(),
+            agent_id: service.agent_id(&host).await.unwrap().value,
+            folder: store.join("etcd").join(cluster),
+            service,
+            shell,
+        }
+    }
+
+    async fn set_offers(&self, are_made: bool) {
+        let call = if are_made {
+            "reactivate_agent"
+        } else {
+            "deactivate_agent"
+        };
+        let body = json!({"type": call.to_uppercase(), call: {"agent_id": {"value": self.agent_id}}});
+        let url = format!("http://{}/api/v1", self.service.cluster.master_address());
+        let request = reqwest::Client::new()
+            .post(url)
+            .header("Content-Type", "application/json");
+        let answer = request.body(body.to_string()).send().await.unwrap();
+        answer.error_for_status().unwrap();
+    }
+
+    /// The command has failed with this cause, and the plan's resume leaves the volume alone.
+    #[track_caller]
+    fn assert_failed(&self, output: &Output, cause: &str) {
+        let error = String::from_utf8_lossy(&output.stderr);
+        let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
+        println!("{error}");
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(
+            error.contains("is not saved") && error.contains(cause),
+            "{error}"
+        );
+        let status = self.shell.run("dcos-etcd status --json");
+        assert!(status.contains("volume_unread"), "{status}");
+        self.shell.output("dcos-etcd plan resume decommission");
+    }
+
+    /// A file of the volume has other contents during a save, which may move it.
+    #[track_caller]
+    fn assert_fails_with_damaged(&self, name: &str, cause: &str) {
+        let original = fs::read(find(&self.volume, name).unwrap()).unwrap();
+        fs::write(find(&self.volume, name).unwrap(), "damaged").unwrap();
+        self.assert_failed(&self.shell.output(SAVE), cause);
+        fs::write(find(&self.volume, name).unwrap(), original).unwrap();
+    }
+
+    fn restart_scheduler(service: &mut Service) {
+        service.kill_scheduler().unwrap();
+        service.start_scheduler(None).unwrap();
+    }
+}
+
+fn find(directory: &Path, name: &str) -> Option<PathBuf> {
+    fs::read_dir(directory).ok()?.find_map(|entry| {
+        let path = entry.unwrap().path();
+        if path.ends_with(name) {
+            Some(path)
+        } else {
+            find(&path, name)
+        }
+    })
+}
+
+#[tokio::test]
+async fn a_save_fails_with_its_cause_or_has_the_keys() {
+    let mut site = Site::after_shrink().await;
+
+    site.set_offers(false).await;
+    site.assert_failed(&site.shell.output(SAVE), "does not offer the volume");
+    let (shell, service) = (&site.shell, &mut site.service);
+    let interrupted = std::thread::scope(|scope| {
+        let command = scope.spawn(|| shell.output(SAVE));
+        shell.wait_for("dcos-etcd status --json", |status| {
+            status.contains("saving_replaced_data")
+        });
+        Site::restart_scheduler(service);
+        command.join().unwrap()
+    });
+    site.assert_failed(&interrupted, "the scheduler has restarted");
+    site.set_offers(true).await;
+
+    site.assert_fails_with_damaged("guard.json", "guard.json");
+    site.assert_fails_with_damaged("db", "database");
+    fs::write(&site.folder, "no folder").unwrap();
+    site.assert_failed(&site.shell.output(SAVE), "Not a directory");
+    fs::remove_file(&site.folder).unwrap();
+
+    let id = site.shell.run(&format!("{SAVE} --json | jq -j '.[0].id'"));
+    let value = site.shell.run(&format!("dcos-etcd backup get {id} /key"));
+    assert!(value.contains("monday"), "{value}");
+    assert!(site.shell.run(SAVE).contains(&id));
+    let saved = format!("is saved as backup {id}");
+    let is_saved = |status: &str| status.contains(&saved);
+    site.shell.wait_for("dcos-etcd status --json", is_saved);
+
+    // The previous release opens that state, and leaves the result for this one.
+    for programs in previous_release::programs() {
+        site.service.use_programs_in(&programs);
+        Site::restart_scheduler(&mut site.service);
+        site.shell.healthy(1);
+        site.shell
+            .wait_for("dcos-etcd backup list", |list| list.contains(&id));
+    }
+    site.shell.wait_for("dcos-etcd status --json", is_saved);
+
+    site.shell.run(&format!("dcos-etcd backup delete {id}"));
+    site.shell.wait_for("dcos-etcd status --json", |status| {
+        !is_saved(status) && status.contains("volume_unread")
+    });
+}
