@@ -6,6 +6,7 @@
 
 use etcd_launch::PodIndex;
 use etcd_planner::commands::judging::Command;
+use etcd_planner::observed::TaskEnd;
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::quorum;
@@ -261,6 +262,14 @@ impl World {
         if let Some(&cluster) = self.lineage.clusters.last() {
             let saved = self.backed_up(cluster);
             self.restores.protected.entry(cluster).or_insert(saved);
+        }
+        if self.chance.once_in(3) {
+            // A power cut: Mesos then lists only the tasks on the hosts that stay off.
+            let tasks = self.tasks.iter();
+            let rebooted = tasks.filter(|(_, task)| !self.agents[task.agent].is_dead);
+            for id in rebooted.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+                self.end_task(&id, TaskEnd::Gone, None);
+            }
         }
         self.faults.lost_records = 1;
         self.faults.teardowns = self.chance.once_in(4);
