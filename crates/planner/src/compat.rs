@@ -22,14 +22,12 @@ pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize
 }
 
 /// Applies [`Event::NewestBackup`](crate::Event::NewestBackup), which the scheduler no longer sends.
-#[expect(deprecated, reason = "the event sets this field")]
 pub(crate) fn set_newest_backup(model: &mut Model, newest: NewestBackup) {
     list_for_current_cluster(model, &newest);
     model.observed.newest_backup = newest;
 }
 
 /// Copies a backup that a caller has put into the released field to the list that the ranking reads.
-#[expect(deprecated, reason = "callers may set this field")]
 pub(crate) fn list_newest_backup(model: &mut Model) {
     if model.observed.newest_backup != NewestBackup::None {
         list_for_current_cluster(model, &model.observed.newest_backup.clone());

@@ -83,8 +83,7 @@ pub struct Observed {
     pub root_password_is_new: bool,
     /// A backup that is to be verified. Not recorded: a new scheduler begins again.
     pub verification: Option<Verification>,
-    /// The newest backup of the current cluster.
-    #[deprecated(note = "report `Observation::Backups` instead")]
+    /// The newest backup of the current cluster. Only `compat` reads it: report `Observation::Backups` instead.
     pub newest_backup: NewestBackup,
 }
 
