@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
+use axum::http::StatusCode;
 use serde::Deserialize;
 
 use etcd_api::Message;
@@ -57,6 +58,16 @@ pub(crate) async fn command(
         let message =
             "Dry run: the command would be accepted. Nothing was changed.".to_owned();
         return Ok(answer::ok(&Message { message }));
+    }
+    if let Command::TellPlan {
+        verb: PlanVerb::Continue,
+        part,
+    } = &command
+        && part.plan == PlanName::Decommission
+        && !state.backups.monitor.confirm_saved_volumes().await
+    {
+        let why = "Nothing is released: the backup of a retained volume has just been found missing or damaged. See `status`";
+        return Err(Refused::in_words(StatusCode::CONFLICT, why.to_owned()));
     }
     let mut fetched = None;
     if let Command::Restore { backup, .. } = &mut command

@@ -20,6 +20,7 @@ pub(super) async fn save(
 ) -> Answer {
     // The pod may have left the service, so its name need not be a known one.
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
+    state.backups.monitor.confirm_saved_volumes().await;
     match asking::save_volumes(&state, by, pod).await? {
         Ok(message) => Ok(answer::ok(&Message { message })),
         Err(error) => {
@@ -40,7 +41,12 @@ pub(super) async fn list(
     Path(pod): Path<String>,
 ) -> Answer {
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
-    let volumes = state.backups.context.retained_volumes.borrow().clone();
+    let current = || state.backups.context.retained_volumes.borrow().clone();
+    // A client polls while a save is in progress, and acts on the answer only afterwards.
+    if !current().iter().any(|volume| volume.state.is_in_progress()) {
+        state.backups.monitor.confirm_saved_volumes().await;
+    }
+    let volumes = current();
     let mut list = api::RetainedVolumes::default();
     let of_pod = volumes.iter().filter(|volume| volume.pod == pod);
     list.volumes = of_pod.map(describe).collect();

@@ -152,8 +152,14 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     }
     site.shell.wait_for("dcos-etcd status --json", is_saved);
 
-    site.shell.run(&format!("dcos-etcd backup delete {id}"));
+    // No listing has noticed that yet.
+    fs::remove_file(site.folder.join(&id).join("etcd_snapshot.tar.gz")).unwrap();
+    let release = site
+        .shell
+        .output("dcos-etcd plan resume decommission etcd-2");
+    assert_eq!(release.status.code(), Some(1), "{release:?}");
     site.shell.wait_for("dcos-etcd status --json", |status| {
         !is_saved(status) && status.contains("volume_unread")
     });
+    assert!(!site.shell.run(SAVE).contains(&id));
 }

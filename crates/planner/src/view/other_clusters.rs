@@ -18,8 +18,8 @@ pub(crate) fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
     };
     let tasks = tasks_of(model, later);
     let cause = format!(
-        "cluster {later} has tasks on {}, but the scheduler's state has {}, and may be an older copy. The scheduler \
-         stops and starts no member",
+        "cluster {later} has tasks on {}, but the scheduler's state has {}, and may be an older copy. So no member \
+         is stopped or started",
         hosts(model, &tasks),
         recorded(model)
     );

@@ -7,8 +7,9 @@ use std::time::Duration;
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupList, BackupOverview};
 use etcd_backup::catalog::{Catalog, Latest, Warning};
+use etcd_planner::changes::restore::retained::RetainedVolume;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::retained::BackupChecks;
+use etcd_planner::model::retained::{BackupChecks, VolumeState};
 use tokio::time::{Instant, timeout};
 
 use super::full::FullBackups;
@@ -29,6 +30,9 @@ const TICK: Duration = Duration::from_secs(1);
 const FRESH_FOR: Duration = Duration::from_secs(2);
 
 const LISTED_WITHIN: Duration = Duration::from_millis(500);
+
+/// The CLI waits 30 s for an answer.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct State {
@@ -275,6 +279,28 @@ impl Monitor {
         }
     }
 
+    /// Lists the store before somebody relies on a saved volume, since a file can be deleted or cut short at any time.
+    /// Returns false if a volume that counted as saved no longer does.
+    pub(crate) async fn confirm_saved_volumes(&self) -> bool {
+        let mut volumes = self.context.retained_volumes.subscribe();
+        let saved = saved_backups(&volumes.borrow());
+        if saved.is_empty() {
+            return true;
+        }
+        // If the store does not answer, the last listing counts.
+        let _ = timeout(CONFIRMED_WITHIN, self.repository.listed()).await;
+        let mut defects = check_backups(&self.repository.catalog(), saved);
+        defects.retain(|_, result| result.is_err());
+        // `run` tells the planner.
+        let is_known = |volumes: &Vec<RetainedVolume>| {
+            saved_backups(volumes)
+                .iter()
+                .all(|id| !defects.contains_key(id))
+        };
+        let _ = timeout(CONFIRMED_WITHIN, volumes.wait_for(is_known)).await;
+        defects.is_empty()
+    }
+
     /// Updates the metrics, and adds an event for each new warning.
     pub(crate) fn publish(&self) {
         let catalog = self.repository.catalog();
@@ -312,6 +338,13 @@ impl Monitor {
             }
         }
     }
+}
+
+fn saved_backups(volumes: &[RetainedVolume]) -> BTreeSet<String> {
+    let states = volumes.iter().map(|volume| &volume.state);
+    let saved = states.filter(|state| matches!(state, VolumeState::Saved(_)));
+    let backups = saved.flat_map(VolumeState::backups);
+    backups.map(|backup| backup.id.clone()).collect()
 }
 
 /// Whether each of these backups can be restored now. Nothing is said before the first listing has ended.
