@@ -7,6 +7,7 @@
 //! | how do options become a Marathon app? | [`render`], [`mustache`] |
 //! | how is a release built, and what must hold for it? | [`release`] |
 
+mod form_order;
 pub mod mustache;
 pub mod release;
 pub mod render;

@@ -20,6 +20,7 @@ use sha2::{Digest, Sha256};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
+use crate::form_order;
 use crate::{Package, schema};
 
 const PACKAGE: &str = include_str!("../package/package.json");
@@ -240,7 +241,7 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
     };
     let texts = [
         filled(PACKAGE),
-        format!("{:#}\n", schema::schema()),
+        form_order::to_string_pretty(&schema::schema())? + "\n",
         filled(&format!("{resource:#}\n")),
         filled(&template()),
     ];
@@ -272,7 +273,7 @@ fn write_repositories(directory: &Path) -> Result<(), ReleaseError> {
     let packages: Vec<Package> =
         numbers.into_iter().map(read).collect::<Result<_, _>>()?;
     for format in FORMATS {
-        let repository = format.repository(&packages).to_string();
+        let repository = form_order::to_string(&format.repository(&packages))?;
         write(&directory.join(format.file()), &repository)?;
     }
     Ok(())

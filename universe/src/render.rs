@@ -84,7 +84,9 @@ pub fn app_by_schema(
     let violations =
         validation::validate(package.config(), &with_defaults(package, given));
     if !violations.is_empty() {
-        return Err(RenderError::Schema(violations));
+        let refused = violations.into_iter();
+        let refused = refused.map(|violation| (violation.name, violation.message));
+        return Err(RenderError::Schema(refused.collect()));
     }
     render_app(Cosmos::V0_6, package, given, app_id, source)
 }

@@ -8,7 +8,7 @@ use etcd_config::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::validation::{has_type, is_same};
+use crate::validation;
 
 /// Options without which there is no service. They are those of the original package.
 const REQUIRED: [&str; 9] = [
@@ -119,19 +119,18 @@ fn default(row: &OptionRow) -> Value {
 /// sentence. Options that the schema lacks are left out.
 #[must_use]
 pub fn refused(config: &Value, given: &Value) -> Vec<(String, String)> {
-    let mut refused = Vec::new();
-    for (section, options) in given.as_object().into_iter().flatten() {
-        for (key, value) in options.as_object().into_iter().flatten() {
-            let property =
-                config.pointer(&format!("/properties/{section}/properties/{key}"));
-            let why = property.and_then(|property| why_not(property, value));
-            let option = format!("{section}.{key}");
-            let why =
-                why.map(|why| format!("{option} is refused; DC/OS takes only {why}"));
-            refused.extend(why.map(|why| (option, why)));
+    let violations = validation::validate(config, given).into_iter();
+    let described = violations.filter_map(|violation| {
+        let (option, expected) = (violation.name, violation.expected?);
+        let (section, key) = option.split_once('.')?;
+        // Cosmos refuses it, but `make up` may have kept one.
+        if given[section][key].is_null() {
+            return None;
         }
-    }
-    refused
+        let why = format!("{option} is refused; DC/OS takes only {expected}");
+        Some((option, why))
+    });
+    described.collect()
 }
 
 /// An options file of plain Mesos as DC/OS takes it: lists and constraints as texts, words as the
@@ -139,20 +138,6 @@ pub fn refused(config: &Value, given: &Value) -> Vec<(String, String)> {
 #[must_use]
 pub fn for_dcos(file: &Value) -> Value {
     etcd_config::for_package(file)
-}
-
-fn why_not(property: &Value, value: &Value) -> Option<String> {
-    // Cosmos refuses it, but `make up` may have kept one.
-    if value.is_null() {
-        return None;
-    }
-    let wanted = property["type"].as_str().unwrap_or_default();
-    if !has_type(value, wanted) {
-        return Some(format!("a value of the type {wanted}"));
-    }
-    let allowed = property["enum"].as_array()?;
-    let listed = || allowed.iter().map(Value::to_string).collect::<Vec<_>>();
-    (!allowed.iter().any(|other| is_same(value, other))).then(|| listed().join(", "))
 }
 
 #[cfg(test)]

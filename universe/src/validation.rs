@@ -1,78 +1,72 @@
-//! Validates options against a JSON schema as Cosmos does, for the keywords that our schema uses.
+//! Validates options against a package's JSON schema as Cosmos does, which follows draft 4.
 
+use boon::{Compiler, Draft, ErrorKind, Schemas, ValidationError};
 use serde_json::Value;
 
-/// Returns each violation as the dotted name of its option or section, and a message. As with
-/// Cosmos, the message does not repeat the name.
-pub(crate) fn validate(schema: &Value, options: &Value) -> Vec<(String, String)> {
+const LOCATION: &str = "urn:etcd:config";
+
+/// Something that a schema refuses.
+#[derive(Debug)]
+pub(crate) struct Violation {
+    /// The dotted name of the option or section.
+    pub(crate) name: String,
+    /// As with Cosmos, it does not repeat the name.
+    pub(crate) message: String,
+    /// What the schema takes instead, if the type or the word is wrong.
+    pub(crate) expected: Option<String>,
+}
+
+/// All violations, ordered by their names. A schema that is not valid itself refuses everything.
+pub(crate) fn validate(schema: &Value, options: &Value) -> Vec<Violation> {
+    let mut schema = schema.clone();
+    // Ours names the draft of the day, which for Cosmos is always the same.
+    if let Some(keywords) = schema.as_object_mut() {
+        keywords.remove("$schema");
+    }
+    let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+    compiler.set_default_draft(Draft::V4);
+    let compiled = compiler
+        .add_resource(LOCATION, schema)
+        .and_then(|()| compiler.compile(LOCATION, &mut schemas));
+
     let mut violations = Vec::new();
-    collect(schema, options, "", &mut violations);
+    match compiled.map(|index| schemas.validate(options, index)) {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => collect(&error, &mut violations),
+        Err(error) => violations.push(Violation {
+            name: String::new(),
+            message: format!("the package's schema is not valid: {error:#}"),
+            expected: None,
+        }),
+    }
+    violations.sort_by(|one, other| one.name.cmp(&other.name));
     violations
 }
 
-fn collect(
-    schema: &Value,
-    value: &Value,
-    name: &str,
-    violations: &mut Vec<(String, String)>,
-) {
-    if let Err(message) = validate_value(schema, value) {
-        violations.push((name.to_owned(), message));
+fn collect(error: &ValidationError<'_, '_>, violations: &mut Vec<Violation>) {
+    for cause in &error.causes {
+        collect(cause, violations);
     }
-    for (key, value) in value.as_object().into_iter().flatten() {
-        if let Some(property) = schema["properties"].get(key) {
-            let name = format!("{name}.{key}");
-            collect(property, value, name.trim_start_matches('.'), violations);
+    if !error.causes.is_empty() {
+        return;
+    }
+    let expected = match &error.kind {
+        ErrorKind::Type { want, .. } => {
+            let types: Vec<String> = want.iter().map(|kind| kind.to_string()).collect();
+            Some(format!("a value of the type {}", types.join(" or ")))
         }
-    }
-}
-
-fn validate_value(schema: &Value, value: &Value) -> Result<(), String> {
-    let wanted = schema["type"].as_str().unwrap_or_default();
-    if !has_type(value, wanted) {
-        return Err(format!("{value} is not of the type {wanted}"));
-    }
-    if let Some(allowed) = schema["enum"].as_array()
-        && !allowed.iter().any(|other| is_same(value, other))
-    {
-        return Err(format!("{value} is not one of {}", schema["enum"]));
-    }
-    if let Some(number) = value.as_f64() {
-        let (minimum, maximum) = (&schema["minimum"], &schema["maximum"]);
-        let is_low = minimum.as_f64().is_some_and(|minimum| number < minimum);
-        let is_high = maximum.as_f64().is_some_and(|maximum| number > maximum);
-        if is_low || is_high {
-            return Err(format!("{value} is not between {minimum} and {maximum}"));
+        ErrorKind::Enum { want } => {
+            let words: Vec<String> = want.iter().map(Value::to_string).collect();
+            Some(words.join(", "))
         }
-    }
-    if let Some(fields) = value.as_object()
-        && schema["additionalProperties"] == false
-        && let Some(unknown) = fields
-            .keys()
-            .find(|key| schema["properties"].get(key).is_none())
-    {
-        return Err(format!("the schema has no property {unknown:?}"));
-    }
-    Ok(())
-}
-
-pub(crate) fn has_type(value: &Value, wanted: &str) -> bool {
-    match wanted {
-        "object" => value.is_object(),
-        "string" => value.is_string(),
-        "boolean" => value.is_boolean(),
-        "number" => value.is_number(),
-        // 512.0 is one, too.
-        "integer" => value.as_f64().is_some_and(|number| number.fract() == 0.0),
-        _ => true,
-    }
-}
-
-pub(crate) fn is_same(value: &Value, other: &Value) -> bool {
-    match value.as_f64() {
-        Some(number) => other.as_f64() == Some(number),
-        None => other == value,
-    }
+        _ => None,
+    };
+    let pointer = error.instance_location.to_string();
+    violations.push(Violation {
+        name: pointer.trim_start_matches('/').replace('/', "."),
+        message: error.kind.to_string(),
+        expected,
+    });
 }
 
 #[cfg(test)]
@@ -80,10 +74,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::render::merged;
     use crate::schema::schema;
 
     #[test]
     fn only_the_schema_counts() {
+        let package = crate::Package(json!({"config": schema()}));
+        let defaults = crate::render::with_defaults(&package, &json!({}));
         for (options, refused) in [
             (json!({"etcd": {"tls_enabled": true, "quota": 8192}}), None),
             (json!({"service": {"name": "Not A Name"}}), None),
@@ -98,9 +95,11 @@ mod tests {
             (json!({"node": {"cuont": 3}}), Some("node")),
             (json!({"nodes": {}}), Some("")),
         ] {
-            let violations = validate(&schema(), &options);
-            let names: Vec<&str> =
-                violations.iter().map(|(name, _)| name.as_str()).collect();
+            let violations = validate(&schema(), &merged(defaults.clone(), &options));
+            let names: Vec<&str> = violations
+                .iter()
+                .map(|violation| violation.name.as_str())
+                .collect();
             assert_eq!(names, Vec::from_iter(refused), "{options}");
         }
     }

@@ -1,0 +1,55 @@
+//! Writes JSON so that DC/OS' web form opens on the service's name.
+//!
+//! The form shows the sections and options of a schema in the order of its text, and `serde_json` sorts keys.
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+
+/// These keys come before all others of their object.
+const FIRST: [&str; 2] = ["service", "name"];
+
+struct InFormOrder<'v>(&'v Value);
+
+impl Serialize for InFormOrder<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Value::Array(items) => serializer.collect_seq(items.iter().map(InFormOrder)),
+            Value::Object(fields) => {
+                let mut fields: Vec<(&String, &Value)> = fields.iter().collect();
+                fields.sort_by_key(|(key, _)| !FIRST.contains(&key.as_str()));
+                let fields = fields.into_iter();
+                serializer
+                    .collect_map(fields.map(|(key, value)| (key, InFormOrder(value))))
+            }
+            other => other.serialize(serializer),
+        }
+    }
+}
+
+pub(crate) fn to_string(value: &Value) -> serde_json::Result<String> {
+    serde_json::to_string(&InFormOrder(value))
+}
+
+pub(crate) fn to_string_pretty(value: &Value) -> serde_json::Result<String> {
+    serde_json::to_string_pretty(&InFormOrder(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::schema;
+
+    #[test]
+    fn the_form_opens_on_the_name_of_the_service() {
+        let text = to_string(&schema()).unwrap();
+        let mut after_properties = text.split(r#""properties":{"#).skip(1);
+        assert!(
+            after_properties
+                .next()
+                .unwrap()
+                .starts_with(r#""service":"#)
+        );
+        assert!(after_properties.next().unwrap().starts_with(r#""name":"#));
+        assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), schema());
+    }
+}
