@@ -456,3 +456,41 @@ fn the_scheduler_can_tell_a_missing_protection_from_false() {
         }
     }
 }
+
+#[test]
+fn the_web_ui_of_dcos_gets_a_check_and_a_link() {
+    let app = render::app(&package(), &json!({}), None, "").unwrap();
+    assert_eq!(
+        app["check"]["http"],
+        json!({"portIndex": 0, "path": "/v1/dcos-status"})
+    );
+    assert_eq!(app["labels"]["DCOS_SERVICE_WEB_PATH"], "/");
+    // Only a health check restarts the scheduler.
+    assert!(!app["healthChecks"].to_string().contains("dcos-status"));
+}
+
+/// In strict mode, Marathon may run tasks only as `nobody`.
+#[test]
+fn the_manuals_options_for_a_service_account_start_the_scheduler_in_strict_mode() {
+    let manual = include_str!("../../docs/getting-started/dcos.md");
+    let mut examples = manual
+        .split("```json")
+        .skip(1)
+        .filter_map(|rest| rest.split("```").next());
+    let example = examples.find(|example| example.contains("service_account"));
+    let options = serde_json::from_str(example.unwrap()).unwrap();
+    let app = render::app(&package(), &options, None, "").unwrap();
+    assert_eq!(app["user"], "nobody");
+}
+
+/// Without `--app`, the Go client takes the source for the last service, and removes `dcos etcd`.
+#[test]
+fn the_migration_keeps_the_subcommand() {
+    let manual = include_str!("../../docs/getting-started/migrate.md");
+    let uninstalls: Vec<&str> = manual.split("dcos package uninstall ").skip(1).collect();
+    assert!(!uninstalls.is_empty());
+    for rest in uninstalls {
+        let command = rest.split(['`', '\n']).next().unwrap();
+        assert!(command.split(' ').any(|word| word == "--app"), "{command}");
+    }
+}

@@ -27,6 +27,7 @@ pub(crate) mod backups;
 mod certificates;
 mod conditions;
 pub(crate) mod configurations;
+pub(crate) mod dcos_status;
 mod debug;
 mod deploy_plan;
 pub(crate) mod diagnostic;
@@ -175,6 +176,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .get("/v1/health", health::health)
         .get("/v1/quorum", health::quorum)
         .get("/v1/livez", health::livez)
+        .get("/v1/dcos-status", dcos_status::show)
         .get("/v1/status", status::status)
         .get("/v1/diagnostic", diagnostic::show)
         .get("/v1/pod/{pod}/logs", logs::show)

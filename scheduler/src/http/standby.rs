@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::access_check;
 use crate::adapters::store::{Store, ZOOKEEPER_REFUSES};
 use crate::api::access::Access;
+use crate::api::dcos_status::DcosStatus;
 use crate::api::metrics::OPENMETRICS;
 use crate::told::metrics::standby_page;
 
@@ -57,6 +58,7 @@ pub(crate) fn router(access: Arc<Access>, lock: watch::Receiver<LockState>) -> R
     let metrics = async || ([(header::CONTENT_TYPE, OPENMETRICS)], standby_page());
     Router::new()
         .route("/v1/livez", get(livez))
+        .route("/v1/dcos-status", get(async || DcosStatus::Initializing))
         .route("/v1/metrics/prometheus", get(metrics))
         .route("/v1/metrics/targets", get(targets))
         .fallback(async |lock: Lock| lock.borrow().clone())
@@ -110,6 +112,7 @@ mod tests {
         for (access, lock, path, status, text) in [
             (closed(), held(), "/v1/livez", 503, "standing by"),
             (closed(), held(), "/v1/livez?standby=true", 200, "ok"),
+            (closed(), held(), "/v1/dcos-status", 318, ""),
             (closed(), held(), "/v1/metrics/prometheus", 401, "token"),
             (closed(), held(), "/v1/status", 401, "token"),
             (

@@ -126,6 +126,44 @@ async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
 }
 
 #[tokio::test]
+async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
+    let mut failed_update = samples::healthy_model();
+    let target = failed_update.target_id.clone();
+    let seat = failed_update.record.seats.get_mut(PodIndex(1)).unwrap();
+    seat.wish.kept_back = Some(etcd_planner::record::KeptBack {
+        target,
+        why: "etcd exited 3 times in a row".into(),
+        went_back: true,
+    });
+    let mut without_quorum = recovering();
+    let end = without_quorum.record.seats[PodIndex(1)]
+        .launch
+        .clone()
+        .unwrap()
+        .end;
+    let seat = without_quorum.record.seats.get_mut(PodIndex(2)).unwrap();
+    seat.launch.as_mut().unwrap().end = end;
+    without_quorum.see(PodIndex(2), |seen| (seen.task, seen.probe) = (None, None));
+    without_quorum.see(PodIndex(0), |seen| {
+        let answer = seen.probe.as_mut().unwrap().answer.as_mut().unwrap();
+        (answer.leader, answer.linearizable) = (None, false);
+    });
+    without_quorum.observed.without_quorum_since =
+        Some(samples::NOW.minus(Duration::from_secs(60)));
+
+    for (what, service, code) in [
+        ("a deployment", deploying(), 204),
+        ("a healthy cluster", healthy(), 200),
+        ("a failed update", Service::of(&failed_update), 206),
+        ("a lost member", Service::of(&recovering()), 205),
+        ("a lost quorum", Service::of(&without_quorum), 503),
+    ] {
+        let answer = service.ask("GET", "/v1/dcos-status", None).await;
+        assert_eq!((answer.status, answer.body.as_str()), (code, ""), "{what}");
+    }
+}
+
+#[tokio::test]
 async fn livez_is_open_and_sees_a_loop_that_hangs() {
     let answer = healthy().ask("GET", "/v1/livez", None).await;
     assert_eq!((answer.status, answer.body.as_str()), (200, "ok"));

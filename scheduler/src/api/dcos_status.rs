@@ -1,0 +1,85 @@
+//! `/v1/dcos-status`: the state of the service as DC/OS' list of services shows it.
+//!
+//! Marathon's `check` asks for it without a token, so the answer is a status code and nothing else. Unlike a health
+//! check, it never restarts the scheduler. `/v1/health` cannot serve: it needs a token, the UI does not know its 207,
+//! and it reads 203 as a lack of resources.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use etcd_conditions::{Code, Condition, Verdict};
+use etcd_planner::plans::{PlanView, Status};
+
+use super::{ApiState, conditions};
+use crate::state::freshness;
+use crate::state::published::Published;
+
+/// The numbers are those of `fromHttpCode` in `ServiceStatus.ts` of dcos-ui 5.2 and 6.1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DcosStatus {
+    Running = 200,
+    Deploying = 202,
+    DeployingAwaitingResources = 204,
+    DegradedRecovering = 205,
+    Degraded = 206,
+    Delayed = 208,
+    Initializing = 318,
+    Restoring = 321,
+    Unavailable = 503,
+}
+
+impl IntoResponse for DcosStatus {
+    fn into_response(self) -> Response {
+        let code = StatusCode::from_u16(self as u16);
+        code.unwrap_or(StatusCode::SERVICE_UNAVAILABLE)
+            .into_response()
+    }
+}
+
+pub(super) async fn show(State(state): State<ApiState>) -> DcosStatus {
+    // Each update restarts the scheduler, which must not look like an outage.
+    freshness::wait_for_probes(&state.published).await;
+    let published = state.published();
+    classify(&published, &conditions::all(&state, &published))
+}
+
+fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
+    let record = &published.record;
+    let is_working = |name| published.plan(name).is_some_and(is_in_progress);
+    let has = |is_it: fn(&Condition) -> bool| conditions.iter().any(is_it);
+    let has_failed_rollout = ["deploy", "update"]
+        .into_iter()
+        .filter_map(|name| published.plan(name))
+        .any(|plan| !plan.errors.is_empty());
+
+    if record.uninstall.is_some() {
+        return DcosStatus::Deploying;
+    }
+    if !record.cluster.is_formed() {
+        let needs_operator = has(|fault| fault.is_fault() && fault.needs_operator());
+        return match (record.restore.is_some(), needs_operator) {
+            (true, true) => DcosStatus::Unavailable,
+            (true, false) => DcosStatus::Restoring,
+            _ if has(lacks_resources) => DcosStatus::DeployingAwaitingResources,
+            (false, true) => DcosStatus::Delayed,
+            (false, false) => DcosStatus::Deploying,
+        };
+    }
+    match Verdict::of(conditions) {
+        Verdict::Down => DcosStatus::Unavailable,
+        _ if has_failed_rollout => DcosStatus::Degraded,
+        Verdict::Degraded if is_working("recovery") => DcosStatus::DegradedRecovering,
+        _ if has(Condition::fails_health_check) => DcosStatus::Degraded,
+        Verdict::Changing => DcosStatus::Deploying,
+        _ if is_working("deploy") || is_working("update") => DcosStatus::Deploying,
+        _ => DcosStatus::Running,
+    }
+}
+
+fn is_in_progress(plan: &PlanView) -> bool {
+    plan.is_active() && plan.status != Status::Complete
+}
+
+fn lacks_resources(condition: &Condition) -> bool {
+    [Code::NoSuitableOffer, Code::CannotBePlaced].contains(&condition.code)
+}
