@@ -282,6 +282,13 @@ async fn describe(client: &Client, all: bool, output: &Output) -> Result<(), Fai
                     &shown,
                 );
             }
+            // DC/OS does not know the role that the scheduler has taken from its group.
+            if let Some(role) = current.options["service"]["role"].as_str() {
+                shown = etcd_config::merged(
+                    shown,
+                    &serde_json::json!({"service": {"role": role}}),
+                );
+            }
         }
         cosmos::hide_passwords(&mut shown);
         return output.print(&pretty(&shown)?);

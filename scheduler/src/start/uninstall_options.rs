@@ -13,7 +13,8 @@ use crate::controllers::options::marathon::Marathon;
 
 /// The options that say which state and which reservations belong to the service. A default in
 /// place of one of them could name those of another service, so nothing is destroyed then.
-const IDENTITY: [&str; 7] = [
+/// Without its CA, the scheduler cannot tell the masters from anybody who wants its credential.
+const IDENTITY: [&str; 8] = [
     "service.name",
     "service.role",
     "service.pre_reserved_role",
@@ -21,7 +22,10 @@ const IDENTITY: [&str; 7] = [
     "service.service_account",
     "scheduler.masters",
     "scheduler.zookeeper",
+    MESOS_CA,
 ];
+
+const MESOS_CA: &str = "scheduler.mesos_ca";
 
 /// What an uninstall starts with.
 #[derive(Debug)]
@@ -49,18 +53,19 @@ impl UninstallOptions {
 
     fn from_sources(sources: &Sources, marathon: &Marathon) -> Result<Self, LoadErrors> {
         let (mut loaded, errors) = load::load_despite_errors(sources)?;
-        let refused: Vec<&str> = errors.iter().filter_map(LoadError::about).collect();
-        let refused_identity = IDENTITY
-            .into_iter()
-            .filter(|option| refused.contains(option))
-            .collect();
+        let mut refused: Vec<&str> = errors.iter().filter_map(LoadError::about).collect();
         let mut ignored: Vec<String> = errors.iter().map(ToString::to_string).collect();
         use_package_etcd(&mut loaded.options, marathon);
         require_tokens(&mut loaded.options);
         if let Err(error) = masters::authorities(&loaded.options) {
             ignored.push(error.to_string());
             loaded.options.scheduler.mesos_ca = None;
+            refused.push(MESOS_CA);
         }
+        let refused_identity = IDENTITY
+            .into_iter()
+            .filter(|option| refused.contains(option))
+            .collect();
         loaded
             .warnings
             .extend(ignored.into_iter().map(|message| Warning {
@@ -132,7 +137,7 @@ mod tests {
             ("etcd.quota", "8192", false),
             ("etcd.uri", "http://127.0.0.1/other.tar.gz", false),
             ("backup.store", "nowhere", false),
-            ("scheduler.mesos_ca", "/no/such/file", false),
+            ("scheduler.mesos_ca", "/no/such/file", true),
             ("service.name", "no_name", true),
             ("service.role", "*", true),
             ("scheduler.masters", "", true),

@@ -2,6 +2,7 @@
 //! public agents.
 
 use etcd_local::cluster::{ClusterOptions, Host};
+use etcd_tests::service::member_ids;
 use etcd_tests::{Service, etcd};
 use mesos_v1::{Access, OperatorClient, v1};
 use serde_json::json;
@@ -63,4 +64,52 @@ async fn what_was_reserved_for_others_is_left_alone() {
         .await
         .unwrap();
     assert!(status.pods.iter().all(|pod| pod.task_id.is_none()));
+}
+
+/// Release 1.6.0 took the role of the scheduler's own task for that of its group.
+#[tokio::test]
+async fn members_that_an_earlier_release_has_put_into_another_role_stay_and_are_released()
+{
+    let [previous, own] = crate::previous_release::programs();
+    let mut service = Service::on_agents(4).await.unwrap();
+    let operator = service.command_line().unwrap();
+    service.set_option("service", "name", json!("team/etcd"));
+    for (name, value) in [
+        ("MARATHON_APP_ID", "/team/etcd"),
+        ("MARATHON_APP_ENFORCE_GROUP_ROLE", "TRUE"),
+        ("MESOS_ALLOCATION_ROLE", "slave_public"),
+    ] {
+        service.set_variable(name, value.to_owned());
+    }
+    service.use_programs_in(&previous);
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_until_healthy().await.unwrap();
+    assert_eq!(
+        reservations_of_volumes(&service).await,
+        [["slave_public"]; 3]
+    );
+
+    service.kill_scheduler().unwrap();
+    service.use_programs_in(&own);
+    service.start_scheduler(None).unwrap();
+    let is_well = crate::previous_release::is_well;
+    let after = service.wait_for("it is upgraded", is_well).await.unwrap();
+    assert_eq!(member_ids(&after), member_ids(&before));
+
+    operator.succeed("pod replace etcd-1 --wait").await.unwrap();
+    let roles = reservations_of_volumes(&service).await.concat();
+    assert!(roles.contains(&"team__etcd-role".to_owned()), "{roles:?}");
+    service.kill_scheduler().unwrap();
+    service.set_variable("SDK_UNINSTALL", "true".to_owned());
+    service.start_scheduler(None).unwrap();
+    let is_removed = |status: &etcd_api::ServiceStatus| {
+        let waiting = status.waiting.as_ref();
+        waiting.is_some_and(|waiting| waiting.code == "uninstalled")
+    };
+    service.wait_for("it is removed", is_removed).await.unwrap();
+    assert!(
+        crate::scale::agents_with_reservations(&service)
+            .await
+            .is_empty()
+    );
 }

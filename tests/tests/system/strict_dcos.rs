@@ -27,6 +27,9 @@ impl StrictDcos {
         let zookeeper = runtime
             .block_on(ZooKeeper::start(Release::Dcos, data.path()))
             .unwrap();
+        // As on DC/OS Enterprise, where a service cannot delete its own node.
+        let restrict = "client.set_acls('/', [kazoo.security.make_acl('world', 'anyone', read=True, create=True)])";
+        assert!(zookeeper.evaluate(restrict).unwrap());
         let url = zookeeper.url("");
         let address = url.trim_start_matches("zk://").trim_end_matches('/');
         machine
@@ -46,8 +49,7 @@ impl StrictDcos {
     }
 
     fn has_state_of_any_service(&self) -> bool {
-        let expression =
-            "any(name.startswith('dcos-service-') for name in client.get_children('/'))";
+        let expression = "any(client.get_children(name) for name in client.get_children('/') if name.startswith('dcos-service-'))";
         self.zookeeper.evaluate(expression).unwrap()
     }
 }

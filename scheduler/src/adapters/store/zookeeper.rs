@@ -370,7 +370,8 @@ impl ZooKeeper {
                 delete_all(&client, format!("{path}/{own}")).await?;
             }
             match client.delete(&path, None).await {
-                Ok(()) | Err(Error::NoNode | Error::NotEmpty) => Ok(()),
+                // DC/OS Enterprise lets a service create its node below `/`, but not delete it.
+                Ok(()) | Err(Error::NoNode | Error::NotEmpty | Error::NoAuth) => Ok(()),
                 Err(error) => Err(error),
             }
         });

@@ -7,7 +7,7 @@ use super::Facts;
 use crate::adapters::mesos::role::RoleFacts;
 
 pub(super) fn neighbours(facts: &Facts<'_>) -> Vec<Condition> {
-    // Marathon subscribes with the role of each group, and leaves the reservations of others alone.
+    // Marathon subscribes with the role of each group, but leaves volumes alone.
     let names = facts.scheduler.role.neighbours.values().map(String::as_str);
     let names: Vec<&str> = names.filter(|name| *name != "marathon").collect();
     if names.is_empty() {

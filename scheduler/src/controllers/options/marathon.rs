@@ -42,6 +42,12 @@ impl Marathon {
         let is_on = |value: String| value.eq_ignore_ascii_case("true");
         let must_have_role =
             variable("MARATHON_APP_ENFORCE_GROUP_ROLE").is_some_and(is_on);
+        // An app that is older than its group's rule keeps its own role, usually `slave_public`.
+        let is_of_group = |role: &String| {
+            let app = variable("MARATHON_APP_ID").unwrap_or_default();
+            let folder = app.trim_start_matches('/').split_once('/');
+            must_have_role && folder.is_some_and(|(group, _)| group == role)
+        };
         let statsd = variable("STATSD_UDP_HOST").zip(variable("STATSD_UDP_PORT"));
         let package_etcd = variable("PACKAGE_ETCD_URI").map(|uri| {
             let mut options = Options::default();
@@ -62,7 +68,7 @@ impl Marathon {
             app: variable("MARATHON_APP_ID"),
             // As in the SDK, any value will do.
             removes_service: variable("SDK_UNINSTALL").is_some(),
-            group_role: variable("MESOS_ALLOCATION_ROLE").filter(|_| must_have_role),
+            group_role: variable("MESOS_ALLOCATION_ROLE").filter(is_of_group),
             service_account: variable("DCOS_SERVICE_ACCOUNT_CREDENTIAL"),
             statsd: statsd.map(|(host, port)| format!("{host}:{port}")),
         }
@@ -119,6 +125,7 @@ mod tests {
         let check = |enforced: &str, own: Option<&str>, expected: Option<&str>| {
             let marathon = Marathon::new(|name| match name {
                 "MESOS_ALLOCATION_ROLE" => Some("team".to_owned()),
+                "MARATHON_APP_ID" => Some("/team/a/etcd".to_owned()),
                 "MARATHON_APP_ENFORCE_GROUP_ROLE" => Some(enforced.to_owned()),
                 _ => None,
             });
@@ -131,6 +138,19 @@ mod tests {
         check("TRUE", Some("own"), Some("own"));
         check("FALSE", None, None);
         check("", None, None);
+    }
+
+    #[test]
+    fn the_role_that_an_older_app_has_kept_is_not_the_groups() {
+        let marathon = Marathon::new(|name| match name {
+            "MESOS_ALLOCATION_ROLE" => Some("slave_public".to_owned()),
+            "MARATHON_APP_ENFORCE_GROUP_ROLE" => Some("TRUE".to_owned()),
+            "MARATHON_APP_ID" => Some("/team/etcd".to_owned()),
+            _ => None,
+        });
+        let mut options = Options::default();
+        marathon.complete(&mut options);
+        assert_eq!(options.service.role, None);
     }
 
     #[test]
