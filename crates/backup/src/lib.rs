@@ -41,6 +41,7 @@ mod sending;
 pub mod settings;
 pub mod store;
 pub mod timeline;
+pub mod trusted_certificates;
 pub mod unpacking;
 mod writing;
 

@@ -7,6 +7,7 @@ pub(crate) mod marathon;
 mod proxy;
 pub(crate) mod refusal;
 pub(crate) mod request;
+mod tls;
 
 use std::error::Error;
 use std::path::Path;
@@ -15,7 +16,7 @@ use std::{io, iter};
 
 use etcd_config::text_file;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
-use reqwest::{Certificate, Identity, Method, Response, Url, redirect};
+use reqwest::{Identity, Method, Response, Url, redirect};
 use serde::de::DeserializeOwned;
 
 use crate::arguments::Common;
@@ -138,18 +139,18 @@ impl Client {
                 builder.tls_certs_only([])
             }
             Trust::System => builder,
-            Trust::File(file) => builder.tls_certs_only(in_pem(
-                "certificates",
-                file,
-                Certificate::from_pem_bundle,
-            )?),
+            Trust::File(file) => {
+                builder.tls_backend_preconfigured(tls::config(file, identity)?)
+            }
             Trust::Anything => builder.tls_danger_accept_invalid_certs(true),
         };
         let builder = match identity {
-            None => builder,
-            Some(file) => {
-                builder.identity(in_pem("certificate", file, Identity::from_pem)?)
+            Some(file) if !matches!(address.trust, Trust::File(_)) => {
+                builder.identity(in_pem("certificate", file, |pem| {
+                    Identity::from_pem(pem).map_err(|why| chain(&why).into())
+                })?)
             }
+            _ => builder,
         };
         let http = builder.build().map_err(|error| {
             Failure::Usage(format!("cannot set up TLS: {}", chain(&error)))
@@ -530,10 +531,10 @@ pub(crate) fn builder() -> reqwest::ClientBuilder {
 fn in_pem<Found>(
     what: &str,
     file: &Path,
-    parse: impl FnOnce(&[u8]) -> reqwest::Result<Found>,
+    parse: impl FnOnce(&[u8]) -> Result<Found, Box<dyn Error>>,
 ) -> Result<Found, Failure> {
     let found = match text_file::read_pem(file) {
-        Ok(pem) => parse(pem.as_bytes()).map_err(|why| chain(&why)),
+        Ok(pem) => parse(pem.as_bytes()).map_err(|why| why.to_string()),
         Err(why) => Err(why.to_string()),
     };
     found.map_err(|why| {

@@ -1,0 +1,127 @@
+//! Verifies a server's certificate against a file of trusted ones, as curl does.
+//!
+//! `openssl req -x509` marks a self-signed certificate as a CA, and rustls refuses such a certificate from a server even
+//! if it is trusted. curl, Amazon's tools and the `dcos` client accept it. So it is accepted here if the file has that
+//! very certificate, and if its dates and its name are right.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
+use rustls::client::{WantsClientCert, WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error,
+    RootCertStore, SignatureScheme,
+};
+use rustls_platform_verifier::Verifier;
+
+/// Whether the CAs of the host are trusted too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostCas {
+    /// They are.
+    Trusted,
+    /// Only the given certificates are.
+    Ignored,
+}
+
+/// The TLS settings of a client that trusts these certificates.
+///
+/// # Errors
+///
+/// If there is no certificate to trust, or one cannot be used.
+pub fn client_config(
+    certificates: Vec<CertificateDer<'static>>,
+    host_cas: HostCas,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let chains: Arc<dyn ServerCertVerifier> = match host_cas {
+        HostCas::Trusted => Arc::new(Verifier::new_with_extra_roots(
+            certificates.clone(),
+            Arc::clone(&provider),
+        )?),
+        HostCas::Ignored => {
+            let mut roots = RootCertStore::empty();
+            for certificate in &certificates {
+                roots.add(certificate.clone())?;
+            }
+            WebPkiServerVerifier::builder_with_provider(
+                Arc::new(roots),
+                Arc::clone(&provider),
+            )
+            .build()
+            .map_err(|error| Error::General(error.to_string()))?
+        }
+    };
+    let verifier = BundleVerifier {
+        chains,
+        certificates,
+    };
+    Ok(ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+#[derive(Debug)]
+struct BundleVerifier {
+    /// Verifies chains to a trusted CA.
+    chains: Arc<dyn ServerCertVerifier>,
+    certificates: Vec<CertificateDer<'static>>,
+}
+
+impl ServerCertVerifier for BundleVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let is_listed = self.certificates.iter().any(|listed| listed == certificate);
+        match self.chains.verify_server_cert(
+            certificate,
+            intermediates,
+            name,
+            ocsp_response,
+            now,
+        ) {
+            // webpki checks the dates before the CA flag (`Other`) and the issuer, and the name after them.
+            Err(Error::InvalidCertificate(
+                CertificateError::Other(_) | CertificateError::UnknownIssuer,
+            )) if is_listed => {
+                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            verified => verified,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains
+            .verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains
+            .verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.chains.supported_verify_schemes()
+    }
+}

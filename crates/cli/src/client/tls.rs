@@ -1,0 +1,95 @@
+//! The TLS settings for a scheduler or Admin Router whose certificates are trusted by a file.
+
+use std::path::Path;
+
+use etcd_backup::trusted_certificates::{self, HostCas};
+use rustls::ClientConfig;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::in_pem;
+use crate::failure::Failure;
+
+type Error = Box<dyn std::error::Error>;
+
+/// `identity` has the client's certificate and its key.
+pub(super) fn config(
+    trusted: &Path,
+    identity: Option<&Path>,
+) -> Result<ClientConfig, Failure> {
+    let builder = in_pem("certificates", trusted, |pem| -> Result<_, Error> {
+        Ok(trusted_certificates::client_config(
+            certificates(pem)?,
+            HostCas::Ignored,
+        )?)
+    })?;
+    let Some(identity) = identity else {
+        return Ok(builder.with_no_client_auth());
+    };
+    in_pem("certificate", identity, |pem| -> Result<_, Error> {
+        let key = PrivateKeyDer::from_pem_slice(pem)?;
+        Ok(builder.with_client_auth_cert(certificates(pem)?, key)?)
+    })
+}
+
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+    Ok(CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+    use rustls::{ClientConnection, ServerConfig, ServerConnection};
+
+    use super::*;
+
+    /// As `openssl req -x509` makes it.
+    fn self_signed(last_year: i32) -> (rcgen::Certificate, KeyPair) {
+        let mut parameters = CertificateParams::new(["dcos.example".to_owned()]).unwrap();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.not_after = date_time_ymd(last_year, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        (parameters.self_signed(&key).unwrap(), key)
+    }
+
+    fn is_accepted(
+        (certificate, key): &(rcgen::Certificate, KeyPair),
+        trusted: &rcgen::Certificate,
+        name: &'static str,
+    ) -> bool {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), trusted.pem()).unwrap();
+        let client = config(file.path(), None).unwrap();
+        let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+        let server =
+            ServerConfig::builder_with_provider(Arc::clone(client.crypto_provider()))
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_no_client_auth()
+                .with_single_cert(vec![certificate.der().clone()], key)
+                .unwrap();
+        let mut client =
+            ClientConnection::new(Arc::new(client), name.try_into().unwrap()).unwrap();
+        let mut server = ServerConnection::new(Arc::new(server)).unwrap();
+
+        let (mut hello, mut answer) = (Vec::new(), Vec::new());
+        client.write_tls(&mut hello).unwrap();
+        server.read_tls(&mut &hello[..]).unwrap();
+        server.process_new_packets().unwrap();
+        server.write_tls(&mut answer).unwrap();
+        client.read_tls(&mut &answer[..]).unwrap();
+        client.process_new_packets().is_ok() && !client.is_handshaking()
+    }
+
+    #[test]
+    fn a_self_signed_certificate_needs_to_be_in_the_file_with_its_name_and_dates() {
+        let (valid, other, expired) =
+            (self_signed(2999), self_signed(2999), self_signed(2000));
+        assert!(is_accepted(&valid, &valid.0, "dcos.example"));
+        assert!(!is_accepted(&valid, &valid.0, "other.example"));
+        assert!(!is_accepted(&valid, &other.0, "dcos.example"));
+        assert!(!is_accepted(&expired, &expired.0, "dcos.example"));
+    }
+}
