@@ -20,6 +20,7 @@ pub mod backups;
 pub mod codes;
 mod compat;
 pub mod configurations;
+pub mod dcos_commands;
 pub mod debug;
 pub mod diagnostic;
 pub mod doctor;

@@ -85,8 +85,17 @@ pub(crate) fn completion(shell: &str) -> Result<String, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut grammar(), name, &mut script);
     let script = String::from_utf8_lossy(&script);
-    Ok(script.replace("-o default dcos_etcd", "-o default dcos-etcd"))
+    let script = script.replace("-o default dcos_etcd", "-o default dcos-etcd");
+    Ok(script.replacen("_dcos_etcd() {\n", BASH_FUNCTION_START, 1))
 }
+
+/// The Go client's completion calls this function for `dcos etcd`, without the arguments that bash gives.
+const BASH_FUNCTION_START: &str = r#"_dcos_etcd() {
+    if (( $# == 0 )); then
+        local COMP_WORDS=("${COMP_WORDS[@]:1}") COMP_CWORD=$((COMP_CWORD - 1))
+        set -- "${COMP_WORDS[0]}" "${COMP_WORDS[COMP_CWORD]}" "${COMP_WORDS[COMP_CWORD - 1]}"
+    fi
+"#;
 
 /// What was typed.
 ///

@@ -94,6 +94,10 @@ pub struct StatusArguments {
 /// Brings everything up, and waits until all members are healthy.
 pub fn up(arguments: &UpArguments) -> Result<()> {
     let isolation = arguments.isolation.unwrap_or_default();
+    if isolation == Isolation::Linux {
+        // The directory would remember an isolation that this machine refuses.
+        isolation.check()?;
+    }
     let network = arguments.network.unwrap_or(isolation.into());
     let layout = Layout::make(&arguments.root, network)?;
     // Held until everything is started: `make down` may run while we wait for members.

@@ -89,8 +89,8 @@ pub enum LoopError {
     /// The framework with this ID was torn down.
     #[error(
         "Mesos has removed the framework, by a teardown or its failover timeout, and stopped the members. Their \
-         data is safe on the volumes. To start them again, run `dcos etcd update start --set \
-         service.replace_framework={0}`. Without DC/OS, start the scheduler with that option"
+         data is safe on the volumes. To start them again, run `update start --set \
+         service.replace_framework={0}` for this service. Without DC/OS, start the scheduler with that option"
     )]
     FrameworkRemoved(String),
 }

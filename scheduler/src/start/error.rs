@@ -50,8 +50,8 @@ pub enum StartError {
     /// The Marathon app has another name than the service.
     #[error(
         "the app is {app}, and the service is {service}, so this scheduler manages nothing. Remove it \
-         with `dcos marathon app remove --force {app}`. For another service, set service.name, and do \
-         not use --app-id"
+         with `{}`. For another service, set service.name, and do not use --app-id",
+        etcd_api::dcos_commands::DcosCommands::new(.app).remove_app()
     )]
     OtherApp {
         /// The app.

@@ -29,6 +29,7 @@ mod uninstall_options;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_api::dcos_commands::DcosCommands;
 use etcd_config::Options;
 use mesos_v1::Masters;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -243,8 +244,8 @@ async fn refuse_unroutable_name(
     }
     let why = format!(
         "DC/OS' Admin Router cannot route to a name whose last part has one character. If this is a new \
-         service, remove it with `dcos marathon app remove --force {}`, and install it with a longer name",
-        marathon.app.as_deref().unwrap_or_default()
+         service, remove it with `{}`, and install it with a longer name",
+        DcosCommands::new(marathon.app.as_deref().unwrap_or_default()).remove_app()
     );
     Err(secrets::Unusable::new("service.name", &options.service.name, why).into())
 }

@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::Problem;
 use etcd_api::configurations::{ChangePreview, ChangeReason, ChangeRefused};
+use etcd_api::dcos_commands::DcosCommands;
 use etcd_api::routes::Who;
 use etcd_config::{Kind, Options};
 use maud::{Markup, html};
@@ -77,11 +78,12 @@ async fn form(
     let can_go_back = may_change && before.is_ok_and(|options| options.is_some());
     let content = html! {
         h1 { "Options" }
-        @if is_kept_elsewhere {
+        @if let Some(app) = &state.started.marathon.app {
+            @let commands = DcosCommands::new(app);
             p.panel {
                 "DC/OS keeps the options of this service. Change them with "
-                code { "dcos etcd update start --options=FILE" } ". To roll back to the previous ones, \
-                type " code { "dcos etcd update cancel" } "."
+                code { (commands.subcommand("update start --options=FILE")) } ". To roll back to the previous ones, \
+                type " code { (commands.subcommand("update cancel")) } "."
             }
         } @else if !may_change {
             p.panel { "You can only read here. Sign in with a " code { "write:" } " token to change options." }

@@ -352,3 +352,27 @@ fn every_action_is_the_command_that_it_names() {
         );
     }
 }
+
+#[test]
+fn bash_completes_the_subcommand_of_the_go_client_too() {
+    for call in [
+        "COMP_WORDS=(dcos-etcd pod rep); COMP_CWORD=2; _dcos_etcd dcos-etcd rep pod",
+        "COMP_WORDS=(dcos etcd pod rep); COMP_CWORD=3; _dcos_etcd",
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let script = format!(
+            "{}\n{call}; echo ${{COMPREPLY[@]}}",
+            completion("bash").unwrap()
+        );
+        std::fs::write(file.path(), script).unwrap();
+        let output = std::process::Command::new("bash")
+            .arg(file.path())
+            .output()
+            .unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&output.stdout),
+            "replace\n",
+            "{call}"
+        );
+    }
+}

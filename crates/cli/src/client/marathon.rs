@@ -6,6 +6,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use etcd_api::dcos_commands::DcosCommands;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -185,20 +186,19 @@ impl Deployment {
 
     /// Why the scheduler does not answer, or not with the current options, and what to do.
     pub(crate) fn explain(&self, service: &str) -> String {
-        let read_log = format!(
-            "- Read why with `dcos task log --all --lines=50 {}.`",
-            service.replace('/', "_")
-        );
+        let commands = DcosCommands::new(service);
+        let read_log = format!("- Read why with `{}`", commands.scheduler_log());
+        let restart = commands.restart_app();
         match self {
             Deployment::Outdated {
                 is_uninstall: true, ..
             } => format!(
                 "An uninstall of '{service}' is pending, since Marathon has not restarted the scheduler yet.\n\
-                 - To go on with it and DELETE ALL DATA, run `dcos marathon app restart --force /{service}`"
+                 - To go on with it and DELETE ALL DATA, run `{restart}`"
             ),
             Deployment::Outdated { .. } => format!(
                 "DC/OS has options that the scheduler has not received, since Marathon has not restarted it yet.\n\
-                 - If that takes more than a minute, run `dcos marathon app restart --force /{service}`"
+                 - If that takes more than a minute, run `{restart}`"
             ),
             Deployment::Pending => format!(
                 "Marathon has not launched the scheduler of '{service}' yet.\n\

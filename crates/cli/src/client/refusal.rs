@@ -2,6 +2,7 @@
 //! SDK's sentences, which scripts know.
 
 use etcd_api::configurations::ChangeRefused;
+use etcd_api::dcos_commands::DcosCommands;
 use etcd_api::{PlanInfo, Problem};
 use serde::Deserialize;
 use serde_json::Value;
@@ -94,16 +95,6 @@ impl CosmosProblem {
                 ));
             }
         }
-        if self.r#type == NO_UPGRADES {
-            lines.extend(
-                [
-                    "- On open DC/OS, change the Marathon app instead. Run `dcos etcd describe > options.json`,",
-                    "- then `dcos package describe etcd --package-version=VERSION --app --render --options=options.json > app.json`,",
-                    "- then `dcos marathon app update APP_ID < app.json`.",
-                ]
-                .map(str::to_owned),
-            );
-        }
         lines.join("\n")
     }
 }
@@ -148,6 +139,9 @@ pub(crate) fn of(answered: &Answered<'_>, through: &Through) -> Refusal {
     let said = said(answered.body);
     let is_of_another = is_of_another_server(answered, &said);
     let mut text = text(answered, &said, through);
+    if said.code.as_deref() == Some(NO_UPGRADES) {
+        text += &upgrade_advice(answered.request).unwrap_or_default();
+    }
     if is_of_another && *through == Through::Scheduler {
         text = format!("{text}\n- {WRONG_ADDRESS}");
     }
@@ -158,6 +152,17 @@ pub(crate) fn of(answered: &Answered<'_>, through: &Through) -> Refusal {
         is_wrong_address: is_of_another || said.code.as_deref() == Some(NO_APP),
         code: said.code,
     }
+}
+
+/// The commands that do what this request to Cosmos has asked for.
+fn upgrade_advice(request: &Request) -> Option<String> {
+    let body: Value = serde_json::from_str(request.body.as_ref()?).ok()?;
+    let commands = DcosCommands::new(body["appId"].as_str()?);
+    let steps = commands.upgrade(body["packageVersion"].as_str()?);
+    Some(format!(
+        "\n- On open DC/OS, change the Marathon app instead. Run `{}`.",
+        steps.join("`,\n- then `")
+    ))
 }
 
 fn has_no_route(answered: &Answered<'_>, said: &Said) -> bool {
@@ -280,7 +285,7 @@ fn no_service(service: &str) -> String {
     format!(
         "DC/OS knows no service with the name '{service}':\n\
          - Was it installed less than a minute ago? Wait a bit and try again.\n\
-         - Is the name right? `dcos service` lists all names. Specify another one with \
+         - Is the name right? `dcos package list` lists all names. Specify another one with \
          '--name=<name>'."
     )
 }
@@ -292,10 +297,10 @@ fn unreached(answered: &Answered<'_>, words: Option<&str>, through: &Through) ->
             "Could not reach the service scheduler with name '{service}':\n\
              - Was the service recently installed or updated? It may still be \
              initializing, wait a bit and try again.\n\
-             - Does the scheduler keep exiting? Read its log with `dcos task log --all --lines=50 {}.`\n\
+             - Does the scheduler keep exiting? Read its log with `{}`\n\
              - Did you provide the correct service name? Specify a different name with \
              '--name=<name>'.",
-            service.trim_start_matches('/').replace('/', "_")
+            DcosCommands::new(service).scheduler_log()
         ),
     }
 }
@@ -358,13 +363,20 @@ mod tests {
                     {"path": "/id", "errors": ["must match"]}]}}"#,
                 "Object is not valid\n- id: must match",
             ),
-            (
-                r#"{"type": "VersionUpgradeNotSupportedInOpen", "message": "Enterprise only"}"#,
-                "`dcos marathon app update APP_ID < app.json`.",
-            ),
         ] {
             let text = said(body).text.unwrap();
             assert!(text.ends_with(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_steps_of_an_upgrade_name_the_service_and_the_version() {
+        let body = r#"{"appId": "team/etcd", "packageVersion": "1.7.0"}"#;
+        let request = Request::cosmos("update", body.to_owned());
+        let answer = r#"{"type": "VersionUpgradeNotSupportedInOpen", "message": "Enterprise only"}"#;
+        let text = refused(&request, &Through::Scheduler, 400, answer).text;
+        for step in DcosCommands::new("team/etcd").upgrade("1.7.0") {
+            assert!(text.contains(&step), "{text}");
         }
     }
 

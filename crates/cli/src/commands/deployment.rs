@@ -1,6 +1,6 @@
 //! Keeps the CLI in step with Marathon, which restarts the scheduler for each update on DC/OS.
 //!
-//! From 1.10 on, a deployment of Marathon kills only a task that has passed its health check, and
+//! From 1.9.146 on, a deployment of Marathon kills only a task that has passed its health check, and
 //! our app allows no second task. So an update that comes too soon after a scheduler's start is stored
 //! but never applied, and the old scheduler keeps calling its own update complete.
 

@@ -43,6 +43,7 @@ pub(crate) async fn plan(
     };
     let mut heard: Option<Instant> = None;
     let (mut complete, mut idle, mut has_told) = (0, 0, false);
+    let mut completed: Option<PlanInfo> = None;
     loop {
         let answer = deployment::read_plan(client, name, &request).await;
         let answer = answer.and_then(|answer| answer.parse::<PlanInfo>());
@@ -70,6 +71,13 @@ pub(crate) async fn plan(
                     )));
                 }
                 heard = Some(Instant::now());
+                completed = Some(plan).filter(|_| complete > 0);
+            }
+            // Cosmos deletes the app as soon as the plan of an uninstall is complete.
+            Err(Failure::Refused(refusal))
+                if refusal.is_wrong_address && completed.is_some() =>
+            {
+                return completed.as_ref().map_or(Ok(()), is_all_done);
             }
             Err(failure) => match &heard {
                 Some(at) if failure.may_pass() && at.elapsed() < AWAY_FOR => {

@@ -56,7 +56,7 @@ pub enum PlanRefusal {
     #[error("No member can be left out of this plan. Repair or replace the pod.")]
     NeedsAll,
     /// Only a restore command names a backup.
-    #[error("Name the backup: dcos etcd restore latest")]
+    #[error("Name the backup, as in `restore latest`")]
     NeedsBackup,
     /// The plan is already in the state that the command asks for.
     #[error("Command has already been reported or completed")]

@@ -4,6 +4,7 @@
 use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use etcd_api::dcos_commands::DcosCommands;
 use serde::Deserialize;
 
 use etcd_api::configurations::{
@@ -201,7 +202,8 @@ fn refuse_on_dcos(state: &ApiState) -> Result<(), Refused> {
     };
     let reason = format!(
         "DC/OS keeps the options of this service, because Marathon runs its scheduler as \
-         {app}. Use `dcos etcd update start --options=FILE`."
+         {app}. Use `{}`.",
+        DcosCommands::new(app).subcommand("update start --options=FILE")
     );
     Err(refused(
         StatusCode::CONFLICT,
