@@ -98,11 +98,23 @@ pub fn hazards(items: &[String], running: &[String]) -> Vec<String> {
 /// Whether `--cipher-suites` leaves no TLS 1.2 suite for a key of this type: `ECDSA` or `RSA`.
 #[must_use]
 pub fn excludes_key_type(flags: &[Flag], key_type: &str) -> bool {
-    // Of two equal flags, etcd takes the later one.
-    let suites = flags.iter().rfind(|flag| flag.name == "cipher-suites");
-    suites.is_some_and(|suites| {
-        !suites.value.is_empty() && !suites.value.contains(&format!("_{key_type}_"))
+    cipher_suites(flags).is_some_and(|suites| !suites.contains(&format!("_{key_type}_")))
+}
+
+/// Whether `--cipher-suites` lacks both suites of which HTTP/2 requires one.
+#[must_use]
+pub fn excludes_http2(flags: &[Flag]) -> bool {
+    cipher_suites(flags).is_some_and(|suites| {
+        !suites.contains("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256")
+            && !suites.contains("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")
     })
+}
+
+/// `None` for Go's default list.
+fn cipher_suites(flags: &[Flag]) -> Option<&str> {
+    // Of two equal flags, etcd takes the later one.
+    let flag = flags.iter().rfind(|flag| flag.name == "cipher-suites")?;
+    Some(flag.value.as_str()).filter(|suites| !suites.is_empty())
 }
 
 impl Flag {

@@ -1,5 +1,6 @@
 //! etcd's process: its binaries, arguments and limits.
 
+pub(crate) mod closed_directory;
 pub mod container_limits;
 pub mod etcd_arguments;
 pub mod etcd_process;

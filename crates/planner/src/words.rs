@@ -119,7 +119,7 @@ pub enum WaitingReason {
     OtherFounders { pods: Vec<PodIndex> },
 
     // New options.
-    #[error("{}", trial(.not_had.as_deref()))]
+    #[error("{}", self.explanation())]
     TryingOptions { not_had: Option<String> },
     #[error("{}", self.explanation())]
     UpdateFailed { why: String, went_back: bool },
@@ -307,15 +307,4 @@ fn times(failures: &u32) -> String {
 fn listed(pods: &[PodIndex]) -> String {
     let names: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
     names.join(", ")
-}
-
-fn trial(not_had: Option<&str>) -> String {
-    match not_had {
-        None => "checking on the agent that etcd accepts the new options".to_owned(),
-        Some(why) => {
-            format!(
-                "the agent cannot get the new etcd, and the member keeps running: {why}"
-            )
-        }
-    }
 }

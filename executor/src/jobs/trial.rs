@@ -22,7 +22,7 @@ use crate::log::log_tail::LogTail;
 use crate::log::messages::Finding;
 use crate::log::pipeline;
 use crate::process::etcd_arguments::etcd_arguments;
-use crate::process::{etcd_process, program_check};
+use crate::process::{closed_directory, etcd_process, program_check};
 use crate::volume::directories::Directories;
 
 /// The directory for the check, below the sandbox. Only one check runs at a time.
@@ -85,6 +85,12 @@ async fn try_in(
         let host = &spec.advertise_host;
         let why = format!("user {user} does not exist on agent {host}. Create it there");
         return Ok(refused(why));
+    }
+    if let Some(user) = &recipe.user
+        && let Some(closed) = closed_directory::for_user(user, &directories.sandbox).await
+    {
+        let host = &spec.advertise_host;
+        return Ok(refused(format!("on agent {host}, {closed}")));
     }
     let mut spec = trial_spec(recipe, spec);
     let programs = match &recipe.program {
@@ -222,13 +228,18 @@ async fn fetch(program: &TrialProgram, directory: &Path) -> Result<(), String> {
         None => "etcd",
     });
     let downloaded = download(&program.uri, &fetched, |_| {}).await;
-    downloaded.map_err(|error| error.to_string())?;
+    downloaded.map_err(|error| format!("{error:#}"))?;
     std::fs::set_permissions(&fetched, Permissions::from_mode(0o755))
         .map_err(|error| error.to_string())?;
     program_check::check_program(&fetched, Some(&program.sha256))
         .map_err(|refusal| refusal.to_string())?;
-    if program.archived_in.is_some() {
+    if let Some(release) = &program.archived_in {
         unpack(&fetched, directory).await?;
+        // The sandbox has a whole release already, and the trial's WAL takes half of the executor's disk.
+        let tools = ["etcdctl", "etcdutl"].map(|tool| directory.join(release).join(tool));
+        for unneeded in tools.iter().chain([&fetched]) {
+            let _ = std::fs::remove_file(unneeded);
+        }
     }
     Ok(())
 }

@@ -12,6 +12,8 @@ use etcd_launch::spec::bare_host;
 use etcd_launch::{EtcdVersion, LaunchSpec, Refusal, Sha256};
 use tokio::task::spawn_blocking;
 
+use super::closed_directory;
+
 /// After a member has ended, its ports are free within milliseconds. A port that is in
 /// use for longer belongs to another process.
 const PORTS_FREE_WITHIN: Duration = Duration::from_secs(10);
@@ -95,7 +97,10 @@ pub(crate) fn check_program(
             let path = shown.clone();
             return Err(Refusal::ProgramMissing { path });
         }
-        opened => opened.map_err(|error| unusable(error.to_string()))?,
+        opened => opened.map_err(|error| match closed_directory::find(path) {
+            Some(closed) => unusable(closed.to_string()),
+            None => unusable(error.to_string()),
+        })?,
     };
     let executable = file.metadata().is_ok_and(|metadata| {
         metadata.is_file() && metadata.permissions().mode() & 0o111 != 0

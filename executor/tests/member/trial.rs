@@ -192,7 +192,13 @@ fn another_etcd_from_an_archive() {
     let directory = tempfile::tempdir().unwrap();
     let inside = directory.path().join("etcd-v3");
     fs::create_dir(&inside).unwrap();
-    fs::copy(etcd_directory().join("etcd"), inside.join("etcd")).unwrap();
+    // The executor's disk has no room for the archive and the tools beside the trial's WAL.
+    let etcd = format!(
+        "#!/bin/sh\n(cd \"$(dirname \"$0\")\"; [ -e etcdctl ] || [ -e ../archive ]) && exit 1\nexec {} \"$@\"\n",
+        etcd_directory().join("etcd").display()
+    );
+    etcd_launch::write_program(&inside.join("etcd"), etcd).unwrap();
+    fs::write(inside.join("etcdctl"), "a tool").unwrap();
     let archive = directory.path().join("etcd-v3.tar.gz");
     let packed = Command::new("tar")
         .args([Path::new("-czf"), &archive, Path::new("etcd-v3")])

@@ -79,6 +79,8 @@ pub(crate) struct Inventory {
     pub(crate) retained: BTreeMap<ReservationId, VolumeState>,
     /// Which clusters the service's tasks name.
     pub(crate) labels: Labels,
+    /// The target that an operator lets go on where its trial cannot get the new etcd.
+    pub(crate) waived_trials: Option<super::record::TargetId>,
     /// Whether an operator has restored the CAs of the lost state.
     pub(crate) has_restored_cas: bool,
     /// When a volume last came within reach. A wait for unread volumes counts from then.

@@ -51,6 +51,20 @@ impl WaitingReason {
                 "not started".to_owned(),
                 vec![Remedy::command("Start it with", Action::plan(PlanCommand::Start, plan))],
             ),
+            WaitingReason::TryingOptions { not_had: None } => (
+                "checking on the agent that etcd accepts the new options".to_owned(),
+                Vec::new(),
+            ),
+            WaitingReason::TryingOptions { not_had: Some(why) } => (
+                format!("the agent cannot get the new etcd, and the member keeps running: {why}"),
+                vec![
+                    Remedy::command(
+                        "If Mesos' fetcher can, as through a proxy or with a private CA, go on without the trial:",
+                        Action::plan(PlanCommand::Resume, PlanName::Update),
+                    ),
+                    Remedy::command("Otherwise correct the options, or run", Action::CancelUpdate),
+                ],
+            ),
             WaitingReason::AwaitsApproval { part } => (
                 "waiting for approval".to_owned(),
                 vec![Remedy::command("Continue with", part.resume_action())],

@@ -127,7 +127,7 @@ fn a_late_retry_waits_for_a_new_answer() {
     assert_eq!(turn(&mut model, later(601)), "waits for trying_options");
 }
 
-/// The next launch could not have it either.
+/// The next launch may not get it either.
 #[test]
 fn nothing_is_touched_for_an_etcd_that_cannot_be_had() {
     let mut model = untried(service(Parallel, 3), Serial);
@@ -137,6 +137,46 @@ fn nothing_is_touched_for_an_etcd_that_cannot_be_had() {
         let why = "404".to_owned();
         answer(&mut model, "t2/0", TrialVerdict::NotHad { why });
     }
+}
+
+#[test]
+fn an_operator_can_go_on_without_an_etcd_that_only_the_fetcher_gets() {
+    let mut model = untried(service(Parallel, 3), Serial);
+    let uri = "https://user:secret@example.org/etcd.tar.gz".to_owned();
+    let sha256 = "a".repeat(64).parse().unwrap();
+    model.target.program.archive = Some(etcd_planner::programs::Archive { uri, sha256 });
+    turn(&mut model, NOW);
+    let why = "connection refused".to_owned();
+    answer(&mut model, "t2/0", TrialVerdict::NotHad { why });
+
+    let decision = plan(
+        &model,
+        &Turn {
+            now: later(1),
+            entropy: 7,
+            identify_founders: |_, _| Err(String::new()),
+        },
+    );
+    let reason = decision.waiting[&PodIndex(1)].to_string();
+    for part in [
+        "example.org/etcd.tar.gz: connection refused",
+        "`plan resume update`",
+    ] {
+        assert!(
+            reason.contains(part) && !reason.contains("secret"),
+            "{reason}"
+        );
+    }
+    let command = etcd_planner::plan_command::PlanCommand {
+        verb: etcd_planner::plan_command::PlanVerb::Continue,
+        part: etcd_planner::overrides::PlanPart::plan(
+            etcd_planner::overrides::PlanName::Update,
+        ),
+        by: "alice".into(),
+    };
+    etcd_planner::plan_commands::judge(&model, &command).unwrap();
+    model.apply(Event::PlanCommand(command), later(1));
+    assert!(!turn(&mut model, later(2)).contains("trying_options"));
 }
 
 /// An executor that knows no trials must not hold up updates for ever.

@@ -41,6 +41,7 @@ pub(super) fn introduced(current: &[Setup<'_>], wanted: Setup<'_>) -> Vec<Refusa
     for check in [
         conflicting_flag,
         unusable_cipher_suites,
+        cipher_suites_without_http2,
         unsafe_authentication,
     ] {
         if current.iter().all(|setup| check(*setup).is_none()) {
@@ -85,6 +86,23 @@ fn unusable_cipher_suites(setup: Setup<'_>) -> Option<Refusal> {
     Some(refuse_flags(setup.options, reason.to_owned()))
 }
 
+/// From 3.4.20 and 3.5.5 on, etcd sets up HTTP/2 on its TLS listener, and exits without the suite that it requires
+/// (RFC 7540, 9.2.2). The trial has no TLS with generated keys.
+fn cipher_suites_without_http2(setup: Setup<'_>) -> Option<Refusal> {
+    let is_older = setup.version.is_some_and(|version| {
+        version < EtcdVersion::new(3, 4, 20)
+            || (EtcdVersion::new(3, 5, 0)..EtcdVersion::new(3, 5, 5)).contains(&version)
+    });
+    let flags = extra_flags::parse(setup.flags);
+    if is_older || !setup.options.etcd.tls_enabled || !extra_flags::excludes_http2(&flags)
+    {
+        return None;
+    }
+    let reason = "etcd does not start unless --cipher-suites has a suite that HTTP/2 requires. Add \
+                  TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+    Some(refuse_flags(setup.options, reason.to_owned()))
+}
+
 fn unsafe_authentication(setup: Setup<'_>) -> Option<Refusal> {
     if !setup.options.etcd.auth_enabled {
         return None;
@@ -106,6 +124,32 @@ mod tests {
 
     use super::*;
     use crate::samples;
+
+    #[test]
+    fn cipher_suites_with_which_etcd_exits_are_refused_when_they_are_new() {
+        let (mut options, mut programs) = (samples::options(), samples::target().program);
+        options.etcd.tls_enabled = true;
+        let aes_256 = "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
+        for (more, minor, patch, is_refused) in [
+            ("", 7, 4, true),
+            ("", 5, 5, true),
+            ("", 5, 4, false),
+            ("", 4, 20, true),
+            (",TLS_RSA_WITH_AES_128_GCM_SHA256", 7, 4, true),
+            (",TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", 7, 4, false),
+        ] {
+            options.etcd.extra_flags = vec![format!("{aes_256}{more}")];
+            programs.version = Some(EtcdVersion::new(3, minor, patch));
+            let wanted = Setup::new(&options, &programs);
+            let refusals = introduced(&[], wanted);
+            assert_eq!(
+                refusals.len(),
+                usize::from(is_refused),
+                "{more} 3.{minor}.{patch}"
+            );
+            assert_eq!(introduced(&[wanted], wanted), []);
+        }
+    }
 
     #[test]
     fn an_update_may_return_to_what_a_member_still_runs() {

@@ -10,7 +10,8 @@
 //! # Guarantees
 //!
 //! * No member is chosen before all have been probed, so the order is that of the preview while the leader stays.
-//! * A member that may serve is stopped or removed only after its trial has passed, proved impossible, or timed out.
+//! * A member that may serve is stopped or removed only after its trial has passed, proved impossible, timed out, or been
+//!   waived by an operator.
 //! * What cannot be tried, such as a network, is proved by a successor before the old member leaves. If the successor
 //!   needs the old member's agent and then fails, the pod gets a member with the old settings (`places/fallback.rs`).
 //! * A member that is down is updated without waiting for the others, since the update may be its repair.

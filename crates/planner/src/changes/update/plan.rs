@@ -4,13 +4,14 @@ use etcd_config::DeployStrategy;
 use etcd_launch::PodIndex;
 
 use super::state::{self, Input};
-use super::{Method, differs, is_spared, method, moving, resize};
+use super::{Method, differs, is_spared, method, moving, resize, trial};
 use crate::changes::replace::ReplaceRefusal;
 use crate::changes::{authentication, replacement, upgrade};
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
+use crate::model::plan_command::{PlanCommand, PlanRefusal};
 use crate::model::record::{Failures, HowToReplace, Record, Seat, Seats};
 use crate::model::target::{Recipe, Target};
 use crate::procedure::{Next, Procedure};
@@ -93,6 +94,22 @@ impl Procedure for Plan {
 
     fn approve(&self, model: &mut Model) {
         model.record.overrides.update_approved = Some(model.target_id.clone());
+    }
+
+    fn judge(
+        &self,
+        model: &Model,
+        command: &PlanCommand,
+    ) -> Option<Result<(), PlanRefusal>> {
+        trial::is_waiver(model, command).then_some(Ok(()))
+    }
+
+    fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
+        let is_waiver = trial::is_waiver(model, command);
+        if is_waiver {
+            trial::waive(model);
+        }
+        is_waiver
     }
 
     /// Tries the update again with the present target. Members that have it already are not

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use etcd_config::hide_url_passwords;
 use etcd_launch::{PodIndex, TrialAnswer, TrialVerdict};
 
 use crate::floor::stopping;
@@ -15,6 +16,7 @@ use crate::model::assessment::Downtime;
 use crate::model::effect::Effect;
 use crate::model::observed::{TaskState, Trial};
 use crate::model::overrides::PlanName;
+use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::target::Recipe;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -76,7 +78,9 @@ pub(crate) fn try_recipe(
     let known = known.filter(|known| known.id == request.id).cloned();
     let ask_again_at = match &known {
         None => now,
-        Some(trial) if allows_change(trial, now) => return Tried::GoOn(TrialPermit(())),
+        Some(trial) if allows_change(draft.model, trial, now) => {
+            return Tried::GoOn(TrialPermit(()));
+        }
         Some(trial) => {
             let holds = now.since(trial.last_asked) < REFUSAL_HOLDS_FOR;
             match &trial.verdict {
@@ -89,7 +93,14 @@ pub(crate) fn try_recipe(
         }
     };
     let not_had = known.and_then(|trial| match trial.verdict {
-        Some(TrialVerdict::NotHad { why }) => Some(why),
+        Some(TrialVerdict::NotHad { why }) => {
+            Some(match &draft.model.target.program.archive {
+                Some(archive) => {
+                    format!("etcd.uri {}: {why}", hide_url_passwords(&archive.uri))
+                }
+                None => why,
+            })
+        }
         _ => None,
     });
     draft.wait(index, WaitingReason::TryingOptions { not_had });
@@ -127,17 +138,45 @@ pub(super) fn is_outstanding(draft: &Draft<'_>, pod: PodIndex) -> bool {
         return false;
     };
     let trial = draft.model.seen(pod).trial.as_ref();
-    !trial
-        .is_some_and(|trial| trial.id == request.id && allows_change(trial, draft.now()))
+    !trial.is_some_and(|trial| {
+        trial.id == request.id && allows_change(draft.model, trial, draft.now())
+    })
 }
 
-fn allows_change(trial: &Trial, now: Timestamp) -> bool {
+fn allows_change(model: &Model, trial: &Trial, now: Timestamp) -> bool {
     match trial.verdict {
         Some(TrialVerdict::Taken | TrialVerdict::NotTried { .. }) => true,
         None => now.since(trial.first_asked) >= GO_ON_AFTER,
-        // A binary that cannot be downloaded now could not be downloaded after the stop either.
-        Some(TrialVerdict::Refused { .. } | TrialVerdict::NotHad { .. }) => false,
+        // Mesos' fetcher may fail too, but it has the agent's proxy and CAs. Only an operator knows.
+        Some(TrialVerdict::NotHad { .. }) => is_waived(model),
+        Some(TrialVerdict::Refused { .. }) => false,
     }
+}
+
+fn is_waived(model: &Model) -> bool {
+    model.inventory.waived_trials.as_ref() == Some(&model.target_id)
+}
+
+/// Whether this command lets the update go on although an executor cannot get the new etcd for its trial.
+pub(super) fn is_waiver(model: &Model, command: &PlanCommand) -> bool {
+    let lacks_etcd = |pod| {
+        let trial = model.seen(pod).trial.as_ref();
+        let current = trial
+            .filter(|trial| trial.id.starts_with(&format!("{}/", model.target_id.0)));
+        current.is_some_and(|trial| {
+            matches!(trial.verdict, Some(TrialVerdict::NotHad { .. }))
+        })
+    };
+    let mut pauses = model.record.overrides.interruptions.iter();
+    command.verb == PlanVerb::Continue
+        && !is_waived(model)
+        && pauses.all(|pause| pause.at.plan != PlanName::Update)
+        && model.pods().any(lacks_etcd)
+}
+
+/// Holds for all members, until the target changes or the scheduler restarts.
+pub(super) fn waive(model: &mut Model) {
+    model.inventory.waived_trials = Some(model.target_id.clone());
 }
 
 struct Request {
