@@ -52,7 +52,7 @@ fn fetch_all(text: &str) -> Result<()> {
     let fetched = async {
         for uri in &info.uris {
             let done = fetch(uri, &info).await;
-            done.with_context(|| format!("cannot fetch {}", uri.value))?;
+            done.with_context(|| format!("Failed to fetch '{}'", uri.value))?;
         }
         Ok(())
     };
@@ -255,12 +255,12 @@ mod tests {
         };
         check(
             r#"{"uri":{"value":"/no/such/file"}}"#,
-            "cannot fetch /no/such/file: cannot copy /no/such/file: No such file or \
+            "Failed to fetch '/no/such/file': cannot copy /no/such/file: No such file or \
              directory (os error 2)",
         );
         check(
             r#"{"uri":{"value":"hdfs://host/file"}}"#,
-            "cannot fetch hdfs://host/file: only paths, file://, http:// and https:// \
+            "Failed to fetch 'hdfs://host/file': only paths, file://, http:// and https:// \
              can be fetched on one machine",
         );
     }

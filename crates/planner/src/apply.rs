@@ -400,7 +400,8 @@ impl Model {
             };
             let why = format!("{what}: {}", status.words);
             let seen = self.observed.seats.entry(placement.reservation_id.clone());
-            seen.or_default().failed_operation = Some(why);
+            // The later operations of the same ACCEPT fail only because this one has.
+            seen.or_default().failed_operation.get_or_insert(why);
         }
     }
 

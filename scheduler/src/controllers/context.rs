@@ -21,6 +21,7 @@ use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::credential::MesosCredentialFile;
+use crate::adapters::mesos::fetch_errors::FetchErrors;
 use crate::adapters::mesos::role::RoleFacts;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
@@ -88,6 +89,8 @@ pub(crate) struct Context {
     pub(crate) retained_volumes: watch::Sender<Vec<RetainedVolume>>,
     /// Whether the planner needs the master's list of tasks. Only the event loop writes it.
     pub(crate) needs_task_list: watch::Sender<bool>,
+    /// For the event loop, which words the next such failure with them.
+    pub(crate) fetch_errors: watch::Sender<FetchErrors>,
     /// Puts a stand-in around each backup store.
     #[cfg(test)]
     pub(crate) store_layer:
@@ -123,6 +126,7 @@ impl Context {
             volume_orders: mpsc::channel(1).0,
             retained_volumes: watch::Sender::default(),
             needs_task_list: watch::Sender::default(),
+            fetch_errors: watch::Sender::default(),
             #[cfg(test)]
             store_layer: Arc::new(|store| store),
             mesos_credential: None,

@@ -14,6 +14,7 @@ use super::credentials::service_account;
 use super::supervisor::Supervisor;
 use super::{StartError, masters};
 use crate::adapters::mesos::adoption::{EVENT_QUEUE, Looker, LostState, NoStart};
+use crate::adapters::mesos::fetch_errors;
 use crate::adapters::mesos::witness::Witness;
 use crate::adapters::mesos::{agents, framework, role, task_list};
 use crate::adapters::service_account::Login;
@@ -170,6 +171,11 @@ async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
         api.published.clone(),
         observer.clone(),
     );
+    let fetches = fetch_errors::watch_fetches(
+        &master,
+        api.published.clone(),
+        &context.fetch_errors,
+    );
     let agents = agents::watch_agents(
         master.clone(),
         api.options.service.name.as_str().to_owned(),
@@ -178,10 +184,11 @@ async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
         context.results.clone(),
         observer,
     );
-    // Either ends only with the event loop.
+    // Each ends only with the event loop.
     tokio::select! {
         () = agents => {}
         () = tasks => {}
+        () = fetches => {}
     }
 }
 

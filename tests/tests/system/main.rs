@@ -28,6 +28,7 @@ mod downloads;
 mod emptied_volumes;
 mod ext4_disks;
 mod extra_flags;
+mod failed_launches;
 mod fault_matrix;
 mod faults;
 mod fencing;

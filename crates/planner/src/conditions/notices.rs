@@ -8,6 +8,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
+use crate::model::record::PlacementStage;
 use crate::model::record::{AbandonedPlacement, Fate};
 use crate::places::placing;
 use crate::view::kept_volumes;
@@ -154,10 +155,15 @@ fn volumes(model: &Model) -> Vec<Condition> {
         record.kept_for_operator().any(|kept| kept == *old)
             && !record.is_unwritable(&old.placement)
     };
+    // It is only remembered in case Mesos grants it late.
+    let was_never_granted = |old: &&AbandonedPlacement| {
+        matches!(old.placement.stage, PlacementStage::Requested(_))
+            && old.fate == Fate::GiveBack
+    };
     let left = record
         .abandoned
         .iter()
-        .filter(|old| !is_explained(old))
+        .filter(|old| !is_explained(old) && !was_never_granted(old))
         .map(|old| {
             if let Some(save) = kept_volumes::of_save(model, old) {
                 return save;

@@ -9,18 +9,22 @@ use crate::model::retries::{Attempts, Call, OperationKind};
 /// Without feedback, an operation counts as refused when it is sent for this time.
 const DROPPED_AFTER_ATTEMPTS: u32 = 5;
 
+/// How the master's reason begins if an ACL denies an operation (`Master::_accept`).
+const NOT_AUTHORIZED: &str = "Not authorized";
+
 pub(super) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
     let calls = model.evidence.retries.calls.iter();
     calls.filter_map(|(call, attempts)| condition(model, *call, attempts))
 }
 
 fn condition(model: &Model, call: Call, attempts: &Attempts) -> Option<Condition> {
-    let refusal = attempts
-        .refusal
-        .as_ref()
-        .filter(|refusal| refusal.count > 1);
+    // Any other refusal may be that of an offer that was rescinded meanwhile.
+    let refusal = attempts.refusal.as_ref();
+    let is_denied =
+        refusal.is_some_and(|refusal| refusal.reason.contains(NOT_AUTHORIZED));
+    let refusal = refusal.filter(|refusal| is_denied || refusal.count > 1);
     let reason = match (call, refusal) {
-        _ if !attempts.is_beyond_routine(call) => return None,
+        _ if !is_denied && !attempts.is_beyond_routine(call) => return None,
         (_, Some(refusal)) => &refusal.reason,
         // Its task status has the reason, which `back_off` shows.
         (Call::Operation(_, OperationKind::Launch), None) => return None,

@@ -2,6 +2,7 @@
 
 use etcd_launch::{Phase, PodIndex, TlsStage};
 
+use crate::health::links;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::programs::Programs;
@@ -30,7 +31,15 @@ pub(crate) fn failing(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
     let has_failed = seat.last_end().is_some_and(|end| end.kind != EndKind::Gone);
     match report.map(|report| &report.phase) {
         Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= FAILED_STARTS => {
-            Some(cause!("etcd exited {crashes} times in a row: {exit}"))
+            let health = links::report(draft.model, index);
+            let fatal =
+                health.and_then(|(_, report)| report.diagnostics.exit_reason.as_ref());
+            let quote = fatal
+                .map(|line| format!(", after \"{line}\""))
+                .unwrap_or_default();
+            Some(cause!(
+                "etcd exited {crashes} times in a row: {exit}{quote}"
+            ))
         }
         _ if seat.failures.in_a_row >= FAILED_STARTS && has_failed => Some(cause!(
             "{} launches failed in a row: {}",

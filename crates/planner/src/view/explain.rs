@@ -12,7 +12,7 @@ use crate::members::recipe;
 use crate::model::member_status::{MemberStatus, Operation, Symptom};
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
-use crate::model::record::{Membership, PlacementStage};
+use crate::model::record::{Membership, PlacementStage, Seat};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::view::{other_clusters, risks};
@@ -183,11 +183,37 @@ fn reason_of_task(
                 }
                 // Mesos repeats no reports to a scheduler that has restarted.
                 None | Some(Phase::Answering { .. }) => return not_healthy(draft, index),
+                Some(phase @ Phase::EtcdStarted) => {
+                    wait_for_founders(draft).unwrap_or_else(|| phase.to_string())
+                }
                 Some(phase) => phase.to_string(),
             };
             WaitingReason::Launching { phase }
         }
     }
+}
+
+/// What a started member of a new cluster waits for, if so many others have failed that they cannot elect a leader.
+fn wait_for_founders(draft: &Draft<'_>) -> Option<String> {
+    let seats = draft.record.seats.values();
+    let founders: Vec<&Seat> = seats
+        .filter(|seat| matches!(seat.membership, Membership::Founder(_)))
+        .collect();
+    let is_failing = |seat: &&&Seat| match draft.model.phase(seat.name()) {
+        Some(Phase::EtcdStarted | Phase::Answering { .. }) => false,
+        Some(Phase::Crashed { .. }) => true,
+        _ => seat.failures.in_a_row > 0,
+    };
+    let failing = founders.iter().filter(is_failing);
+    let failing: Vec<String> = failing.map(|seat| seat.name().to_string()).collect();
+    let is_blocked =
+        !failing.is_empty() && founders.len() - failing.len() <= founders.len() / 2;
+    is_blocked.then(|| {
+        format!(
+            "etcd waits for {}, since a new cluster needs a majority",
+            failing.join(", ")
+        )
+    })
 }
 
 /// Why a member is not healthy although its etcd has answered before.

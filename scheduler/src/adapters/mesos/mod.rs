@@ -6,6 +6,7 @@ pub mod agents;
 pub(crate) mod credential;
 pub mod executor_messages;
 pub(crate) mod executor_tls;
+pub(crate) mod fetch_errors;
 pub mod framework;
 pub mod log_lines;
 pub mod logs;

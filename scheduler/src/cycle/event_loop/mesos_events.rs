@@ -13,6 +13,7 @@ use tracing::{debug, info, warn};
 
 use super::{EventLoop, LoopError};
 use crate::adapters::mesos::executor_messages::{self, Told};
+use crate::adapters::mesos::fetch_errors::FETCH_FAILED;
 use crate::adapters::mesos::translate::tasks::launch_error;
 use crate::adapters::mesos::translate::{agents, offers, operations, statuses};
 use crate::controllers::certificates::{Certificates, NoCertificates};
@@ -310,16 +311,25 @@ impl EventLoop {
                     std::time::Instant::now(),
                 );
             }
+            let pod = seat.map(|(pod, _)| pod);
             if let Some(fault) = details.fault {
                 self.model.set_task_fault(&translated.task_id, fault);
             }
             // Mesos has no reason of its own for this.
-            if status.message().contains("Failed to fetch") {
-                let files = &self.wiring.files;
-                let url = files.artifacts.key.remove_from(&files.base_url);
-                translated.words += &format!(
-                    " (binaries come from etcd.uri and scheduler.executor_uri, or else from scheduler.advertise_url, {url})"
-                );
+            if status.message().contains(FETCH_FAILED) {
+                let errors = self.wiring.backups.context.fetch_errors.borrow();
+                let known = pod.and_then(|pod| errors.get(&pod));
+                match known.filter(|(target, _)| *target == self.model.target_id) {
+                    Some((_, error)) => translated.words.clone_from(error),
+                    None => {
+                        let files = &self.wiring.files;
+                        let url = files.artifacts.key.remove_from(&files.base_url);
+                        translated.words += &format!(
+                            " (files come from etcd.uri, scheduler.executor_uri and backup.restore_from, or else from \
+                             scheduler.advertise_url, {url})"
+                        );
+                    }
+                }
             }
             // Reports were lost while the agent was away.
             if status.reason() == v1::task_status::Reason::AgentReregistered {

@@ -427,3 +427,54 @@ fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
     };
     scenario.plan_with(vec![accept; attempts]);
 }
+
+#[test]
+fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
+    let conditions = conditions_after(|scenario| {
+        drop_reservations(scenario, 1);
+        let mut placement = placement(POD);
+        for (id, words) in [
+            (
+                placement.reserve_operation(),
+                "OPERATION_ERROR: Not authorized to reserve resources",
+            ),
+            (
+                placement.create_operation(),
+                "OPERATION_DROPPED: Insufficient disk resources",
+            ),
+        ] {
+            scenario.apply(Event::OperationStatus(
+                etcd_planner::event::OperationStatus {
+                    id,
+                    verdict: etcd_planner::event::OperationVerdict::Failed,
+                    words: words.into(),
+                },
+            ));
+        }
+        placement.reservation_id = ReservationId("never-granted".into());
+        placement.stage =
+            etcd_planner::record::PlacementStage::Requested(scenario.model.clock);
+        let former = AbandonedPlacement::new(
+            POD,
+            placement,
+            scenario.model.clock,
+            "refused",
+            Fate::GiveBack,
+        );
+        scenario.model.record.abandoned.push(former);
+    });
+    let refused = conditions
+        .iter()
+        .find(|condition| condition.code == Code::OperationRefused);
+    assert!(
+        refused
+            .unwrap()
+            .to_string()
+            .contains("permission reserve_resources")
+    );
+    assert!(
+        conditions
+            .iter()
+            .all(|condition| condition.code != Code::VolumeLeft)
+    );
+}
