@@ -33,7 +33,7 @@ async fn an_operator_goes_on_without_the_trial_and_learns_which_option_is_wrong(
         status.contains(&format!("{URL}, of the option etcd.uri")),
         "{status}"
     );
-    shell.run("dcos-etcd update cancel --wait");
+    shell.run("dcos-etcd update start --set etcd.uri= --set etcd.sha256= --set etcd.version= --wait");
     shell.healthy(3);
 }
 

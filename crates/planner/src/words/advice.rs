@@ -62,7 +62,7 @@ impl WaitingReason {
                         "If Mesos' fetcher can, as through a proxy or with a private CA, go on without the trial:",
                         Action::plan(PlanCommand::Resume, PlanName::Update),
                     ),
-                    Remedy::command("Otherwise correct the options, or run", Action::CancelUpdate),
+                    Remedy::manual("Otherwise correct the options with `update start`"),
                 ],
             ),
             WaitingReason::AwaitsApproval { part } => (

@@ -246,3 +246,56 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
         .filter(|effect| matches!(effect, etcd_planner::Effect::MoveLeader { .. }));
     assert_eq!(transfers.count(), 3);
 }
+
+#[test]
+fn a_failed_update_quotes_the_fatal_line_of_etcd() {
+    let mut service = Service::healthy(3);
+    let from = service.seat(ONE).wish.recipe.clone();
+    service.model.target.tuning.heartbeat_interval_ms += 1;
+    let (recipe, since) = (
+        service.model.target.recipe(service.model.target.tls),
+        service.now,
+    );
+    let seat = service.seat(ONE);
+    seat.wish.recipe = Some(recipe);
+    seat.wish.updating = Some(etcd_planner::record::Updating {
+        since,
+        generation: seat.generation,
+        from,
+        needs: None,
+        moves: false,
+    });
+    service.relaunch(ONE);
+    let exits = |sources: &mut Sources| {
+        refused(sources);
+        sources.executor.as_mut().unwrap().exit_reason = Some("listener failed".into());
+    };
+    for crashes in 1..=3 {
+        service.report(ONE, super::ticking::crashed(crashes));
+        service.pass(6, only(ONE, exits));
+    }
+    let failure = service.seat(ONE).wish.kept_back.clone().unwrap();
+    assert!(failure.why.contains("listener failed"), "{}", failure.why);
+}
+
+#[test]
+fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
+    let mut service = Service::healthy(3);
+    let record = &mut service.model.record;
+    record.cluster = Cluster::Forming(record.cluster.incarnation().unwrap().clone());
+    for seat in record.seats.values_mut() {
+        seat.membership =
+            Membership::Founder(seat.membership.enrolled().unwrap().clone());
+    }
+    for pod in (0..3).map(PodIndex) {
+        service.model.see(pod, |seen| seen.probe = None);
+        let phase = if pod == ONE {
+            Phase::EtcdStarted
+        } else {
+            super::ticking::crashed(1)
+        };
+        service.report(pod, phase);
+    }
+    let reason = plan(&service.model, &turn_at(service.now)).waiting[&ONE].to_string();
+    assert!(reason.contains("waits for etcd-0, etcd-2"), "{reason}");
+}

@@ -2,6 +2,8 @@
 
 use etcd_launch::{FORMAT, PodGeneration, TrialAnswer, TrialVerdict};
 use etcd_planner::Effect;
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::words::WaitingReason;
 
 use super::changes::untried;
@@ -167,11 +169,9 @@ fn an_operator_can_go_on_without_an_etcd_that_only_the_fetcher_gets() {
             "{reason}"
         );
     }
-    let command = etcd_planner::plan_command::PlanCommand {
-        verb: etcd_planner::plan_command::PlanVerb::Continue,
-        part: etcd_planner::overrides::PlanPart::plan(
-            etcd_planner::overrides::PlanName::Update,
-        ),
+    let command = PlanCommand {
+        verb: PlanVerb::Continue,
+        part: PlanPart::plan(PlanName::Update),
         by: "alice".into(),
     };
     etcd_planner::plan_commands::judge(&model, &command).unwrap();
@@ -189,4 +189,24 @@ fn silence_ends_the_trial() {
         turn(&mut model, later(180)),
         "kill etcd-1, waits for stopping"
     );
+}
+
+#[test]
+fn the_approval_of_a_canary_waives_no_trial() {
+    let mut model = untried(service(Parallel, 3), SerialCanary);
+    turn(&mut model, NOW);
+    answer(
+        &mut model,
+        "t2/0",
+        TrialVerdict::NotHad { why: "404".into() },
+    );
+    let recipe = Some(model.target.recipe(model.target.tls));
+    model.record.seats.get_mut(PodIndex(2)).unwrap().wish.recipe = recipe;
+    let command = PlanCommand {
+        verb: PlanVerb::Continue,
+        part: PlanPart::plan(PlanName::Update),
+        by: "alice".into(),
+    };
+    model.apply(Event::PlanCommand(command), NOW);
+    assert_eq!(turn(&mut model, later(1)), "waits for trying_options");
 }

@@ -86,8 +86,11 @@ fn describe(lines: &[String], target: &Target) -> Option<String> {
         .into_iter()
         .find(|(_, uri)| uri.is_some_and(|uri| hide_url_passwords(uri) == url))
         .map_or("scheduler.advertise_url", |(option, _)| option);
+    // A query may have a signature.
+    let shown = url.split('?').next().unwrap_or(url);
+    let cause = cause.replace(url, shown);
     Some(format!(
-        "{FETCH_FAILED} {url}, of the option {option}: {cause}"
+        "{FETCH_FAILED} {shown}, of the option {option}: {cause}"
     ))
 }
 
@@ -99,9 +102,12 @@ mod tests {
     #[test]
     fn the_url_in_the_fetchers_log_names_the_option() {
         let mut target = samples::target();
-        target.restore_from = Some("https://example.org/etcd.db".into());
+        target.restore_from = Some("https://example.org/etcd.db?signature=1".into());
         for (url, option) in [
-            ("https://example.org/etcd.db", "backup.restore_from"),
+            (
+                "https://example.org/etcd.db?signature=1",
+                "backup.restore_from",
+            ),
             (
                 "http://10.0.0.1:8080/artifacts/etcd",
                 "scheduler.advertise_url",
@@ -113,6 +119,7 @@ mod tests {
                     "E0104 10:00:00.2 7 fetcher.cpp:613] EXIT with status 1: Failed to fetch '{url}': no route"
                 ),
             ];
+            let url = url.trim_end_matches("?signature=1");
             let expected =
                 format!("Failed to fetch {url}, of the option {option}: no route");
             assert_eq!(describe(&lines, &target), Some(expected));

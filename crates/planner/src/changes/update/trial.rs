@@ -10,15 +10,19 @@ use std::time::Duration;
 use etcd_config::hide_url_passwords;
 use etcd_launch::{PodIndex, TrialAnswer, TrialVerdict};
 
+use super::Plan;
 use crate::floor::stopping;
+use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Downtime;
 use crate::model::effect::Effect;
 use crate::model::observed::{TaskState, Trial};
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
+use crate::model::record::Seat;
 use crate::model::target::Recipe;
 use crate::model::time::Timestamp;
+use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -94,9 +98,15 @@ pub(crate) fn try_recipe(
     };
     let not_had = known.and_then(|trial| match trial.verdict {
         Some(TrialVerdict::NotHad { why }) => {
+            // A query may have a signature.
             Some(match &draft.model.target.program.archive {
                 Some(archive) => {
-                    format!("etcd.uri {}: {why}", hide_url_passwords(&archive.uri))
+                    format!(
+                        "etcd.uri {}: {why}",
+                        hide_url_passwords(
+                            archive.uri.split('?').next().unwrap_or_default()
+                        )
+                    )
                 }
                 None => why,
             })
@@ -157,21 +167,27 @@ fn is_waived(model: &Model) -> bool {
     model.inventory.waived_trials.as_ref() == Some(&model.target_id)
 }
 
-/// Whether this command lets the update go on although an executor cannot get the new etcd for its trial.
+/// Whether this command lets the update go on although an executor cannot get the new etcd for its trial. The end of a
+/// pause and the approval of a canary come first.
 pub(super) fn is_waiver(model: &Model, command: &PlanCommand) -> bool {
-    let lacks_etcd = |pod| {
+    let lacks_etcd = |(pod, seat): (PodIndex, &Seat)| {
         let trial = model.seen(pod).trial.as_ref();
-        let current = trial
-            .filter(|trial| trial.id.starts_with(&format!("{}/", model.target_id.0)));
-        current.is_some_and(|trial| {
-            matches!(trial.verdict, Some(TrialVerdict::NotHad { .. }))
-        })
+        super::differs(model, seat)
+            && trial.is_some_and(|trial| {
+                trial.id == trial_id(model, seat)
+                    && matches!(trial.verdict, Some(TrialVerdict::NotHad { .. }))
+            })
     };
     let mut pauses = model.record.overrides.interruptions.iter();
     command.verb == PlanVerb::Continue
         && !is_waived(model)
         && pauses.all(|pause| pause.at.plan != PlanName::Update)
-        && model.pods().any(lacks_etcd)
+        && model.record.seats.iter().any(lacks_etcd)
+        && Plan.awaits(&assess(model), &model.record).is_none()
+}
+
+fn trial_id(model: &Model, seat: &Seat) -> String {
+    format!("{}/{}", model.target_id.0, seat.generation.0)
 }
 
 /// Holds for all members, until the target changes or the scheduler restarts.
@@ -216,7 +232,7 @@ fn request(
     if !is_new || !is_possible(draft, index, plan) {
         return None;
     }
-    let mut id = format!("{}/{}", draft.model.target_id.0, seat.generation.0);
+    let mut id = trial_id(draft.model, seat);
     if plan != PlanName::Update {
         id += "/certificate";
     }
