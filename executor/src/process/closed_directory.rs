@@ -47,16 +47,25 @@ pub(crate) fn find(path: &Path) -> Option<ClosedDirectory> {
 /// that user.
 pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory> {
     let (group, groups) = (ids(user, "-g").await?, ids(user, "-G").await?);
-    for directory in above(path) {
-        let status = Command::new("chroot")
+    let test = async |directory: &Path| {
+        let mut command = Command::new("chroot");
+        command
             .arg(format!("--userspec={user}:{group}"))
             .arg(format!("--groups={groups}"))
             .args(["/", "test", "-x"])
             .arg(directory)
-            .kill_on_drop(true)
-            .output();
-        if status.await.ok()?.status.code() == Some(NOT_SEARCHABLE) {
+            .kill_on_drop(true);
+        command.output().await.ok()?.status.code()
+    };
+    // Another `chroot` than that of coreutils may not know these flags.
+    test(Path::new("/")).await.filter(|code| *code == 0)?;
+    for directory in above(path) {
+        if test(directory).await == Some(NOT_SEARCHABLE) {
             return Some(ClosedDirectory(directory.to_owned()));
+        }
+        // The next executor gets directories of its own below this one.
+        if directory.ends_with("executors") {
+            break;
         }
     }
     None
