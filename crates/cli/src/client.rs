@@ -445,6 +445,18 @@ impl Client {
 
     fn not_reached(&self, url: String, mut why: String, is_refused: bool) -> Failure {
         why.extend(self.proxy.iter().map(Proxy::to_string));
+        if ["UnknownIssuer", "CaUsedAsEndEntity"]
+            .iter()
+            .any(|error| why.contains(error))
+        {
+            let setting = match self.through {
+                Through::Scheduler => "ETCDFW_CA_FILE",
+                Through::AdminRouter { .. } => "core.ssl_verify of `dcos config`",
+            };
+            why += &format!(
+                "\n- The server's certificate is not trusted. Name a file with it, or with its CA, in {setting}"
+            );
+        }
         Failure::NotReached {
             url,
             why,

@@ -23,13 +23,17 @@ pub(super) fn config(
             HostCas::Ignored,
         )?)
     })?;
-    let Some(identity) = identity else {
-        return Ok(builder.with_no_client_auth());
+    let mut config = match identity {
+        None => builder.with_no_client_auth(),
+        Some(file) => in_pem("certificate", file, |pem| -> Result<_, Error> {
+            // Of several keys, reqwest takes the last one too.
+            let key = PrivateKeyDer::pem_slice_iter(pem).last();
+            let key = key.ok_or("it has no private key")??;
+            Ok(builder.with_client_auth_cert(certificates(pem)?, key)?)
+        })?,
     };
-    in_pem("certificate", identity, |pem| -> Result<_, Error> {
-        let key = PrivateKeyDer::from_pem_slice(pem)?;
-        Ok(builder.with_client_auth_cert(certificates(pem)?, key)?)
-    })
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(config)
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {

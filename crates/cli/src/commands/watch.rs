@@ -71,7 +71,9 @@ pub(crate) async fn plan(
                     )));
                 }
                 heard = Some(Instant::now());
-                completed = Some(plan).filter(|_| complete > 0);
+                let may_be_uninstall =
+                    name == "deploy" && client.dcos_service().is_some();
+                completed = Some(plan).filter(|_| complete > 0 && may_be_uninstall);
             }
             // Cosmos deletes the app as soon as the plan of an uninstall is complete.
             Err(Failure::Refused(refusal))
