@@ -14,6 +14,9 @@ use super::{ApiState, conditions};
 use crate::state::freshness;
 use crate::state::published::Published;
 
+/// The plans that bring the members to the options.
+const ROLLOUTS: [&str; 3] = ["deploy", "update", "switch-tls"];
+
 /// The numbers are those of `fromHttpCode` in `ServiceStatus.ts` of dcos-ui 5.2 and 6.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DcosStatus {
@@ -47,7 +50,7 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
     let record = &published.record;
     let is_working = |name| published.plan(name).is_some_and(is_in_progress);
     let has = |is_it: fn(&Condition) -> bool| conditions.iter().any(is_it);
-    let has_failed_rollout = ["deploy", "update"]
+    let has_failed_rollout = ROLLOUTS
         .into_iter()
         .filter_map(|name| published.plan(name))
         .any(|plan| !plan.errors.is_empty());
@@ -69,10 +72,9 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
         Verdict::Down => DcosStatus::Unavailable,
         _ if has_failed_rollout => DcosStatus::Degraded,
         Verdict::Degraded if is_working("recovery") => DcosStatus::DegradedRecovering,
-        _ if has(Condition::fails_health_check) => DcosStatus::Degraded,
-        Verdict::Changing => DcosStatus::Deploying,
-        _ if is_working("deploy") || is_working("update") => DcosStatus::Deploying,
-        _ => DcosStatus::Running,
+        Verdict::Degraded | Verdict::Attention => DcosStatus::Degraded,
+        Verdict::Healthy if !ROLLOUTS.into_iter().any(is_working) => DcosStatus::Running,
+        Verdict::Healthy | Verdict::Changing => DcosStatus::Deploying,
     }
 }
 

@@ -135,6 +135,9 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
         why: "etcd exited 3 times in a row".into(),
         went_back: true,
     });
+    let mut forming = samples::healthy_model();
+    let incarnation = forming.record.cluster.incarnation().unwrap().clone();
+    forming.record.cluster = Cluster::Forming(incarnation);
     let mut without_quorum = recovering();
     let end = without_quorum.record.seats[PodIndex(1)]
         .launch
@@ -152,7 +155,8 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
         Some(samples::NOW.minus(Duration::from_secs(60)));
 
     for (what, service, code) in [
-        ("a deployment", deploying(), 204),
+        ("a deployment", Service::of(&forming), 202),
+        ("a deployment without room", deploying(), 204),
         ("a healthy cluster", healthy(), 200),
         ("a failed update", Service::of(&failed_update), 206),
         ("a lost member", Service::of(&recovering()), 205),
