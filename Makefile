@@ -36,7 +36,7 @@ protoc: platform
 
 preflight: platform
 	@crates/local/install-packages
-	@[ -e $(LOCAL) ] || echo 'First build: 6 to 11 minutes on 2 cores.'
+	@[ -e $(LOCAL) ] || echo 'The first build takes several minutes.'
 
 # Mesos and etcd are fetched and built beside the rest of our programs. If that fails, whoever needs
 # them says why.
