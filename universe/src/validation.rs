@@ -25,14 +25,18 @@ pub(crate) fn validate(schema: &Value, options: &Value) -> Vec<Violation> {
     }
     let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
     compiler.set_default_draft(Draft::V4);
-    let compiled = compiler
-        .add_resource(LOCATION, schema)
-        .and_then(|()| compiler.compile(LOCATION, &mut schemas));
+    let compiled = match compiler.add_resource(LOCATION, schema) {
+        Ok(()) => compiler.compile(LOCATION, &mut schemas),
+        Err(error) => Err(error),
+    };
 
     let mut violations = Vec::new();
-    match compiled.map(|index| schemas.validate(options, index)) {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => collect(&error, &mut violations),
+    match compiled {
+        Ok(index) => {
+            if let Err(error) = schemas.validate(options, index) {
+                collect(&error, &mut violations);
+            }
+        }
         Err(error) => violations.push(Violation {
             name: String::new(),
             message: format!("the package's schema is not valid: {error:#}"),

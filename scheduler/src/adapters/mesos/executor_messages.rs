@@ -16,6 +16,7 @@ struct Head {
 
 /// What an executor said.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "released, and never stored")]
 pub enum Told {
     /// For the planner.
     Event(Event),
