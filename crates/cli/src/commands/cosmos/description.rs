@@ -52,7 +52,13 @@ impl Description {
         match value_in(options, option).or(self.package.config.pointer(&default)) {
             // 3.0 is 3.
             Some(Value::Number(number)) => Some(json!(number.as_f64())),
-            Some(value) => Some(value.clone()),
+            // DC/OS keeps a text as it was typed, and a change spells it in the standard way.
+            Some(value) => {
+                let (section, key) = option.split_once('.')?;
+                let mut spelled =
+                    etcd_config::for_package(&json!({section: {key: value}}));
+                Some(spelled[section][key].take())
+            }
             None => etcd_config::PROTECTIONS
                 .contains(&option)
                 .then_some(json!(false)),
@@ -107,7 +113,11 @@ mod tests {
     fn a_spelled_out_default_is_no_difference() {
         let count = |count: Value| json!({"node": {"count": count}});
         let tls = |is_on: bool| json!({"etcd": {"tls_enabled": is_on}});
+        let rule = |text: &str| json!({"node": {"placement_constraint": text}});
+        let unique = r#"[["hostname","UNIQUE"]]"#;
         for (stored, new, differs) in [
+            (rule(unique), rule(r#"[["hostname", "UNIQUE"]]"#), false),
+            (rule(unique), rule(r#"[["rack", "UNIQUE"]]"#), true),
             (json!({}), count(json!(3)), false),
             (count(json!(3.0)), json!({}), false),
             (json!({}), tls(false), false),
