@@ -262,8 +262,8 @@ async fn unpack(archive: &Path, directory: &Path) -> Result<(), String> {
     }
 }
 
-/// The last result of a check. If the answer is lost and the scheduler asks again, the
-/// check does not run twice.
+/// The last check that has passed. If the answer is lost and the scheduler asks again, it
+/// does not run twice.
 #[derive(Debug)]
 pub struct Trials {
     directories: Directories,
@@ -294,17 +294,10 @@ impl Trials {
             _ => {
                 let verdict = run_trial(&request, spec, &self.directories).await;
                 tracing::info!(id = request.id, ?verdict, "checked new options");
-                // Other results may change the next time, so they are not kept.
-                // Files of certificates may change.
-                let is_final = match &verdict {
-                    TrialVerdict::Taken => true,
-                    TrialVerdict::Refused { why } => {
-                        // The refusal of a user advises creating it.
-                        why != HAS_V2_DATA && request.recipe.user.is_none()
-                    }
-                    _ => false,
-                } && request.recipe.tuning.certificate.is_none();
-                if is_final {
+                // An operator can correct the cause of any other result, and files of certificates may change.
+                if verdict == TrialVerdict::Taken
+                    && request.recipe.tuning.certificate.is_none()
+                {
                     self.last = Some((request, verdict.clone()));
                 }
                 verdict

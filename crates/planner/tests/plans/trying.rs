@@ -210,3 +210,22 @@ fn the_approval_of_a_canary_waives_no_trial() {
     model.apply(Event::PlanCommand(command), NOW);
     assert_eq!(turn(&mut model, later(1)), "waits for trying_options");
 }
+
+#[test]
+fn a_retry_runs_a_new_trial_at_once() {
+    let mut model = untried(service(Parallel, 3), Serial);
+    turn(&mut model, NOW);
+    let why = "the key is missing".to_owned();
+    answer(&mut model, "t2/0", TrialVerdict::Refused { why });
+    turn(&mut model, later(1));
+    let command = PlanCommand {
+        verb: PlanVerb::Restart,
+        part: PlanPart::plan(PlanName::Update),
+        by: "alice".into(),
+    };
+    model.apply(Event::PlanCommand(command), later(2));
+    assert_eq!(
+        turn(&mut model, later(2)),
+        "try etcd-1 t2/0, waits for trying_options"
+    );
+}

@@ -11,7 +11,7 @@ use crate::members::recipe;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::plan_command::{PlanCommand, PlanRefusal};
+use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::record::{Failures, HowToReplace, Record, Seat, Seats};
 use crate::model::target::{Recipe, Target};
 use crate::procedure::{Next, Procedure};
@@ -105,6 +105,9 @@ impl Procedure for Plan {
     }
 
     fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
+        if command.verb == PlanVerb::Restart {
+            trial::forget_refusals(model);
+        }
         let is_waiver = trial::is_waiver(model, command);
         if is_waiver {
             trial::waive(model);

@@ -190,6 +190,14 @@ fn trial_id(model: &Model, seat: &Seat) -> String {
     format!("{}/{}", model.target_id.0, seat.generation.0)
 }
 
+/// An operator who retries may have corrected the cause of a refusal.
+pub(super) fn forget_refusals(model: &mut Model) {
+    for seen in model.observed.seats.values_mut() {
+        seen.trial
+            .take_if(|trial| matches!(trial.verdict, Some(TrialVerdict::Refused { .. })));
+    }
+}
+
 /// Holds for all members, until the target changes or the scheduler restarts.
 pub(super) fn waive(model: &mut Model) {
     model.inventory.waived_trials = Some(model.target_id.clone());
