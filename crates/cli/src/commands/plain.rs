@@ -73,7 +73,7 @@ async fn ask(client: &Client, request: &Request) -> Result<Answer, Failure> {
 fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Failure> {
     let (ask, paint) = (given.ask, output.paint);
     Ok(match ask.id() {
-        _ if output.json => laid_out(answer),
+        _ if output.json => json(given, answer),
         Some(CommandId::PlanStatus | CommandId::UpdateStatus) => {
             tree::plan(given.required(arg::PLAN), &answer.parse()?, paint)
         }
@@ -110,7 +110,20 @@ fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Fail
         _ if output.is_terminal && !ask.said.is_empty() => {
             sentences(given, &answer.parse()?)
         }
-        _ => laid_out(answer),
+        _ => json(given, answer),
+    })
+}
+
+/// The scheduler answers a dry run as it does the command, so the JSON gets a field that tells them apart.
+fn json(given: &Given, answer: &Answer) -> String {
+    let fields = answer.parse::<serde_json::Map<_, _>>().unwrap_or_default();
+    if !given.is_set(arg::DRY_RUN) || fields.is_empty() || fields.contains_key("dry_run")
+    {
+        return laid_out(answer);
+    }
+    laid_out(&Answer {
+        url: answer.url.clone(),
+        body: answer.body.replacen('{', r#"{"dry_run":true,"#, 1),
     })
 }
 
@@ -168,7 +181,7 @@ mod tests {
         let sentences = "etcd-1 would be replaced. The old member leaves first.\n\
                          Dry run: nothing was changed.";
         check(words, body, [true, false], sentences);
-        let laid_out = "{\n  \"pod\": \"etcd-1\",\n  \"message\": \"The old member leaves first.\"\n}";
+        let laid_out = "{\n  \"dry_run\": true,\n  \"pod\": \"etcd-1\",\n  \"message\": \"The old member leaves first.\"\n}";
         check(words, body, [false, false], laid_out);
         check(words, body, [true, true], laid_out);
         let words = "plan stop x";
