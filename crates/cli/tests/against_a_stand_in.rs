@@ -162,7 +162,7 @@ fn answers_are_shown() {
         "200 OK",
         done,
         "POST /v1/agents/10.0.0.3/drain?dry_run=true HTTP/1.1",
-        "{\n  \"host\": \"10.0.0.3\",\n  \"message\": \"etcd-2 moves.\"\n}\n",
+        "{\n  \"dry_run\": true,\n  \"host\": \"10.0.0.3\",\n  \"message\": \"etcd-2 moves.\"\n}\n",
     );
     check(
         "uninstall etcd",
