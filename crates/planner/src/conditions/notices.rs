@@ -8,8 +8,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
-use crate::model::record::PlacementStage;
-use crate::model::record::{AbandonedPlacement, Fate};
+use crate::model::record::{AbandonedPlacement, Fate, PlacementStage};
 use crate::places::placing;
 use crate::view::kept_volumes;
 use crate::view::notes;
@@ -155,10 +154,11 @@ fn volumes(model: &Model) -> Vec<Condition> {
         record.kept_for_operator().any(|kept| kept == *old)
             && !record.is_unwritable(&old.placement)
     };
-    // It is only remembered in case Mesos grants it late.
+    // It is only remembered in case Mesos grants it late. A host can also die before it confirms one that has data.
     let was_never_granted = |old: &&AbandonedPlacement| {
         matches!(old.placement.stage, PlacementStage::Requested(_))
             && old.fate == Fate::GiveBack
+            && record.protection(&old.placement.reservation_id).is_none()
     };
     let left = record
         .abandoned

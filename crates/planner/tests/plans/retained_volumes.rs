@@ -308,3 +308,17 @@ fn a_failed_upload_is_reported_as_soon_as_the_save_ends() {
     let unread = hosts.condition(Code::VolumeUnread).to_string();
     assert!(unread.contains("the store is full"), "{unread}");
 }
+
+#[test]
+fn the_save_of_a_volume_that_was_never_confirmed_has_its_condition() {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    hosts.makes_offers = false;
+    hosts.run.model.observed.offers.clear();
+    let former = &mut hosts.run.model.record.abandoned[0];
+    (former.fate, former.placement.stage) =
+        (Fate::GiveBack, PlacementStage::Requested(NOW));
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    hosts.pass(1);
+    let saving = hosts.condition(Code::SavingReplacedData);
+    assert_eq!(saving.pod(), Some(POD));
+}
