@@ -94,25 +94,19 @@ async fn places_that_cannot_be_are_told_at_once() {
     let constraint = r#"[["hostname", "UNIQUE"], ["rack", "CLUSTER", "r1"]]"#;
     let mut service = service_on(hosts, constraint).await;
     let started = Instant::now();
-    let status = service
+    // The master's list tells it some milliseconds before the offers name the rule.
+    service
         .wait_for("it is told that this cannot be", |status| {
-            reasons(status)
-                .iter()
-                .any(|(code, _)| *code == "cannot_be_placed")
+            reasons(status).iter().any(|(code, text)| {
+                *code == "cannot_be_placed"
+                    && text.contains("allows 2 members on the 3 agents")
+                    && text.contains("rack CLUSTER r1 (1 agent refused)")
+            })
         })
         .await
         .unwrap();
     let took = started.elapsed();
     assert!(took < AT_ONCE, "told only after {took:?}");
-    let reasons = reasons(&status);
-    assert!(
-        reasons
-            .iter()
-            .any(|(code, text)| *code == "cannot_be_placed"
-                && text.contains("allows 2 members on the 3 agents")
-                && text.contains("rack CLUSTER r1 (1 agent refused)")),
-        "{reasons:?}"
-    );
     assert_eq!(
         service.processes("etcd").unwrap().len(),
         0,

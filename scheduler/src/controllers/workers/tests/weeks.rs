@@ -267,22 +267,33 @@ impl World {
 
     async fn crash_member_under_backup(&mut self) {
         let backups = self.backups();
-        self.line.set_slow(true);
+        let breaker = &backups.context.members().breaker;
+        let is_suspended = || !breaker.suspensions().is_empty();
+        let state = || backups.full.attempt().map(|backup| backup.state);
         let is_copying = || {
             backups.full.attempt().is_some_and(|backup| {
                 backup.state == BackupState::Running && backup.copied_bytes > 0
             })
         };
-        self.run_until("a snapshot", || {
-            let _ = backups.begin("alice");
-            is_copying()
-        })
-        .await;
-        self.crash_member().await;
-        self.line.set_slow(false);
-        let breaker = &backups.context.members().breaker;
-        self.run_until("a suspension", || !breaker.suspensions().is_empty())
+        // The sockets may have the rest of the snapshot already, which then succeeds despite the crash.
+        for _ in 0..5 {
+            self.line.set_slow(true);
+            self.run_until("a snapshot", || {
+                let _ = backups.begin("alice");
+                is_copying()
+            })
             .await;
+            self.crash_member().await;
+            self.line.set_slow(false);
+            self.run_until("the end of the backup", || {
+                is_suspended() || state() != Some(BackupState::Running)
+            })
+            .await;
+            if is_suspended() || state() == Some(BackupState::Failed) {
+                break;
+            }
+        }
+        self.run_until("a suspension", is_suspended).await;
         // An operator's command is later than the failure.
         self.run(sleep(Duration::from_millis(50))).await;
     }
