@@ -379,8 +379,8 @@ fn who_does_not_answer() {
         "{}",
         ended.error
     );
-    drop(taken);
-    let ended = run("status", &[("ETCDFW_URL", &silent)]);
+    // A port that was free a moment ago could be that of another test's stand-in by now.
+    let ended = run("status", &[("ETCDFW_URL", "http://127.0.0.1:1")]);
     assert!(
         ended.error.contains("Connection refused"),
         "{}",

@@ -185,9 +185,14 @@ mod tests {
     #[test]
     fn a_range_where_somebody_listens_is_passed_over() {
         let locks = tempfile::tempdir().unwrap();
-        let lease = Lease::take_from(locks.path()).unwrap();
+        // Other tests have other locks, and may bind an address of the same range just now.
+        let bound = (0..100).find_map(|_| {
+            let lease = Lease::take_from(locks.path()).unwrap();
+            let listener = TcpListener::bind(lease.address(2, 2380)).ok()?;
+            Some((lease, listener))
+        });
+        let (lease, _listener) = bound.unwrap();
         let range = lease.range;
-        let _listener = TcpListener::bind(lease.address(2, 2380)).unwrap();
         drop(lease);
         assert_ne!(Lease::take_from(locks.path()).unwrap().range, range);
     }
