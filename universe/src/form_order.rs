@@ -5,7 +5,7 @@
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-/// These keys come before all others of their object.
+/// The keys that are written first in each JSON object that has them.
 const FIRST: [&str; 2] = ["service", "name"];
 
 struct InFormOrder<'v>(&'v Value);

@@ -43,8 +43,8 @@ pub(crate) fn find(path: &Path) -> Option<ClosedDirectory> {
     Some(ClosedDirectory(closed.to_owned()))
 }
 
-/// The same for another user. The kernel is asked, since ACLs count too. `None` also if the executor cannot become
-/// that user.
+/// Finds a directory above `path` that `user` cannot enter. It tries as that user, since mode bits do not show ACLs.
+/// Returns `None` if there is no such directory, or if the executor cannot become that user.
 pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory> {
     let (group, groups) = (ids(user, "-g").await?, ids(user, "-G").await?);
     let test = async |directory: &Path| {
