@@ -12,11 +12,14 @@ use crate::model::offer::DiskKind;
 use crate::model::overrides::PlanName;
 use crate::model::record::{Fate, KeptBack, Placement, Record};
 use crate::model::target::{DiskWish, Target};
-use crate::turn::draft::Draft;
 
 /// The settings that the pod may be placed with, the preferred ones first. The list is never empty.
-pub(super) fn candidates<'m>(draft: &Draft<'m>, pod: PodIndex) -> Vec<Cow<'m, Target>> {
-    let (model, record, seat) = (draft.model, &draft.record, draft.seat(pod));
+pub(super) fn candidates<'m>(
+    model: &'m Model,
+    record: &Record,
+    pod: PodIndex,
+) -> Vec<Cow<'m, Target>> {
+    let seat = &record.seats[pod];
     let target = Cow::Borrowed(&model.target);
     let is_moving = seat
         .wish
@@ -51,13 +54,18 @@ pub(super) fn candidates<'m>(draft: &Draft<'m>, pod: PodIndex) -> Vec<Cow<'m, Ta
 }
 
 /// Whether a new member of the pod may start on this reservation.
-pub(crate) fn accepts(draft: &Draft<'_>, pod: PodIndex, placement: &Placement) -> bool {
+pub(crate) fn accepts(
+    model: &Model,
+    record: &Record,
+    pod: PodIndex,
+    placement: &Placement,
+) -> bool {
     // The target's settings have worked here, whatever has failed elsewhere.
-    let is_proven = placement.notes.was_used && draft.model.suits_place(placement);
+    let is_proven = placement.notes.was_used && model.suits_place(placement);
     is_proven
-        || candidates(draft, pod)
+        || candidates(model, record, pod)
             .iter()
-            .any(|target| draft.model.suits_target(placement, target))
+            .any(|target| model.suits_target(placement, target))
 }
 
 fn failure<'r>(model: &Model, record: &'r Record) -> Option<&'r KeptBack> {

@@ -166,7 +166,7 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     let offers: Vec<&Offer> = offers.collect();
     let others = places_of_others(draft, index);
     let spots: Vec<Spot<'_>> = others.values().map(Spot::from).collect();
-    let candidates = fallback::candidates(draft, index);
+    let candidates = fallback::candidates(draft.model, &draft.record, index);
     let fitting = candidates.iter().find(|target| {
         let rules = Rules::of(draft, target, index, &spots);
         candidates.len() == 1

@@ -14,10 +14,12 @@
 //! A transition is persisted before its effects are issued, and any step may be repeated. "Down" may be wrong: it
 //! chooses the order, and the quorum guard counts only the other members.
 
+mod facts;
 mod join_first;
 mod leave_first;
 pub(crate) mod policy;
 pub(crate) mod preemption;
+mod search;
 mod state;
 mod strategy;
 pub(crate) mod stuck_learner;
@@ -141,7 +143,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         return;
     };
     if let Duty::Replace(request) = draft.seat(busy).duty {
-        strategy::choose(draft, busy, request);
+        search::advance(draft, busy, request);
     }
     if let Duty::Leave(strategy, _) = draft.seat(busy).duty {
         leave_first::advance(draft, busy, strategy);

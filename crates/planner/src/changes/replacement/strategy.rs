@@ -1,126 +1,244 @@
-//! Chooses where the new member goes, and who goes first.
+//! Chooses how a member is replaced: where the new member goes, and who goes first.
+//!
+//! [`choose`] is the only place with these rules. The validation of a request, its preview and the planner all call it,
+//! so they cannot disagree. It takes the first strategy that is possible:
+//!
+//! | Strategy | The new member gets | Needs |
+//! |---|---|---|
+//! | `JoinFirst` | another agent | an offer, and an old member that stays meanwhile |
+//! | `Evict` | another agent | an old member that is down, or an offer and `--force` |
+//! | `TakeOverAgent` | the agent of a member that is leaving | an old member that is down, on a host that is away |
+//! | `InPlace` | the old volume | the end of the search for another agent |
+//! | `OtherVolume` | a new volume on the old agent | the same, and capacity there |
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
-
-use super::state::{self, Input};
-use super::validation::may_be_elsewhere;
-use super::{SEARCH_TIMEOUT, give_up, is_up, join_first, obstacle};
-use crate::health::{member_list, quorum, quorum_loss};
-use crate::model::record::{Exchange, NewPlace, Replace, ReplaceCause};
-use crate::places::{fallback, offers_refused, placing};
-use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use super::SEARCH_TIMEOUT;
+use crate::model::record::{Exchange, HowToReplace, NewPlace};
 
 /// How long a request without an alternative waits for a port that is in use.
 const PORT_TIMEOUT: Duration = Duration::from_secs(600);
 
-enum Choice {
-    Use(Exchange),
-    Wait(WaitingReason),
-    GiveUp(WaitingReason),
+/// The request, and the member that it is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Request {
+    pub(super) how: HowToReplace,
+    pub(super) health: Health,
+    /// How many pods have a voter.
+    pub(super) voters: usize,
+    /// Whether the member is one of them.
+    pub(super) is_voter: bool,
 }
 
-pub(super) fn choose(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
-    let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);
-    // The last replacement may need the successor of a member that is down.
-    let unsettled = join_first::retains_volume(&draft.record)
-        .then_some(Cause::LastReplacement)
-        .or_else(|| member_list::unsettled(draft))
-        .filter(|_| !is_down)
-        .map(|why| WaitingReason::MembershipUnsettled { why });
-    if let Some(reason) = obstacle(draft, pod).or(unsettled) {
-        // The search begins with the member's turn. Coarse steps spare the state store.
-        if now.since(request.since) > SEARCH_TIMEOUT / 2 && (is_down || is_up(draft, pod))
-        {
-            state::apply(draft.seat_mut(pod), Input::RestartSearch(now));
-        }
-        return draft.poll(pod, reason);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    Serving,
+    /// It does not serve now, and may return in a moment.
+    Uncertain,
+    Down,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Facts {
+    pub(super) request: Request,
+    pub(super) other_agent: OtherAgent,
+    pub(super) own_agent: OwnAgent,
+    /// Whether Mesos does not list or reach the member's agent.
+    pub(super) is_host_away: bool,
+    /// Whether the member's task can be stopped, or its volume is offered.
+    pub(super) can_vacate: bool,
+    /// Whether an agent was refused for a reason that ends by itself, such as a port that is in use.
+    pub(super) refusal_may_end: bool,
+    /// For how long offers have been awaited. `None` for a request that has not been accepted yet.
+    pub(super) searched: Option<Duration>,
+}
+
+/// The best of the agents that have no member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OtherAgent {
+    /// The placement rules allow none.
+    Unavailable,
+    /// The placement rules allow none now, but another member is about to leave its agent.
+    BeingVacated,
+    /// The placement rules allow one, which has not offered enough resources yet.
+    Allowed,
+    Offered,
+}
+
+/// What the member's own agent has for its successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OwnAgent {
+    /// The old volume suits the options.
+    Volume,
+    /// The old volume does not suit the options, and the agent has offered enough for another one.
+    OtherVolume,
+    /// The old volume does not suit the options, and the agent has made no offer yet.
+    NoOffer,
+    /// The old volume does not suit the options, and the agent's offer does not either.
+    Refused,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    Use(Strategy),
+    Wait(Wait),
+    Refuse(Refusal),
+}
+
+/// See the table at the top of this file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Strategy {
+    JoinFirst,
+    Evict,
+    TakeOverAgent,
+    InPlace,
+    OtherVolume,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// The order depends on whether the old member returns.
+    Health,
+    /// An offer may still change the choice, until the search has lasted this long.
+    Offers(Duration),
+    /// The old member is down, and neither its agent nor another one can take the new member.
+    Agent,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The only voter has to serve, and needs another agent, since the new member copies its data.
+    SoleVoter,
+    /// The request asks for another agent, and the placement rules allow none.
+    NoOtherAgent,
+    /// The search has ended without a suitable offer.
+    NoCapacity,
+}
+
+impl Request {
+    pub(super) fn is_sole_voter(self) -> bool {
+        self.is_voter && self.voters == 1
     }
-    match best(draft, pod, request, is_down) {
-        Choice::Use(strategy) => {
-            state::apply(draft.seat_mut(pod), Input::Choose(strategy));
-            // The new member is placed in the next pass.
-            draft.keeps_offers |= strategy != Exchange::InPlace;
-            draft.wake_in(Duration::from_secs(1));
-        }
-        Choice::Wait(reason) => draft.wait(pod, reason),
-        Choice::GiveUp(reason) if request.cause == ReplaceCause::Update => {
-            // The update gives its own advice.
-            let (cause, _) = reason.cause_and_remedies();
-            state::apply(draft.seat_mut(pod), Input::GiveUp(cause));
-            draft.poll(pod, reason);
-        }
-        Choice::GiveUp(reason) => give_up(draft, pod, &reason.to_string()),
+
+    /// Whether the old member leaves before the new one joins on another agent. The only voter never does, and etcd
+    /// adds no member while a voter is down.
+    pub(super) fn leaves_first(self) -> bool {
+        !self.is_sole_voter() && (self.how.force || self.health != Health::Serving)
+    }
+
+    pub(super) fn allows_other_agent(self) -> bool {
+        self.how.place != NewPlace::InPlace
+    }
+
+    pub(super) fn allows_own_agent(self) -> bool {
+        !self.is_sole_voter() && self.how.place != NewPlace::Elsewhere
     }
 }
 
-/// The first that is possible: another agent, the same volume, another volume of the same agent.
-fn best(draft: &mut Draft<'_>, pod: PodIndex, request: Replace, is_down: bool) -> Choice {
-    let (model, seat, place) = (draft.model, draft.seat(pod), request.how.place);
-    let is_sole_voter = quorum::voters(&draft.record) == [pod];
-    let leaves_first = !is_sole_voter && (request.how.force || is_down);
-    let may_move = place != NewPlace::InPlace
-        && may_be_elsewhere(model, &draft.record, pod, leaves_first);
-    let mut refusals =
-        match may_move.then(|| placing::could_move(draft, pod, leaves_first)) {
-            // A member that is down waits for no offer.
-            Some(offer) if leaves_first && (is_down || offer.is_ok()) => {
-                return Choice::Use(Exchange::LeaveFirst);
-            }
-            Some(Ok(())) => return Choice::Use(Exchange::JoinFirst),
-            Some(Err(refusals)) => refusals,
-            None => draft.refusals.get(&pod).cloned().unwrap_or_default(),
-        };
-    // A member that is leaving frees its agent, but is removed only after the one that is down.
-    let frees_agent = draft
-        .record
-        .seats
-        .names()
-        .any(|other| other.is_leaving() || !model.target.wants(other));
-    let needs_other_agent =
-        place != NewPlace::InPlace && quorum_loss::is_host_away(model, pod);
-    if leaves_first && is_down && needs_other_agent && frees_agent {
-        return Choice::Use(Exchange::LeaveFirst);
+impl Facts {
+    /// Whether the request and the placement rules allow an agent that has no member now.
+    pub(super) fn may_move(self) -> bool {
+        self.request.allows_other_agent()
+            && matches!(self.other_agent, OtherAgent::Allowed | OtherAgent::Offered)
     }
-    let mut timeout = may_move.then_some(SEARCH_TIMEOUT);
-    let placement = seat.placement.as_ref();
-    let on_own_agent = match placing::could_stay(draft, pod) {
-        _ if is_sole_voter || place == NewPlace::Elsewhere => None,
-        _ if placement.is_some_and(|own| fallback::accepts(draft, pod, own)) => {
-            Some(Exchange::InPlace)
-        }
-        Ok(()) => Some(Exchange::LeaveFirst),
-        Err(refused) => {
-            refusals.extend(refused);
-            let has_offered =
-                placement.is_some_and(|own| refusals.contains_key(&own.agent_id));
-            timeout = Some(SEARCH_TIMEOUT * (1 + u32::from(!has_offered)));
-            None
-        }
-    };
-    // An agent's offer is there for one pass, and its refusal has to last.
-    draft.refusals.insert(pod, refusals.clone());
-    let seat = draft.seat(pod);
-    let refusals = offers_refused::explained(draft, &refusals);
-    if on_own_agent.is_none() && refusals.may_pass() {
-        timeout = Some(PORT_TIMEOUT);
+}
+
+impl Strategy {
+    pub(super) fn needs_other_agent(self) -> bool {
+        matches!(self, Self::JoinFirst | Self::Evict | Self::TakeOverAgent)
     }
-    let is_offered = !seat.runs()
-        && draft.volume_seen(pod).is_some_and(|volume| volume.present)
-        && !quorum_loss::is_host_away(model, pod);
-    if let Some(timeout) =
-        timeout.filter(|limit| draft.now().since(request.since) < *limit)
+
+    /// The form in which the strategy is persisted.
+    pub(super) fn exchange(self) -> Exchange {
+        match self {
+            Self::JoinFirst => Exchange::JoinFirst,
+            Self::Evict | Self::TakeOverAgent | Self::OtherVolume => Exchange::LeaveFirst,
+            Self::InPlace => Exchange::InPlace,
+        }
+    }
+}
+
+pub(super) fn choose(facts: Facts) -> Choice {
+    if let Some(refusal) = refusal_of_new_request(facts) {
+        return Choice::Refuse(refusal);
+    }
+    if facts.request.health == Health::Uncertain {
+        return Choice::Wait(Wait::Health);
+    }
+    if let Some(strategy) = on_other_agent(facts) {
+        return Choice::Use(strategy);
+    }
+    let on_own_agent = on_own_agent(facts);
+    let limit = search_limit(facts, on_own_agent);
+    if facts.searched.unwrap_or_default() < limit {
+        return Choice::Wait(Wait::Offers(limit));
+    }
+    if facts.request.health == Health::Down && !facts.can_vacate {
+        return Choice::Wait(Wait::Agent);
+    }
+    match on_own_agent {
+        Some(strategy) => Choice::Use(strategy),
+        None => Choice::Refuse(Refusal::NoCapacity),
+    }
+}
+
+/// What is hopeless now is refused at once. An accepted request outlasts these states, which may end again.
+fn refusal_of_new_request(facts: Facts) -> Option<Refusal> {
+    let request = facts.request;
+    if facts.searched.is_some() || !request.is_voter {
+        return None;
+    }
+    if request.is_sole_voter() && (request.health != Health::Serving || !facts.may_move())
     {
-        let seconds = timeout.as_secs();
-        Choice::Wait(WaitingReason::LookingElsewhere { seconds, refusals })
-    } else if is_down && !is_offered && !draft.has_task_to_stop(pod) {
-        let hostname = seat.hostname();
-        Choice::Wait(WaitingReason::NoAgentLeft { hostname })
-    } else if let Some(strategy) = on_own_agent {
-        Choice::Use(strategy)
+        return Some(Refusal::SoleVoter);
+    }
+    if request.how.place == NewPlace::Elsewhere && !facts.may_move() {
+        return Some(Refusal::NoOtherAgent);
+    }
+    None
+}
+
+fn on_other_agent(facts: Facts) -> Option<Strategy> {
+    let request = facts.request;
+    if !request.allows_other_agent() {
+        return None;
+    }
+    // A member that is down waits for no offer.
+    let is_urgent = request.leaves_first() && request.health == Health::Down;
+    match facts.other_agent {
+        OtherAgent::Offered if request.leaves_first() => Some(Strategy::Evict),
+        OtherAgent::Offered => Some(Strategy::JoinFirst),
+        OtherAgent::Allowed if is_urgent => Some(Strategy::Evict),
+        // The member that is leaving is removed only after the one that is down.
+        OtherAgent::BeingVacated if is_urgent && facts.is_host_away => {
+            Some(Strategy::TakeOverAgent)
+        }
+        OtherAgent::Allowed | OtherAgent::BeingVacated | OtherAgent::Unavailable => None,
+    }
+}
+
+fn on_own_agent(facts: Facts) -> Option<Strategy> {
+    if !facts.request.allows_own_agent() {
+        return None;
+    }
+    match facts.own_agent {
+        OwnAgent::Volume => Some(Strategy::InPlace),
+        OwnAgent::OtherVolume => Some(Strategy::OtherVolume),
+        OwnAgent::NoOffer | OwnAgent::Refused => None,
+    }
+}
+
+/// How long offers are awaited before the choice is final. Zero if none could change it.
+fn search_limit(facts: Facts, on_own_agent: Option<Strategy>) -> Duration {
+    let lacks_own_agent = on_own_agent.is_none();
+    let awaits_own_agent = lacks_own_agent && facts.request.allows_own_agent();
+    if lacks_own_agent && facts.refusal_may_end {
+        PORT_TIMEOUT
+    } else if awaits_own_agent && facts.own_agent == OwnAgent::NoOffer {
+        2 * SEARCH_TIMEOUT
+    } else if awaits_own_agent || facts.may_move() {
+        SEARCH_TIMEOUT
     } else {
-        Choice::GiveUp(WaitingReason::OffersRefused(refusals))
+        Duration::ZERO
     }
 }

@@ -137,7 +137,9 @@ pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
     for index in draft.seat_names() {
         let seat = draft.seat(index);
         let place = seat.placement.as_ref();
-        let suits = place.is_none_or(|place| fallback::accepts(draft, index, place));
+        let suits = place.is_none_or(|place| {
+            fallback::accepts(draft.model, &draft.record, index, place)
+        });
         let is_formed = draft.record.cluster.is_formed();
         if suits || !is_formed || index.is_leaving() || seat.wish.paused.is_some() {
             continue;

@@ -2,14 +2,13 @@
 
 use etcd_launch::PodIndex;
 
+use super::facts;
+use super::strategy::{self, Choice, Refusal};
 use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
-use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::record::{HowToReplace, NewPlace, Record, Seat};
-use crate::model::target::Network;
-use crate::places::placing;
+use crate::model::record::{HowToReplace, NewPlace};
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// Why a member cannot be replaced.
@@ -99,21 +98,19 @@ pub(crate) fn validate(
     if !seat.membership.has_vote() {
         return Ok(how.place);
     }
-    let is_alone = quorum::voters(record).len() == 1;
-    let is_healthy = model.status(pod).is_serving();
-    let leaves_first = !is_alone && (how.force || !is_healthy);
-    let elsewhere = may_be_elsewhere(model, record, pod, leaves_first);
-    if is_alone && (!is_healthy || !elsewhere || how.place == NewPlace::InPlace) {
-        return Err(ReplaceRefusal::OnlyVoter);
-    }
-    if how.place == NewPlace::Elsewhere && !elsewhere {
-        return Err(ReplaceRefusal::NowhereElse);
+    let facts = facts::of_new_request(model, pod, how);
+    match strategy::choose(facts) {
+        Choice::Refuse(Refusal::SoleVoter) => return Err(ReplaceRefusal::OnlyVoter),
+        Choice::Refuse(Refusal::NoOtherAgent | Refusal::NoCapacity) => {
+            return Err(ReplaceRefusal::NowhereElse);
+        }
+        Choice::Use(_) | Choice::Wait(_) => {}
     }
     stopping::judge(model, pod)?;
-    Ok(match how.place {
-        NewPlace::Any if elsewhere => NewPlace::Elsewhere,
-        NewPlace::Any => NewPlace::InPlace,
-        place => place,
+    Ok(if facts.may_move() {
+        NewPlace::Elsewhere
+    } else {
+        NewPlace::InPlace
     })
 }
 
@@ -138,29 +135,4 @@ pub(crate) fn validate_cancel(
         (None, _) => return Err(CancelRefusal::NotReplaced),
     };
     is_in_time.then_some(()).ok_or(CancelRefusal::TooLate)
-}
-
-/// Whether constraints allow the new member on another agent.
-pub(super) fn may_be_elsewhere(
-    model: &Model,
-    record: &Record,
-    pod: PodIndex,
-    leaves_first: bool,
-) -> bool {
-    let seat = record.seats.get(pod);
-    let keeps_address = seat.is_some_and(|seat| keeps_address(model, pod, seat));
-    (leaves_first || !keeps_address)
-        && placing::may_be_elsewhere(model, record, pod, leaves_first)
-}
-
-/// Whether the new member would have the old member's address also on another agent, as
-/// on a virtual network. etcd accepts no two members with one address.
-fn keeps_address(model: &Model, pod: PodIndex, seat: &Seat) -> bool {
-    let Some(placement) = &seat.placement else {
-        return false;
-    };
-    let target = &model.target;
-    matches!(target.network, Network::Virtual(_))
-        && target.address_of(pod, &placement.address) == placement.address
-        && target.needs.peer_port == placement.needs.peer_port
 }

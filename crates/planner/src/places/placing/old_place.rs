@@ -41,7 +41,7 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         old.pod == index
             && old.fate != Fate::GiveBack
             && knows_data(old)
-            && fallback::accepts(draft, index, &old.placement)
+            && fallback::accepts(draft.model, &draft.record, index, &old.placement)
             && is_free(&old.placement.agent_id)
             && is_shown(&old.placement)
     });

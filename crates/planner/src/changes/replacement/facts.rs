@@ -1,0 +1,137 @@
+//! Collects the [`Facts`] from which a strategy is chosen.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::strategy::{Facts, Health, OtherAgent, OwnAgent, Request};
+use crate::health::{quorum, quorum_loss};
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::observed::VolumeSeen;
+use crate::model::offer::AgentId;
+use crate::model::record::{HowToReplace, Record, Seat};
+use crate::model::refusal::OfferRefusal;
+use crate::model::target::Network;
+use crate::places::{fallback, offers_refused, placing};
+use crate::turn::draft::Draft;
+
+/// The facts before any offer has been looked at. The pod must have a slot.
+pub(super) fn of_new_request(
+    model: &Assessment<'_>,
+    pod: PodIndex,
+    how: HowToReplace,
+) -> Facts {
+    let reservation = model.record.reservation_of(pod);
+    let volume = reservation.and_then(|id| model.observed.volumes_seen.get(id));
+    without_offers(model, &model.record, pod, how, volume.copied())
+}
+
+/// The facts with the offers of this pass, and why each agent was refused when it last made an offer.
+pub(super) fn of_search(
+    draft: &Draft<'_>,
+    pod: PodIndex,
+    how: HowToReplace,
+    searched: Duration,
+) -> (Facts, BTreeMap<AgentId, OfferRefusal>) {
+    let mut facts =
+        without_offers(draft.model, &draft.record, pod, how, draft.volume_seen(pod));
+    facts.searched = Some(searched);
+    let mut refusals = draft.refusals.get(&pod).cloned().unwrap_or_default();
+    if facts.may_move() {
+        match placing::could_move(draft, pod, facts.request.leaves_first()) {
+            Ok(()) => facts.other_agent = OtherAgent::Offered,
+            Err(refused) => refusals = refused,
+        }
+    }
+    if facts.request.allows_own_agent() && facts.own_agent == OwnAgent::NoOffer {
+        match placing::could_stay(draft, pod) {
+            Ok(()) => facts.own_agent = OwnAgent::OtherVolume,
+            Err(refused) => {
+                refusals.extend(refused);
+                let placement = draft.seat(pod).placement.as_ref();
+                if placement.is_some_and(|own| refusals.contains_key(&own.agent_id)) {
+                    facts.own_agent = OwnAgent::Refused;
+                }
+            }
+        }
+    }
+    facts.refusal_may_end = offers_refused::explained(draft, &refusals).may_pass();
+    (facts, refusals)
+}
+
+fn without_offers(
+    model: &Assessment<'_>,
+    record: &Record,
+    pod: PodIndex,
+    how: HowToReplace,
+    volume: Option<VolumeSeen>,
+) -> Facts {
+    let seat = &record.seats[pod];
+    let request = Request {
+        how,
+        health: health(model, pod),
+        voters: quorum::voters(record).len(),
+        is_voter: seat.membership.has_vote(),
+    };
+    let is_host_away = quorum_loss::is_host_away(model, pod);
+    let can_vacate = if seat.runs() {
+        !model.is_unreachable(pod)
+    } else {
+        !is_host_away && volume.is_some_and(|volume| volume.present)
+    };
+    let own_agent = match &seat.placement {
+        Some(own) if fallback::accepts(model, record, pod, own) => OwnAgent::Volume,
+        _ => OwnAgent::NoOffer,
+    };
+    Facts {
+        request,
+        other_agent: other_agent(model, record, pod, request.leaves_first()),
+        own_agent,
+        is_host_away,
+        can_vacate,
+        refusal_may_end: false,
+        searched: None,
+    }
+}
+
+fn health(model: &Assessment<'_>, pod: PodIndex) -> Health {
+    if model.health(pod).is_down {
+        Health::Down
+    } else if model.status(pod).is_serving() {
+        Health::Serving
+    } else {
+        Health::Uncertain
+    }
+}
+
+fn other_agent(
+    model: &Model,
+    record: &Record,
+    pod: PodIndex,
+    leaves_first: bool,
+) -> OtherAgent {
+    let addresses_collide =
+        !leaves_first && keeps_address(model, pod, &record.seats[pod]);
+    let is_leaving = |other: PodIndex| other.is_leaving() || !model.target.wants(other);
+    if !addresses_collide && placing::may_be_elsewhere(model, record, pod, leaves_first) {
+        OtherAgent::Allowed
+    } else if record.seats.names().any(is_leaving) {
+        OtherAgent::BeingVacated
+    } else {
+        OtherAgent::Unavailable
+    }
+}
+
+/// Whether the new member would have the old member's address also on another agent, as
+/// on a virtual network. etcd accepts no two members with one address.
+fn keeps_address(model: &Model, pod: PodIndex, seat: &Seat) -> bool {
+    let Some(placement) = &seat.placement else {
+        return false;
+    };
+    let target = &model.target;
+    matches!(target.network, Network::Virtual(_))
+        && target.address_of(pod, &placement.address) == placement.address
+        && target.needs.peer_port == placement.needs.peer_port
+}

@@ -1,0 +1,71 @@
+//! The step of a replacement that has no strategy yet: it looks at offers until one can be stored.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::state::{self, Input};
+use super::strategy::{self, Choice, Strategy, Wait};
+use super::{SEARCH_TIMEOUT, facts, give_up, is_up, join_first, obstacle};
+use crate::health::member_list;
+use crate::model::record::{Replace, ReplaceCause};
+use crate::places::offers_refused;
+use crate::turn::draft::Draft;
+use crate::words::{Cause, WaitingReason};
+
+pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
+    let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);
+    let searched = now.since(request.since);
+    // The last replacement may need the successor of a member that is down.
+    let unsettled = join_first::retains_volume(&draft.record)
+        .then_some(Cause::LastReplacement)
+        .or_else(|| member_list::unsettled(draft))
+        .filter(|_| !is_down)
+        .map(|why| WaitingReason::MembershipUnsettled { why });
+    if let Some(reason) = obstacle(draft, pod).or(unsettled) {
+        // The search begins with the member's turn. Coarse steps spare the state store.
+        if searched > SEARCH_TIMEOUT / 2 && (is_down || is_up(draft, pod)) {
+            state::apply(draft.seat_mut(pod), Input::RestartSearch(now));
+        }
+        return draft.poll(pod, reason);
+    }
+
+    let (facts, refused) = facts::of_search(draft, pod, request.how, searched);
+    let choice = strategy::choose(facts);
+    let refusals = offers_refused::explained(draft, &refused);
+    if !matches!(choice, Choice::Use(strategy) if strategy.needs_other_agent()) {
+        // An agent's offer is there for one pass, and its refusal has to last.
+        draft.refusals.insert(pod, refused);
+    }
+    match choice {
+        Choice::Use(strategy) => {
+            state::apply(draft.seat_mut(pod), Input::Choose(strategy.exchange()));
+            // The new member is placed in the next pass.
+            draft.keeps_offers |= strategy != Strategy::InPlace;
+            draft.wake_in(Duration::from_secs(1));
+        }
+        Choice::Wait(Wait::Health) => {
+            let why = Cause::NotHealthy(pod);
+            draft.poll(pod, WaitingReason::MembershipUnsettled { why });
+        }
+        Choice::Wait(Wait::Offers(limit)) => {
+            let seconds = limit.as_secs();
+            draft.wait(pod, WaitingReason::LookingElsewhere { seconds, refusals });
+        }
+        Choice::Wait(Wait::Agent) => {
+            let hostname = draft.seat(pod).hostname();
+            draft.wait(pod, WaitingReason::NoAgentLeft { hostname });
+        }
+        Choice::Refuse(_) => {
+            let reason = WaitingReason::OffersRefused(refusals);
+            if request.cause == ReplaceCause::Update {
+                // The update gives its own advice.
+                let (cause, _) = reason.cause_and_remedies();
+                state::apply(draft.seat_mut(pod), Input::GiveUp(cause));
+                draft.poll(pod, reason);
+            } else {
+                give_up(draft, pod, &reason.to_string());
+            }
+        }
+    }
+}
