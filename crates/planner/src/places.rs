@@ -3,6 +3,7 @@
 pub(crate) mod amounts;
 pub(crate) mod constraints;
 pub(crate) mod earlier_service;
+pub(crate) mod exclusion;
 pub(crate) mod fallback;
 pub(crate) mod giving_back;
 pub(crate) mod lent_memory;

@@ -17,7 +17,7 @@ use crate::health::{alarms, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
 use crate::model::observed::HashRound;
-use crate::model::record::{Exchange, HowToReplace, NewPlace};
+use crate::model::record::{Exchange, HowToReplace, NewPlace, ReplaceCause};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -73,7 +73,8 @@ fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
         place: NewPlace::InPlace,
         force: false,
     };
-    let refusal = replacement::validate(draft.model, index, how).err();
+    let refusal =
+        replacement::validate(draft.model, index, how, ReplaceCause::Policy).err();
     if !agree {
         let why = cause!(
             "etcd reports corrupt data. The member is rebuilt once the others' data \

@@ -102,7 +102,15 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
     let begins = agent.unavailable_from.filter(|_| !agent.is_drained);
     let begins = begins.unwrap_or_default();
     let has_tried = draft.seat(index).notes().left_for == Some(begins);
-    if !has_tried && replacement::validate(draft.model, index, HOW_TO_DRAIN).is_ok() {
+    if !has_tried
+        && replacement::validate(
+            draft.model,
+            index,
+            HOW_TO_DRAIN,
+            ReplaceCause::Maintenance,
+        )
+        .is_ok()
+    {
         draft
             .seat_mut(index)
             .note(|place| place.left_for = Some(begins));

@@ -7,7 +7,7 @@ pub use super::replacement::validation::{CancelRefusal, ReplaceRefusal};
 use super::replacement::{validate, validate_cancel};
 use crate::health::assess;
 use crate::model::Model;
-use crate::model::record::{HowToReplace, NewPlace};
+use crate::model::record::{HowToReplace, NewPlace, ReplaceCause};
 
 /// Whether a pod's member may be replaced now. Another agent is checked against the
 /// constraints only; offers decide later.
@@ -20,7 +20,7 @@ pub fn judge(
     index: PodIndex,
     how: HowToReplace,
 ) -> Result<NewPlace, ReplaceRefusal> {
-    validate(&assess(model), index, how)
+    validate(&assess(model), index, how, ReplaceCause::Operator)
 }
 
 /// Whether the replacement can be cancelled, so that the old member stays.

@@ -8,7 +8,7 @@ use crate::floor::{guard, plan_order, relaunch, stopping};
 use crate::health::{assess, availability, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::{Cluster, Failures, HowToReplace, StopCause};
+use crate::model::record::{Cluster, Failures, HowToReplace, ReplaceCause, StopCause};
 use crate::model::retries::{Call, OperationKind};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
@@ -44,7 +44,13 @@ pub(crate) fn validate(
         let mut remedies = vec![Remedy::manual(repair)];
         // A new member would get the same files.
         if certificates::file_error(model, pod).is_none()
-            && super::replacement::validate(model, pod, HowToReplace::default()).is_ok()
+            && super::replacement::validate(
+                model,
+                pod,
+                HowToReplace::default(),
+                ReplaceCause::Operator,
+            )
+            .is_ok()
         {
             remedies.push(Remedy::command("For a new member, run", replace));
         }

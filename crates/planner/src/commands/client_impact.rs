@@ -58,7 +58,7 @@ pub(super) fn of_move(
         )
     } else {
         format!(
-            " Clients: the address {list} goes away. Update fixed lists afterwards from `endpoints api`."
+            " Clients: the address {list} goes away when its member moves. Update fixed lists afterwards from `endpoints api`."
         )
     }
 }

@@ -9,18 +9,20 @@ use crate::changes::agents::{self, AgentRefusal, Drained, HostNeeded};
 use crate::changes::defragment::{self, MaintenanceRefusal};
 use crate::changes::pause::{self, PauseRefusal};
 use crate::changes::replace::{self, CancelRefusal, ReplaceRefusal};
-use crate::changes::restart;
 use crate::changes::restore::{self, RestoreRefusal};
+use crate::changes::{replacement, restart};
 use crate::commands::client_impact;
 use crate::commands::plan_commands::{self, PlanRefusal};
-use crate::health::{assess, quorum_loss};
+use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::event::Event;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{HowToReplace, MaintenanceRequest, NewPlace, TargetId};
+use crate::model::record::{
+    HowToReplace, MaintenanceRequest, NewPlace, ReplaceCause, TargetId,
+};
 use crate::model::target::Target;
 use crate::words::WouldLoseQuorum;
 
@@ -312,26 +314,12 @@ fn judge(
             })?;
         }
         Event::ReplaceAsked { pod, how } => {
-            let place = replace::judge(model, *pod, *how);
-            let place = place.map_err(|why| R::Replace(*pod, why))?;
-            if place == NewPlace::InPlace && quorum_loss::is_host_away(model, *pod) {
-                let text = "The member's host is unreachable, so the replacement waits for an agent.";
-                return Ok(Some(text.to_owned()));
-            }
-            let moving = (place != NewPlace::InPlace).then_some(*pod);
-            let risk = if crate::health::quorum::voter_count(&model.record) == 1 {
-                " For a moment, both members vote. If either host is lost then, the service needs a `reseed`."
-            } else {
-                ""
-            };
+            replacement::validate(model, *pod, *how, ReplaceCause::Operator)
+                .map_err(|why| R::Replace(*pod, why))?;
+            let preview = replacement::preview(model, *pod, *how);
+            let moving = preview.may_move.then_some(*pod);
             return Ok(Some(
-                way(
-                    place,
-                    how.force || crate::health::assess(model).health(*pod).is_down,
-                )
-                .to_owned()
-                    + risk
-                    + &client_impact::of_move(&model.record, moving),
+                preview.text + &client_impact::of_move(&model.record, moving),
             ));
         }
         Event::ReplaceCanceled { pod } => {
@@ -398,24 +386,6 @@ fn may_be_ours(model: &Model, id: &ReservationId) -> bool {
         && model.session().is_none()
         && model.observed.not_adopted.is_none();
     looks_around || record.has_reservation(id)
-}
-
-/// How a member will be replaced, for the operator who requested it.
-fn way(place: NewPlace, leaves_first: bool) -> &'static str {
-    match place {
-        NewPlace::InPlace => {
-            "The member is replaced in place: the old member leaves first. Its data is \
-             deleted once the new member is a voter. If the disk cannot hold both copies, \
-             the old data is deleted earlier."
-        }
-        _ if leaves_first => {
-            "The old member leaves first. The new one goes to another agent, if one offers enough resources within 60 s."
-        }
-        NewPlace::Any | NewPlace::Elsewhere => {
-            "The new member goes to another agent, if one offers enough resources within \
-             60 s. A healthy old member leaves after the new member has joined."
-        }
-    }
 }
 
 /// What it means for these pods that their host is gone for good.

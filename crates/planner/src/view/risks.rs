@@ -7,7 +7,9 @@ use crate::changes::replacement;
 use crate::health::{links, quorum, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::{Cluster, HowToReplace, NewPlace, UnmanagedMember};
+use crate::model::record::{
+    Cluster, HowToReplace, NewPlace, ReplaceCause, UnmanagedMember,
+};
 
 /// All that hold, the most urgent first.
 pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
@@ -80,6 +82,7 @@ fn deleted_data(model: &Assessment<'_>, pod: PodIndex) -> Condition {
                 place,
                 force: false,
             },
+            ReplaceCause::Operator,
         )
     };
     let copy = |action: Action| {

@@ -1,7 +1,6 @@
 //! Collects the [`Facts`] from which a strategy is chosen.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
@@ -11,10 +10,10 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::observed::VolumeSeen;
 use crate::model::offer::AgentId;
-use crate::model::record::{HowToReplace, Record, Seat};
+use crate::model::record::{HowToReplace, Record, Replace, ReplaceCause, Seat};
 use crate::model::refusal::OfferRefusal;
 use crate::model::target::Network;
-use crate::places::{fallback, offers_refused, placing};
+use crate::places::{exclusion, fallback, offers_refused, placing};
 use crate::turn::draft::Draft;
 
 /// The facts before any offer has been looked at. The pod must have a slot.
@@ -22,22 +21,28 @@ pub(super) fn of_new_request(
     model: &Assessment<'_>,
     pod: PodIndex,
     how: HowToReplace,
+    cause: ReplaceCause,
 ) -> Facts {
     let reservation = model.record.reservation_of(pod);
     let volume = reservation.and_then(|id| model.observed.volumes_seen.get(id));
-    without_offers(model, &model.record, pod, how, volume.copied())
+    without_offers(model, &model.record, pod, how, cause, volume.copied())
 }
 
 /// The facts with the offers of this pass, and why each agent was refused when it last made an offer.
 pub(super) fn of_search(
     draft: &Draft<'_>,
     pod: PodIndex,
-    how: HowToReplace,
-    searched: Duration,
+    request: Replace,
 ) -> (Facts, BTreeMap<AgentId, OfferRefusal>) {
-    let mut facts =
-        without_offers(draft.model, &draft.record, pod, how, draft.volume_seen(pod));
-    facts.searched = Some(searched);
+    let mut facts = without_offers(
+        draft.model,
+        &draft.record,
+        pod,
+        request.how,
+        request.cause,
+        draft.volume_seen(pod),
+    );
+    facts.searched = Some(draft.now().since(request.since));
     let mut refusals = draft.refusals.get(&pod).cloned().unwrap_or_default();
     if facts.may_move() {
         match placing::could_move(draft, pod, facts.request.leaves_first()) {
@@ -66,12 +71,15 @@ fn without_offers(
     record: &Record,
     pod: PodIndex,
     how: HowToReplace,
+    cause: ReplaceCause,
     volume: Option<VolumeSeen>,
 ) -> Facts {
     let seat = &record.seats[pod];
     let request = Request {
         how,
+        is_by_operator: cause == ReplaceCause::Operator,
         health: health(model, pod),
+        is_host_excluded: exclusion::excluding_constraint(model, record, pod).is_some(),
         voters: quorum::voters(record).len(),
         is_voter: seat.membership.has_vote(),
     };

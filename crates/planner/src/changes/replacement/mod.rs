@@ -19,6 +19,7 @@ mod join_first;
 mod leave_first;
 pub(crate) mod policy;
 pub(crate) mod preemption;
+mod preview;
 mod search;
 mod state;
 mod strategy;
@@ -31,6 +32,7 @@ use etcd_launch::PodIndex;
 
 pub(crate) use self::join_first::{due_removals, update_slots};
 pub(crate) use self::leave_first::{has_begun, roll_back_without_quorum};
+pub(crate) use self::preview::preview;
 use self::state::Input;
 pub(crate) use self::validation::{validate, validate_cancel};
 use crate::changes::{agents, pause};

@@ -30,7 +30,7 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
         let (seat, how) = (draft.seat(pod), HowToReplace::default());
         match due_at(draft.model, seat).filter(|_| seat.deployed) {
             Some(due) if draft.now() < due => draft.wake_at(due),
-            Some(_) if validate(draft.model, pod, how).is_ok() => {
+            Some(_) if validate(draft.model, pod, how, ReplaceCause::Policy).is_ok() => {
                 return request_now(draft, pod, how, ReplaceCause::Policy);
             }
             _ => {}

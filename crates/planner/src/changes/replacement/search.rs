@@ -5,8 +5,8 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use super::state::{self, Input};
-use super::strategy::{self, Choice, Strategy, Wait};
-use super::{SEARCH_TIMEOUT, facts, give_up, is_up, join_first, obstacle};
+use super::strategy::{self, Choice, Refusal, Strategy, Wait};
+use super::{SEARCH_TIMEOUT, facts, give_up, is_up, join_first, obstacle, preview};
 use crate::health::member_list;
 use crate::model::record::{Replace, ReplaceCause};
 use crate::places::offers_refused;
@@ -30,7 +30,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
         return draft.poll(pod, reason);
     }
 
-    let (facts, refused) = facts::of_search(draft, pod, request.how, searched);
+    let (facts, refused) = facts::of_search(draft, pod, request);
     let choice = strategy::choose(facts);
     let refusals = offers_refused::explained(draft, &refused);
     if !matches!(choice, Choice::Use(strategy) if strategy.needs_other_agent()) {
@@ -56,7 +56,14 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
             let hostname = draft.seat(pod).hostname();
             draft.wait(pod, WaitingReason::NoAgentLeft { hostname });
         }
-        Choice::Refuse(_) => {
+        Choice::Refuse(Refusal::ExcludedHost) => {
+            let why = preview::excluded_host(draft.model, &draft.record, pod);
+            let why = format!("no other agent has offered enough resources, and {why}");
+            state::apply(draft.seat_mut(pod), Input::GiveUp(why));
+        }
+        Choice::Refuse(
+            Refusal::SoleVoter | Refusal::NoOtherAgent | Refusal::NoCapacity,
+        ) => {
             let reason = WaitingReason::OffersRefused(refusals);
             if request.cause == ReplaceCause::Update {
                 // The update gives its own advice.

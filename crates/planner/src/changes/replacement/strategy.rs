@@ -23,7 +23,10 @@ const PORT_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) how: HowToReplace,
+    pub(super) is_by_operator: bool,
     pub(super) health: Health,
+    /// Whether `node.placement_constraint` would refuse the member's host for a new member.
+    pub(super) is_host_excluded: bool,
     /// How many pods have a voter.
     pub(super) voters: usize,
     /// Whether the member is one of them.
@@ -111,6 +114,8 @@ pub(super) enum Refusal {
     SoleVoter,
     /// The request asks for another agent, and the placement rules allow none.
     NoOtherAgent,
+    /// No other agent is suitable, and the constraint excludes the host of a member that serves.
+    ExcludedHost,
     /// The search has ended without a suitable offer.
     NoCapacity,
 }
@@ -131,7 +136,19 @@ impl Request {
     }
 
     pub(super) fn allows_own_agent(self) -> bool {
-        !self.is_sole_voter() && self.how.place != NewPlace::Elsewhere
+        !self.is_sole_voter()
+            && self.how.place != NewPlace::Elsewhere
+            && !self.must_leave_host()
+    }
+
+    /// An operator who replaces a serving member on an excluded host wants it to move. Repairs and updates take the
+    /// old volume nonetheless, since they would otherwise not end.
+    fn must_leave_host(self) -> bool {
+        self.is_by_operator
+            && self.is_host_excluded
+            && self.health == Health::Serving
+            && self.how.place == NewPlace::Any
+            && !self.is_sole_voter()
     }
 }
 
@@ -178,6 +195,7 @@ pub(super) fn choose(facts: Facts) -> Choice {
     }
     match on_own_agent {
         Some(strategy) => Choice::Use(strategy),
+        None if facts.request.must_leave_host() => Choice::Refuse(Refusal::ExcludedHost),
         None => Choice::Refuse(Refusal::NoCapacity),
     }
 }
@@ -242,3 +260,6 @@ fn search_limit(facts: Facts, on_own_agent: Option<Strategy>) -> Duration {
         Duration::ZERO
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,13 +2,13 @@
 
 use etcd_launch::PodIndex;
 
-use super::facts;
 use super::strategy::{self, Choice, Refusal};
+use super::{facts, preview};
 use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::record::{HowToReplace, NewPlace};
+use crate::model::record::{HowToReplace, NewPlace, ReplaceCause};
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// Why a member cannot be replaced.
@@ -38,7 +38,7 @@ pub enum ReplaceRefusal {
     /// The same, and it is too late to cancel it.
     #[error("the pod is being replaced already, and the old member is being removed")]
     AlmostReplaced,
-    /// Another plan, or a part of a plan, is paused for this pod.
+    /// Another plan, or a part of a plan, is paused for this pod, or the placement constraint excludes its host.
     #[error("{0}")]
     PlanPaused(String),
     /// A paused recovery plan begins no replacement.
@@ -68,6 +68,7 @@ pub(crate) fn validate(
     model: &Assessment<'_>,
     pod: PodIndex,
     how: HowToReplace,
+    cause: ReplaceCause,
 ) -> Result<NewPlace, ReplaceRefusal> {
     let record = &model.record;
     let Some(seat) = record.seats.get(pod) else {
@@ -95,16 +96,24 @@ pub(crate) fn validate(
             _ => ReplaceRefusal::PlanPaused(reason.to_string()),
         });
     }
-    if !seat.membership.has_vote() {
-        return Ok(how.place);
-    }
-    let facts = facts::of_new_request(model, pod, how);
+    let facts = facts::of_new_request(model, pod, how, cause);
     match strategy::choose(facts) {
         Choice::Refuse(Refusal::SoleVoter) => return Err(ReplaceRefusal::OnlyVoter),
         Choice::Refuse(Refusal::NoOtherAgent | Refusal::NoCapacity) => {
             return Err(ReplaceRefusal::NowhereElse);
         }
+        // The released enum cannot gain a variant, and only this one carries a text.
+        Choice::Refuse(Refusal::ExcludedHost) => {
+            let why = preview::excluded_host(model, record, pod);
+            return Err(ReplaceRefusal::PlanPaused(format!(
+                "the placement rules allow no other agent, and {why}. To move it, add an agent or correct \
+                 node.placement_constraint"
+            )));
+        }
         Choice::Use(_) | Choice::Wait(_) => {}
+    }
+    if !seat.membership.has_vote() {
+        return Ok(how.place);
     }
     stopping::judge(model, pod)?;
     Ok(if facts.may_move() {

@@ -152,8 +152,12 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: PodIndex) {
     {
         return;
     }
-    let Ok(place) = replacement::validate(draft.model, pod, HowToReplace::default())
-    else {
+    let Ok(place) = replacement::validate(
+        draft.model,
+        pod,
+        HowToReplace::default(),
+        ReplaceCause::Update,
+    ) else {
         return;
     };
     let target = &draft.model.target;

@@ -12,7 +12,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::record::{Failures, HowToReplace, Record, Seat, Seats};
+use crate::model::record::{Failures, HowToReplace, Record, ReplaceCause, Seat, Seats};
 use crate::model::target::{Recipe, Target};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
@@ -175,7 +175,12 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
 
 /// A member that cannot move first gets the changes that are possible in place.
 fn prepare_move(draft: &mut Draft<'_>, pod: PodIndex, recipe: Box<Recipe>) -> Next {
-    let reason = match replacement::validate(draft.model, pod, HowToReplace::default()) {
+    let reason = match replacement::validate(
+        draft.model,
+        pod,
+        HowToReplace::default(),
+        ReplaceCause::Update,
+    ) {
         Ok(_) if moving::is_only_unseen(draft, pod) => WaitingReason::WaitingForOthers {
             why: Cause::NotHealthy(pod),
         },

@@ -16,7 +16,7 @@ use etcd_launch::PodIndex;
 use crate::changes::replacement;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
-use crate::model::record::{HowToReplace, Resize, ResizeStage, Seat};
+use crate::model::record::{HowToReplace, ReplaceCause, Resize, ResizeStage, Seat};
 use crate::model::retries::{Call, OperationKind};
 use crate::model::target::Needs;
 use crate::places::{amounts, offers_refused, placing, reserving};
@@ -87,7 +87,12 @@ fn without_room(
     let lacking = lacking
         .without(free.unwrap_or(&Bundle::default()))
         .to_string();
-    let replacement = replacement::validate(draft.model, index, HowToReplace::default());
+    let replacement = replacement::validate(
+        draft.model,
+        index,
+        HowToReplace::default(),
+        ReplaceCause::Update,
+    );
     if !draft.model.target.move_on_resize {
         if let Err(why) = replacement {
             return Err(waits!(

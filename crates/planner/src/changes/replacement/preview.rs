@@ -1,0 +1,170 @@
+//! Says how a member will be replaced. The dry run and the command itself both answer with this text.
+//!
+//! Offers are not known in advance. So each outcome is what [`choose`] returns for the facts as they may turn out.
+
+use std::time::Duration;
+
+use etcd_launch::PodIndex;
+
+use super::strategy::{
+    Choice, Facts, OtherAgent, OwnAgent, Refusal, Strategy, Wait, choose,
+};
+use super::{SEARCH_TIMEOUT, facts};
+use crate::health::{member_list, quorum};
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::record::{HowToReplace, Membership, Record, ReplaceCause};
+use crate::places::exclusion;
+
+pub(crate) struct Preview {
+    pub(crate) text: String,
+    /// Whether the new member may get another address.
+    pub(crate) may_move: bool,
+}
+
+/// For an operator's request that the validation has accepted.
+pub(crate) fn preview(
+    model: &Assessment<'_>,
+    pod: PodIndex,
+    how: HowToReplace,
+) -> Preview {
+    let facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
+    let seat = &model.record.seats[pod];
+    let choice = choose(facts);
+    let mut sentences = if seat.placement.is_none()
+        && seat.membership == Membership::Absent
+    {
+        vec![
+            "The pod has no member now, and gets one as soon as an agent fits".to_owned(),
+        ]
+    } else {
+        describe(choice, facts)
+    };
+    if let Some(exclusion) = exclusion(model, &model.record, pod) {
+        sentences.push(format!("The constraint {exclusion}"));
+    }
+    if facts.request.is_voter && quorum::voter_count(&model.record) == 1 {
+        sentences.push(
+            "For a moment, both members vote. If either host is lost then, the service needs a `reseed`".to_owned(),
+        );
+    }
+    if let Some(obstacle) = member_list::unfinished(model) {
+        sentences.push(format!("The new member cannot join yet: {obstacle}"));
+    }
+    Preview {
+        text: sentences.join(". ") + ".",
+        may_move: facts.may_move() || choice == Choice::Use(Strategy::TakeOverAgent),
+    }
+}
+
+/// Why a serving member is not rebuilt where it is, and what the operator can do.
+pub(super) fn excluded_host(model: &Model, record: &Record, pod: PodIndex) -> String {
+    let exclusion = exclusion(model, record, pod).unwrap_or_default();
+    format!(
+        "the constraint {exclusion}. To rebuild the member there nonetheless, use --in-place"
+    )
+}
+
+fn exclusion(model: &Model, record: &Record, pod: PodIndex) -> Option<String> {
+    let constraint = exclusion::excluding_constraint(model, record, pod)?;
+    let host = record.seats.get(pod)?.hostname()?;
+    Some(format!("{constraint} excludes the member's host {host}"))
+}
+
+fn describe(choice: Choice, facts: Facts) -> Vec<String> {
+    let seconds = SEARCH_TIMEOUT.as_secs();
+    match choice {
+        Choice::Use(Strategy::InPlace) => vec![
+            "The member is replaced in place: the old member leaves first".to_owned(),
+            "Its data is deleted once the new member is a voter. If the disk cannot hold both copies, the old data is \
+             deleted earlier"
+                .to_owned(),
+        ],
+        Choice::Use(Strategy::Evict) => vec![
+            "The old member does not serve, so it leaves first".to_owned(),
+            format!(
+                "The new member goes to another agent, if one offers enough resources within {seconds} s"
+            ),
+            "After that, it may also take the old volume".to_owned(),
+        ],
+        Choice::Use(Strategy::TakeOverAgent) => vec![
+            "The old member does not serve, so it leaves first".to_owned(),
+            "No agent is free, so the new member gets that of a member that is leaving, and the cluster has one voter \
+             fewer until then"
+                .to_owned(),
+        ],
+        Choice::Wait(Wait::Health) => vec![
+            "The old member does not serve at the moment".to_owned(),
+            "The replacement begins when it serves again, or counts as down".to_owned(),
+        ],
+        Choice::Wait(Wait::Agent) if facts.is_host_away => vec![
+            "The member's host is unreachable, so the replacement waits for an agent".to_owned(),
+        ],
+        Choice::Wait(Wait::Offers(_)) => outcomes_of_search(facts),
+        other => vec![format!("As things are, {}", outcome(other))],
+    }
+}
+
+/// One sentence for each offer that would end the search, and one for the case that none comes.
+fn outcomes_of_search(facts: Facts) -> Vec<String> {
+    let mut sentences = Vec::new();
+    let expired = Facts {
+        searched: Some(Duration::MAX),
+        ..facts
+    };
+    if facts.may_move() {
+        let offered = choose(Facts {
+            other_agent: OtherAgent::Offered,
+            ..facts
+        });
+        sentences.push(format!(
+            "If another agent offers enough resources within {} s, {}",
+            SEARCH_TIMEOUT.as_secs(),
+            outcome(offered)
+        ));
+    }
+    if facts.request.allows_own_agent() && facts.own_agent == OwnAgent::NoOffer {
+        let offered = choose(Facts {
+            own_agent: OwnAgent::OtherVolume,
+            ..expired
+        });
+        let condition = if sentences.is_empty() {
+            "If"
+        } else {
+            "Failing that, if"
+        };
+        sentences.push(format!(
+            "{condition} its own agent has capacity for the new options, {}",
+            outcome(offered)
+        ));
+    }
+    sentences.push(format!("Otherwise {}", outcome(choose(expired))));
+    sentences
+}
+
+fn outcome(choice: Choice) -> &'static str {
+    match choice {
+        Choice::Use(Strategy::JoinFirst) => {
+            "the new member joins there, and the old one leaves after that"
+        }
+        Choice::Use(Strategy::Evict | Strategy::TakeOverAgent) => {
+            "the old member leaves first, and the new one joins there"
+        }
+        Choice::Use(Strategy::InPlace) => {
+            "the member is replaced in place, and the old member leaves first"
+        }
+        Choice::Use(Strategy::OtherVolume) => {
+            "the old member leaves first, and the new one gets another volume there"
+        }
+        Choice::Wait(Wait::Agent) => {
+            "the replacement waits until an agent offers the old volume, or enough resources"
+        }
+        Choice::Wait(Wait::Health | Wait::Offers(_)) => "the replacement waits",
+        Choice::Refuse(
+            Refusal::SoleVoter
+            | Refusal::NoOtherAgent
+            | Refusal::ExcludedHost
+            | Refusal::NoCapacity,
+        ) => "the old member stays",
+    }
+}
