@@ -392,6 +392,7 @@ codes! {
 
     // Since 1.7.0.
     OtherCluster before ShutOut = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks name a cluster that the scheduler's state has never known, so that state may be out of date";
+    ExcludedHost before NotReplaced = "excluded_host", Some(Warning), Healthy, Notice, "A member is on a host that `node.placement_constraint` excludes";
 }
 
 #[cfg(test)]

@@ -1,15 +1,18 @@
 //! What operators should know, although nothing waits for it.
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
-use etcd_launch::OpenFiles;
+use etcd_launch::{OpenFiles, PodIndex};
 
+use crate::changes::replacement;
 use crate::changes::restore::retained;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
-use crate::model::record::{AbandonedPlacement, Fate, PlacementStage};
-use crate::places::placing;
+use crate::model::record::{
+    AbandonedPlacement, Fate, HowToReplace, NewPlace, PlacementStage, ReplaceCause,
+};
+use crate::places::{exclusion, placing};
 use crate::view::kept_volumes;
 use crate::view::notes;
 use crate::view::plans::left_undone;
@@ -26,6 +29,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
         conditions.push(Condition::of_service(Code::NoSpareAgent, cause));
     }
     if model.record.uninstall.is_none() {
+        conditions.extend(model.pods().filter_map(|pod| excluded_host(model, pod)));
         conditions.extend(
             PlanName::ALL
                 .into_iter()
@@ -33,6 +37,30 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
         );
     }
     conditions
+}
+
+fn excluded_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
+    let seat = &model.record.seats[pod];
+    if !seat.votes()
+        || seat.is_to_be_replaced()
+        || pod.is_leaving()
+        || !model.target.wants(pod)
+    {
+        return None;
+    }
+    let constraint = exclusion::excluding_constraint(model, &model.record, pod)?;
+    let cause = format!(
+        "{pod} is on {}, which the placement constraint {constraint} excludes",
+        seat.hostname()?
+    );
+    let how = HowToReplace::default();
+    let remedy = match replacement::validate(model, pod, how, ReplaceCause::Operator) {
+        Ok(NewPlace::Elsewhere) => {
+            Some(Remedy::command("To move it, run", Action::replace(pod)))
+        }
+        Ok(_) | Err(_) => None,
+    };
+    Some(Condition::new(Code::ExcludedHost, pod, cause).with(remedy))
 }
 
 fn failed_maintenance(model: &Model) -> Option<Condition> {

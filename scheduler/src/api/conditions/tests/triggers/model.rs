@@ -154,6 +154,12 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::NoSpareAgent, |scenario| {
         scenario.list_agents(|agents| agents.truncate(2))
     }),
+    (Code::ExcludedHost, |scenario| {
+        scenario.list_agents(|_| {});
+        scenario.change_target(|target| {
+            target.placement = "hostname:LIKE:elsewhere".parse().unwrap();
+        });
+    }),
     (Code::ZoneLost, |scenario| {
         scenario.list_agents(|agents| {
             agents.remove(1);
