@@ -7,7 +7,7 @@ use etcd_launch::{OpenFiles, Phase, PodIndex};
 use crate::changes::lifecycle::advice;
 use crate::changes::pause;
 use crate::floor::plan_order;
-use crate::health::{member_status, planned};
+use crate::health::{member_list, member_status, planned};
 use crate::members::recipe;
 use crate::model::member_status::{MemberStatus, Operation, Symptom};
 use crate::model::observed::{TaskSeen, TaskState};
@@ -164,7 +164,13 @@ fn reason_of_task(
             // Without a quorum, nothing removes it.
  if planned::is_being_removed(draft.model, index) && draft.model.observed.without_quorum_since.is_none() =>
         {
-            WaitingReason::Stopping
+            // Until its removal is requested, the member may go on for long, as when another host has failed.
+            if draft.seat(index).votes() && !member_list::is_changing(draft.model) {
+                let why = Cause::NoMemberList;
+                WaitingReason::RemovalBlocked { why }
+            } else {
+                WaitingReason::Stopping
+            }
         }
         TaskState::Starting | TaskState::Running => {
             let phase = match draft.model.phase(index) {

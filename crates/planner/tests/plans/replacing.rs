@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_planner::changes::replace::{self, CancelRefusal, ReplaceRefusal};
 use etcd_planner::changes::{pause, restart};
+use etcd_planner::commands::judging::Command;
 use etcd_planner::offer::AgentFacts;
 use etcd_planner::record::{Duty, Exchange, HowToReplace, NewPlace};
 
@@ -308,4 +309,102 @@ fn a_wedged_replacement_goes_on_in_place() {
     turn(&mut model, TWO, 1);
     let way = model.record.seats[TWO].duty.way();
     assert_eq!(way, Some(Exchange::InPlace));
+}
+
+fn dry_run(model: &Model, pod: PodIndex, how: HowToReplace) -> Result<String, String> {
+    let command = Command::ReplacePod {
+        pod,
+        how,
+        dry_run: true,
+    };
+    match command.judge(model, String::new()) {
+        Ok((_, said)) => Ok(said.unwrap()),
+        Err(refusal) => Err(refusal.to_string()),
+    }
+}
+
+#[test]
+fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
+    let excluding = |agents| {
+        let mut model = healthy(3, agents);
+        model.target.placement = r"hostname:UNLIKE:10\.0\.0\.2".parse().unwrap();
+        model
+    };
+    let refusal = dry_run(&excluding(3), TWO, ANY).unwrap_err();
+    assert!(
+        refusal.contains("UNLIKE") && refusal.contains("--in-place"),
+        "{refusal}"
+    );
+    assert!(dry_run(&excluding(3), ZERO, ANY).is_ok());
+    let in_place = HowToReplace {
+        place: NewPlace::InPlace,
+        force: false,
+    };
+    let said = dry_run(&excluding(3), TWO, in_place).unwrap();
+    assert!(
+        said.contains("excludes the member's host 10.0.0.2"),
+        "{said}"
+    );
+
+    // A repair takes the old volume.
+    let mut model = excluding(3);
+    fail(&mut model, 2);
+    assert_eq!(replace::judge(&model, TWO, ANY), Ok(NewPlace::InPlace));
+
+    // Another agent is allowed, but makes no offer.
+    let mut model = excluding(4);
+    replace(&mut model, TWO, ANY);
+    turn(&mut model, TWO, 0);
+    let (effects, _) = turn(&mut model, TWO, 60);
+    assert!(!effects.contains(&"kill etcd-2".to_owned()), "{effects:?}");
+    let why = model.record.seats[TWO].duty.given_up().unwrap();
+    assert!(
+        why.contains("UNLIKE") && why.contains("--in-place"),
+        "{why}"
+    );
+}
+
+#[test]
+fn the_preview_names_a_stray_learner() {
+    let mut model = healthy(3, 3);
+    for probe in model.observed.probes_mut() {
+        let members = &mut probe.answer.as_mut().unwrap().members;
+        let mut stray = members[0].clone();
+        (stray.member_id, stray.is_learner) = (member_id(9), true);
+        members.push(stray);
+    }
+    let said = dry_run(&model, TWO, ANY).unwrap();
+    assert!(said.contains("blocks other additions"), "{said}");
+}
+
+#[test]
+fn the_preview_says_that_the_agent_of_a_leaving_member_is_taken() {
+    let mut model = healthy(5, 5);
+    fail(&mut model, 2);
+    model
+        .observed
+        .agents
+        .as_mut()
+        .unwrap()
+        .remove(&AgentId("agent-2".into()));
+    let said = dry_run(&model, TWO, ANY).unwrap();
+    assert!(said.contains("waits for an agent"), "{said}");
+    model.target.members = 3;
+    let said = dry_run(&model, TWO, ANY).unwrap();
+    assert!(said.contains("that of a member that is leaving"), "{said}");
+}
+
+/// As during the election after the loss of the leader's host.
+#[test]
+fn a_leaving_member_is_not_called_stopping_before_its_removal() {
+    let mut model = healthy(4, 4);
+    model.target.members = 3;
+    let mut old = model.record.seats.remove(PodIndex(3)).unwrap();
+    old.duty = Duty::handing_over(NOW);
+    model.record.seats.insert(TWO, old);
+    for probe in model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().linearizable = false;
+    }
+    let (_, why) = turn(&mut model, TWO.leaving(), 0);
+    assert_eq!(why, "removal_blocked");
 }
