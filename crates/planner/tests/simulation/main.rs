@@ -770,6 +770,20 @@ fn each_pair_of_changes_ends() {
 }
 
 #[test]
+fn each_replacement_follows_its_preview() {
+    check_seeds("each_replacement_follows_its_preview", seeds(300), |seed| {
+        let case = world::ReplacementCase::of_seed(seed);
+        let service = service(case.members, case.spare_agents());
+        explained(seed, World::new(seed, service, Faults::NONE), |world| {
+            world
+                .replace_as_previewed(case)
+                .map(|()| Ending::Well)
+                .map_err(|error| format!("{case:?}: {error}"))
+        })
+    });
+}
+
+#[test]
 fn a_repair_gets_an_agent_before_a_growth() {
     check_seeds(
         "a_repair_gets_an_agent_before_a_growth",

@@ -63,6 +63,7 @@ mod planned_work;
 mod power_cuts;
 mod refusals;
 mod refused_operations;
+mod replacement_previews;
 mod restores;
 mod rollouts;
 mod saves;
@@ -85,6 +86,7 @@ pub(crate) use hidden_faults::HiddenFault;
 pub(crate) use host_away::Row;
 pub(crate) use lies::Lie;
 pub(crate) use meeting_changes::Change;
+pub(crate) use replacement_previews::ReplacementCase;
 
 /// What members have at first.
 const FIRST_ETCD: EtcdVersion = EtcdVersion::new(3, 5, 30);

@@ -1,0 +1,367 @@
+//! `pod replace` with each flag. Every sentence of its dry run is compared with what then happens.
+
+use std::collections::BTreeSet;
+
+use etcd_launch::{MemberId, PodIndex};
+use etcd_planner::commands::judging::Command;
+use etcd_planner::offer::VolumeId;
+use etcd_planner::record::{HowToReplace, NewPlace};
+
+use super::World;
+use crate::by_seed;
+
+/// The search for an agent, and a whole replacement after it, take less.
+const ENDS_WITHIN_TICKS: u64 = 260;
+
+/// Longer than any pause between the steps of a replacement in a world that looks well.
+const QUIET_TICKS: u64 = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SpareAgent {
+    Missing,
+    Free,
+    Full,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Twist {
+    Plain,
+    ExcludedHost,
+    DeadHost,
+    /// The operator cancels at some moment of the replacement.
+    Cancel,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplacementCase {
+    pub(crate) members: u16,
+    how: HowToReplace,
+    spare: SpareAgent,
+    twist: Twist,
+}
+
+impl ReplacementCase {
+    /// The lengths of the lists have no common factor, so 840 seeds in a row have each combination.
+    pub(crate) fn of_seed(seed: u64) -> Self {
+        use {SpareAgent::*, Twist::*};
+        let (members, force) = by_seed(
+            seed,
+            &[
+                (1, true),
+                (3, false),
+                (3, true),
+                (3, false),
+                (5, false),
+                (1, false),
+                (5, true),
+                (3, false),
+            ],
+        );
+        let place = by_seed(
+            seed,
+            &[NewPlace::Any, NewPlace::InPlace, NewPlace::Elsewhere],
+        );
+        ReplacementCase {
+            members,
+            how: HowToReplace { place, force },
+            spare: by_seed(seed, &[Free, Missing, Full, Free, Missing]),
+            twist: by_seed(
+                seed,
+                &[
+                    Plain,
+                    ExcludedHost,
+                    DeadHost,
+                    Cancel,
+                    Plain,
+                    Cancel,
+                    ExcludedHost,
+                ],
+            ),
+        }
+    }
+
+    pub(crate) fn spare_agents(self) -> usize {
+        usize::from(self.spare != SpareAgent::Missing)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Location {
+    agent: usize,
+    volume: VolumeId,
+}
+
+/// What etcd and Mesos have shown.
+#[derive(Debug)]
+struct Outcome {
+    old: Location,
+    /// That of the new member, if it serves in the end.
+    new: Option<Location>,
+    is_old_removed: bool,
+    /// Whether etcd has listed both members at once.
+    were_both_listed: bool,
+    have_both_voted: bool,
+    is_pending: bool,
+    /// Whether a cancellation was accepted.
+    is_cancelled: bool,
+}
+
+impl Outcome {
+    fn has_moved(&self) -> bool {
+        self.new
+            .as_ref()
+            .is_some_and(|new| new.agent != self.old.agent)
+    }
+
+    fn is_in_place(&self) -> bool {
+        self.new.as_ref() == Some(&self.old)
+    }
+
+    fn has_left_first(&self) -> bool {
+        self.is_old_removed && !self.were_both_listed
+    }
+
+    fn has_stayed(&self) -> bool {
+        !self.is_old_removed && self.new.is_none()
+    }
+
+    /// Whether a sentence of the preview has come true. `None` for one that this test does not know.
+    fn confirms(&self, sentence: &str, case: ReplacementCase) -> Option<bool> {
+        let is_offered = case.spare == SpareAgent::Free;
+        let offer = "If another agent offers enough resources within 60 s, ";
+        if let Some(claim) = sentence.strip_prefix(offer) {
+            return Some(self.confirms(claim, case)? || !is_offered);
+        }
+        if let Some(claim) = sentence.strip_prefix("Otherwise ") {
+            return Some(self.confirms(claim, case)? || is_offered);
+        }
+        Some(match sentence {
+            "The member is replaced in place: the old member leaves first"
+            | "the member is replaced in place, and the old member leaves first" => {
+                self.is_in_place() && self.has_left_first()
+            }
+            "the new member joins there, and the old one leaves after that" => {
+                self.has_moved() && self.have_both_voted && self.is_old_removed
+            }
+            "the old member leaves first, and the new one joins there" => {
+                self.has_moved() && self.has_left_first()
+            }
+            "the old member stays" => self.has_stayed() && !self.is_pending,
+            "The old member does not serve, so it leaves first" => self.has_left_first(),
+            "The new member goes to another agent, if one offers enough resources within 60 s" => {
+                self.has_moved() == is_offered
+            }
+            "The member's host is unreachable, so the replacement waits for an agent" => {
+                self.has_stayed() && self.is_pending
+            }
+            "For a moment, both members vote" => {
+                self.have_both_voted || self.has_stayed()
+            }
+            _ if sentence.starts_with("The constraint ") => {
+                case.twist == Twist::ExcludedHost
+            }
+            _ if sentence.starts_with("Clients: the address ")
+                || sentence.starts_with("WARNING: ") =>
+            {
+                self.has_moved() || !is_offered
+            }
+            // Advice, and what depends on disks or later faults.
+            "Update fixed lists afterwards from `endpoints api`"
+            | "Clients with that fixed list lose the cluster"
+            | "Give them the output of `endpoints api` first, or a stable address"
+            | "After that, it may also take the old volume"
+            | "If either host is lost then, the service needs a `reseed`"
+            | "Its data is deleted once the new member is a voter"
+            | "If the disk cannot hold both copies, the old data is deleted earlier" => {
+                true
+            }
+            _ => return None,
+        })
+    }
+}
+
+impl World {
+    pub(crate) fn replace_as_previewed(
+        &mut self,
+        case: ReplacementCase,
+    ) -> Result<(), String> {
+        let pod = self.prepare_replacement(case)?;
+        let run = |world: &World, dry_run| {
+            let command = Command::ReplacePod {
+                pod,
+                how: case.how,
+                dry_run,
+            };
+            command.judge(&world.model, "alice".to_owned())
+        };
+        let preview = run(self, true).map(|(_, said)| said.unwrap_or_default());
+        let (event, preview) = match (run(self, false), preview) {
+            (Ok((event, said)), Ok(preview)) if said.as_ref() == Some(&preview) => {
+                (event, preview)
+            }
+            (Err(refusal), Err(previewed)) if refusal == previewed => {
+                return if may_be_refused(case) {
+                    Ok(())
+                } else {
+                    Err(refusal.to_string())
+                };
+            }
+            (answer, preview) => return Err(format!("{preview:?}, and then {answer:?}")),
+        };
+        self.inbox.push(event);
+        let cancel_at = (case.twist == Twist::Cancel).then(|| {
+            let latest = if case.spare == SpareAgent::Full {
+                80
+            } else {
+                35
+            };
+            1 + self.chance.below(latest)
+        });
+        let outcome = self.watch_replacement(pod, cancel_at)?;
+        if outcome.is_cancelled {
+            if !outcome.has_stayed() || outcome.is_pending {
+                return Err(format!("the cancellation was accepted: {outcome:?}"));
+            }
+            return Ok(());
+        }
+        if outcome.has_moved() && !preview.contains("address") {
+            return Err(format!(
+                "the member has moved without a warning for clients: {preview}"
+            ));
+        }
+        if case.twist == Twist::ExcludedHost
+            && case.how.place != NewPlace::InPlace
+            && outcome.is_in_place()
+        {
+            return Err("the new member is on the excluded host".to_owned());
+        }
+        for sentence in preview.trim_end_matches('.').split(". ") {
+            match outcome.confirms(sentence, case) {
+                Some(true) => {}
+                Some(false) => {
+                    return Err(format!("{sentence:?} was previewed: {outcome:?}"));
+                }
+                None => return Err(format!("no check knows {sentence:?}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Deploys the service, and returns the pod to replace.
+    fn prepare_replacement(&mut self, case: ReplacementCase) -> Result<PodIndex, String> {
+        self.only_obeys = true;
+        self.roll_out()?;
+        let pod = PodIndex(u16::try_from(self.pick(case.members.into())).unwrap());
+        let used: BTreeSet<usize> = self.tasks.values().map(|task| task.agent).collect();
+        for (number, agent) in self.agents.iter_mut().enumerate() {
+            if case.spare == SpareAgent::Full && !used.contains(&number) {
+                agent.poor_until = u64::MAX;
+            }
+        }
+        let task = self.tasks.values().find(|task| task.spec.pod == pod);
+        let agent = task.unwrap().agent;
+        match case.twist {
+            Twist::Plain | Twist::Cancel => {}
+            Twist::ExcludedHost => {
+                let mut target = self.model.target.clone();
+                let rules = format!(
+                    "hostname:UNIQUE,hostname:IS_NOT:{}",
+                    self.agents[agent].host
+                );
+                target.placement = rules.parse().unwrap();
+                self.start_with(target);
+            }
+            Twist::DeadHost => self.kill_host(agent),
+        }
+        // Late agents have registered by then, and a dead host counts as down.
+        let until = self.tick + 45;
+        self.run_until(45, |world| world.tick >= until)?;
+        Ok(pod)
+    }
+
+    fn watch_replacement(
+        &mut self,
+        pod: PodIndex,
+        cancel_at: Option<u64>,
+    ) -> Result<Outcome, String> {
+        let seat = &self.stored.seats[pod];
+        let (old_id, placement) = (
+            seat.membership.member_id().unwrap(),
+            seat.placement.as_ref().unwrap(),
+        );
+        let initial: BTreeSet<MemberId> = self
+            .current_cluster()
+            .unwrap()
+            .members
+            .keys()
+            .copied()
+            .collect();
+        let mut outcome = Outcome {
+            old: Location {
+                agent: self.agent_number(&placement.agent_id).unwrap(),
+                volume: placement.volume_id.clone(),
+            },
+            new: None,
+            is_old_removed: false,
+            were_both_listed: false,
+            have_both_voted: false,
+            is_pending: false,
+            is_cancelled: false,
+        };
+        let mut quiet_ticks = 0;
+        for tick in 0..ENDS_WITHIN_TICKS {
+            if Some(tick) == cancel_at
+                && let Ok((event, _)) = (Command::CancelReplace { pod })
+                    .judge(&self.model, "alice".to_owned())
+            {
+                // As in the event loop, no pass comes between the validation and its event.
+                self.model.apply(event, self.now);
+                outcome.is_cancelled = true;
+            }
+            self.step()?;
+            let members = &self.current_cluster().unwrap().members;
+            let new = members.iter().find(|(id, _)| !initial.contains(id));
+            outcome.is_old_removed = !members.contains_key(&old_id);
+            if let Some((_, member)) = new.filter(|_| !outcome.is_old_removed) {
+                outcome.were_both_listed = true;
+                outcome.have_both_voted |= !member.is_learner;
+            }
+            let serving =
+                new.filter(|(_, member)| !member.is_learner && member.serves(self.tick));
+            outcome.new = serving.and_then(|(id, _)| {
+                let mut tasks = self.tasks.values();
+                let task = tasks.find(|task| task.spec.identity.member_id == *id)?;
+                Some(Location {
+                    agent: task.agent,
+                    volume: task.placement.volume_id.clone(),
+                })
+            });
+            quiet_ticks = if self.is_well() { quiet_ticks + 1 } else { 0 };
+            if quiet_ticks > QUIET_TICKS {
+                break;
+            }
+        }
+        outcome.is_pending = self
+            .stored
+            .seats
+            .values()
+            .any(|seat| seat.duty.request().is_some());
+        Ok(outcome)
+    }
+}
+
+/// The refusals that the manual names.
+fn may_be_refused(case: ReplacementCase) -> bool {
+    let (place, lacks_agent) = (case.how.place, case.spare == SpareAgent::Missing);
+    if case.members == 1 {
+        return lacks_agent
+            || place == NewPlace::InPlace
+            || case.twist == Twist::DeadHost;
+    }
+    let has_to_move = match place {
+        NewPlace::Any => case.twist == Twist::ExcludedHost,
+        NewPlace::InPlace => false,
+        NewPlace::Elsewhere => true,
+    };
+    has_to_move && lacks_agent
+}
