@@ -1,8 +1,8 @@
 //! What operators can ask for. Each request is one row of [`ASKS`].
 //!
-//! The command line and its help, who is let in, the routes of orders, the actions of the page and the
-//! OpenAPI document are made from the rows. A new command is a row and a [`CommandId`]. The compiler
-//! then names each dispatch that lacks it.
+//! The command line and its help, who is let in, the actions of the page and the
+//! OpenAPI document are made from the rows. A new command is a row, a [`CommandId`] and a route in the
+//! scheduler. The compiler names the CLI's dispatch that lacks it, and a test the missing route.
 
 pub mod arg;
 mod argument;

@@ -19,9 +19,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use tracing::info;
 
+use super::commands::parse;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, asking, download, orders};
+use super::{ApiState, answer, asking, download};
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::{NoBackup, Upload};
 use crate::state::commands::{Actor, Command};
@@ -130,7 +131,10 @@ async fn check(
             .boxed();
         checker.check_upload(Upload { data, length: None }).await?
     };
-    let command = orders::command(&given).map_err(Refused::bad_request)?;
+    let command = match given.optional(arg::BACKUP) {
+        Some(_) => parse::restore(&given)?,
+        None => parse::restore_upload(&given)?,
+    };
     let remarks = asking::preview(&state, by, command.clone()).await?;
     if let Command::Restore {
         deletes_old,

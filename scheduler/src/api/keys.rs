@@ -19,11 +19,10 @@ use futures_util::stream;
 use tokio::sync::mpsc;
 use tracing::info;
 
-use super::orders::received;
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::snapshot::NO_BUFFERING;
-use super::{ApiState, answer};
+use super::{ApiState, answer, arguments};
 use crate::controllers::workers::{Doing, NoBackup, NoKeys, aside};
 use crate::state::commands::Actor;
 
@@ -156,7 +155,7 @@ async fn look(
     Path(path): Path<Pairs>,
     Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = received(command.ask(), &path, &query)?;
+    let given = arguments::from_url(command, &path, &query)?;
     if given.ask.argument("key").is_some() {
         require(&given, "key")?;
     }
@@ -193,7 +192,7 @@ async fn history(
     Extension(by): Extension<Actor>,
     Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = received(CommandId::BackupHistory.ask(), &[], &query)?;
+    let given = arguments::from_url(CommandId::BackupHistory, &[], &query)?;
     if !given.is_set(arg::BY_PREFIX) {
         require(&given, "key")?;
     }
@@ -232,7 +231,7 @@ async fn history(
 }
 
 async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Answer {
-    let given = received(CommandId::Usage.ask(), &[], &query)?;
+    let given = arguments::from_url(CommandId::Usage, &[], &query)?;
     let depth = given.required(arg::DEPTH).parse().ok().filter(|it| *it > 0);
     let depth =
         depth.ok_or_else(|| Refused::bad_request("depth must be from 1 to 255"))?;
@@ -251,7 +250,7 @@ async fn restore(
     Path(path): Path<Pairs>,
     Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = received(CommandId::RestorePrefix.ask(), &path, &query)?;
+    let given = arguments::from_url(CommandId::RestorePrefix, &path, &query)?;
     // An empty variable in a script must not mean all keys.
     let prefixes = given.repeated(arg::PREFIX);
     if prefixes.contains(&"") || prefixes.is_empty() != given.is_set(arg::ALL_KEYS) {

@@ -9,7 +9,7 @@
 //! | who may do what? | the table in `api/src/asks/table.rs`; `access.rs` and `admin_router.rs` find out who asks |
 //! | how are answers written? | `answer.rs` |
 //! | how does the API refuse, and in which words? | `refusal.rs` |
-//! | which command does a request become? | `orders.rs` |
+//! | which command does a request become? | `commands.rs`, `plan_commands.rs` |
 //! | how does the event loop learn of a command? | `asking.rs` |
 //! | which routes are there? | `routes()` below, and `api/src/asks/table.rs` in words |
 //! | how does a snapshot get out? | `snapshot.rs` |
@@ -21,10 +21,12 @@ pub mod admin_router;
 pub(crate) mod agents;
 mod alarms;
 pub(crate) mod answer;
+mod arguments;
 mod artifacts;
 pub(crate) mod asking;
 pub(crate) mod backups;
 mod certificates;
+pub(crate) mod commands;
 mod conditions;
 pub(crate) mod configurations;
 pub(crate) mod dcos_status;
@@ -42,7 +44,6 @@ pub(crate) mod logs;
 pub(crate) mod metrics;
 mod migration;
 mod openapi;
-pub(crate) mod orders;
 mod plan_commands;
 mod plans;
 mod pods;
@@ -152,7 +153,8 @@ impl ApiState {
 
 /// The routes of the API, together with those of the web UI.
 pub(crate) fn routes(web_ui: Routes) -> Routes {
-    let own = programs()
+    programs()
+        .merge(commands::routes())
         .merge(agents::routes())
         .merge(plans::routes())
         .merge(pods::routes())
@@ -194,8 +196,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .get("/v1/snapshot", snapshot::take)
         .get("/v1/pod/{pod}/metrics", metrics::of_member)
         .get("/v1/metrics", metrics::codahale)
-        .get("/v1/metrics/prometheus", metrics::openmetrics);
-    orders::beside(own)
+        .get("/v1/metrics/prometheus", metrics::openmetrics)
 }
 
 /// Only what agents fetch and send. Mesos' fetcher cannot check the certificate of the API, so

@@ -18,9 +18,10 @@ use etcd_planner::plan_command::{PlanRefusal, PlanVerb};
 use etcd_planner::plans::PlanView;
 
 use super::access::judge_scope;
+use super::commands::parse::{self, Parser};
 use super::plans::{DEPLOY, plan_info};
 use super::refusal::{Answer, Refusal, Refused};
-use super::{ApiState, answer, asking, deploy_plan, orders};
+use super::{ApiState, answer, asking, commands, deploy_plan};
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 
@@ -98,7 +99,7 @@ async fn send(
     command: Command,
 ) -> Result<Option<String>, Refusal> {
     let Command::TellPlan { verb, part } = command else {
-        return orders::carry_out(state, by, command).await;
+        return commands::submit(state, by, command).await;
     };
     let mut result = Err(CommandRefusal::Plan(PlanRefusal::NothingToDo).into());
     for plan in deploy_plan::recipients(&state.published(), part.plan) {
@@ -106,7 +107,7 @@ async fn send(
             plan,
             ..part.clone()
         };
-        match orders::carry_out(state, by.clone(), Command::TellPlan { verb, part }).await
+        match commands::submit(state, by.clone(), Command::TellPlan { verb, part }).await
         {
             Ok(remarks) => result = Ok(remarks),
             Err(Refusal::Command(CommandRefusal::Plan(PlanRefusal::NothingToDo))) => {}
@@ -138,8 +139,8 @@ fn understand(
             let bad =
                 |why| Refused::bad_request(format!("Couldn't parse parameters: {why}"));
             let parameters = read_parameters(body).map_err(bad)?;
-            let given = request_to_start(plan, &parameters).map_err(bad)?;
-            asks_for = Some(orders::command(&given).map_err(bad)?);
+            let (given, command) = request_to_start(plan, &parameters).map_err(bad)?;
+            asks_for = Some(command);
             is_dry_run = given.is_set(arg::DRY_RUN);
             judge_scope(scope, given.ask.who)?;
             let parameters = serde_json::json!(parameters);
@@ -207,20 +208,20 @@ fn selected(
 fn request_to_start(
     plan: PlanName,
     parameters: &BTreeMap<String, String>,
-) -> Result<Given, String> {
+) -> Result<(Given, Command), String> {
     let has = |name| parameters.contains_key(name);
-    let ask = match plan {
-        PlanName::Maintenance => CommandId::Defragment,
+    let (id, parse): (CommandId, Parser) = match plan {
+        PlanName::Maintenance => (CommandId::Defragment, parse::defragment),
         PlanName::Restore if has("BACKUP") == has("POD") => {
             let why =
                 "set BACKUP to the id of a backup, latest or a URL, or POD to a pod";
             return Err(why.to_owned());
         }
-        PlanName::Restore if has("BACKUP") => CommandId::Restore,
-        PlanName::Restore => CommandId::Reseed,
-        _ => CommandId::PlanStart,
-    }
-    .ask();
+        PlanName::Restore if has("BACKUP") => (CommandId::Restore, parse::restore),
+        PlanName::Restore => (CommandId::Reseed, parse::reseed),
+        _ => (CommandId::PlanStart, parse::start_plan),
+    };
+    let ask = id.ask();
     let mut given = Given::to(ask).with_value(arg::PLAN, plan.as_str());
     for (name, text) in parameters {
         let mut all = ask.arguments.iter().filter(|it| it.kind != Kind::Pair);
@@ -230,7 +231,8 @@ fn request_to_start(
             None => return Err(format!("this plan has no parameter {name}")),
         }
     }
-    Ok(given)
+    let command = parse(&given).map_err(|error| error.to_string())?;
+    Ok((given, command))
 }
 
 /// The SDK's rule for parameters: a JSON object of environment variables.
@@ -260,7 +262,7 @@ mod tests {
     use super::*;
 
     fn start(plan: PlanName, body: &str) -> Result<Command, String> {
-        orders::command(&request_to_start(plan, &read_parameters(body.as_bytes())?)?)
+        Ok(request_to_start(plan, &read_parameters(body.as_bytes())?)?.1)
     }
 
     /// `status` calls the old member of a pod so.

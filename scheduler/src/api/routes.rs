@@ -70,6 +70,7 @@ impl Routes {
     }
 
     /// Every method and path.
+    #[cfg(test)]
     pub(crate) fn known(&self) -> &[(Method, String)] {
         &self.known
     }

@@ -14,9 +14,10 @@ use serde::Deserialize;
 use super::document::Frame;
 use super::quantities::with_code;
 use crate::api::access::judge_scope;
+use crate::api::commands::parse::{self, Parser};
 use crate::api::diagnostic;
 use crate::api::refusal::Refusal;
-use crate::api::{ApiState, asking, orders};
+use crate::api::{ApiState, asking, commands};
 use crate::state::commands::{Actor, Command};
 
 /// What is asked for, as forms name it.
@@ -67,10 +68,29 @@ fn understood(Asked { action, on, .. }: &Asked) -> Option<Action> {
     Some(Action {
         ask,
         title: given.fill(title),
-        command: match ask.id() {
-            Some(CommandId::BackupCreate) => None,
-            _ => Some(orders::command(&given).ok()?),
+        command: match ask.id()? {
+            CommandId::BackupCreate => None,
+            id => Some(parser(id)?(&given).ok()?),
         },
+    })
+}
+
+/// How the button of a row becomes a command to the event loop.
+fn parser(id: CommandId) -> Option<Parser> {
+    Some(match id {
+        CommandId::PodRestart => parse::restart_pod,
+        CommandId::PodReplace => parse::replace_pod,
+        CommandId::PodReplaceCancel => parse::cancel_replacement,
+        CommandId::PodReset => parse::reset_pod,
+        CommandId::DebugPodPause => parse::pause_pod,
+        CommandId::DebugPodResume => parse::resume_pod,
+        CommandId::AgentDrain => parse::drain_agent,
+        CommandId::PlanStart => parse::start_plan,
+        CommandId::PlanPause => parse::pause_plan,
+        CommandId::PlanResume => parse::resume_plan,
+        CommandId::Defragment | CommandId::DefragmentFreeSpace => parse::defragment,
+        CommandId::Restore => parse::restore,
+        _ => return None,
     })
 }
 
@@ -175,7 +195,7 @@ pub(super) async fn carry_out(
             return super::refused(&format!("Confirm this first: {}", ask.risk), answer);
         }
         Ok(action) => match action.command {
-            Some(command) => orders::carry_out(&state, by, command).await.map(drop),
+            Some(command) => commands::submit(&state, by, command).await.map(drop),
             None => state
                 .backups
                 .begin(&by.to_string())
@@ -187,5 +207,26 @@ pub(super) async fn carry_out(
     match done {
         Ok(()) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refusal) => super::refused(&refusal.to_string(), refusal.into_response()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_button_of_the_request_table_has_a_handler() {
+        for row in ASKS {
+            let Some((name, _)) = row.button else {
+                continue;
+            };
+            let is_for_plan = row.argument("plan").is_some();
+            let asked = Asked {
+                action: name.to_owned(),
+                on: if is_for_plan { "deploy" } else { "etcd-1" }.to_owned(),
+                sure: None,
+            };
+            assert!(understood(&asked).is_some(), "{name}");
+        }
     }
 }
