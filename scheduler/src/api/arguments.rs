@@ -1,8 +1,15 @@
 //! Reads the arguments of a request, as its row in the request table declares them.
 
+use etcd_api::asks::arg::MissingArgument;
 use etcd_api::asks::{CommandId, Given, Sent};
 
 use super::refusal::Refused;
+
+impl From<MissingArgument> for Refused {
+    fn from(missing: MissingArgument) -> Self {
+        Refused::bad_request(missing.to_string())
+    }
+}
 
 /// The values that a client has sent in the path and the query. Parameters that the row does not have are ignored.
 pub(crate) fn from_url(

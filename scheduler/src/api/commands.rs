@@ -78,7 +78,7 @@ async fn uninstall(request: CommandRequest) -> Answer {
 
 async fn pod_command(request: CommandRequest, id: CommandId, parse: Parser) -> Answer {
     let given = request.arguments(id)?;
-    let pod = known_pod(&request.state.published(), given.required(arg::POD))?;
+    let pod = known_pod(&request.state.published(), given.try_required(arg::POD)?)?;
     if given.ask.argument("tasks").is_some() {
         validate_tasks(pod, &request.body)?;
     }
@@ -94,7 +94,7 @@ async fn agent_command(request: CommandRequest, id: CommandId, parse: Parser) ->
     let given = request.arguments(id)?;
     let message = submit(&request.state, request.by, parse(&given)?).await?;
     Ok(answer::ok(&AgentCommandResult {
-        host: given.required(arg::HOST).to_owned(),
+        host: given.try_required(arg::HOST)?.to_owned(),
         message: message.unwrap_or_default(),
     }))
 }

@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::asks::{CommandId, Given, arg};
+use etcd_api::asks::{CommandId, arg};
 use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder};
 use etcd_keys::Wanted;
 use etcd_keys::looks::{self, Tell};
@@ -141,13 +141,6 @@ async fn complete(state: &ApiState, id: &str) -> Result<String, NoBackup> {
     found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))
 }
 
-fn require(given: &Given, name: &str) -> Result<(), Refused> {
-    match given.text(name) {
-        "" => Err(Refused::bad_request(format!("{name} must be given"))),
-        _ => Ok(()),
-    }
-}
-
 async fn look(
     command: CommandId,
     State(state): State<ApiState>,
@@ -157,15 +150,15 @@ async fn look(
 ) -> Answer {
     let given = arguments::from_url(command, &path, &query)?;
     if given.ask.argument("key").is_some() {
-        require(&given, "key")?;
+        given.try_required(arg::KEY)?;
     }
-    let id = complete(&state, given.required(arg::ID)).await?;
+    let id = complete(&state, given.try_required(arg::ID)?).await?;
     let other = match given.optional(arg::OTHER) {
         Some(other) if other != NOW => Some(complete(&state, other).await?),
         other => other.map(str::to_owned),
     };
     let wanted = Wanted::of(
-        given.required(arg::PREFIX),
+        given.optional(arg::PREFIX).unwrap_or_default(),
         given.optional(arg::KEY),
         given.is_set(arg::VALUES),
     );
@@ -194,11 +187,15 @@ async fn history(
 ) -> Answer {
     let given = arguments::from_url(CommandId::BackupHistory, &[], &query)?;
     if !given.is_set(arg::BY_PREFIX) {
-        require(&given, "key")?;
+        given.try_required(arg::KEY)?;
     }
     let wanted = Wanted {
         is_exact: !given.is_set(arg::BY_PREFIX),
-        ..Wanted::of(given.required(arg::KEY), None, given.is_set(arg::VALUES))
+        ..Wanted::of(
+            given.optional(arg::KEY).unwrap_or_default(),
+            None,
+            given.is_set(arg::VALUES),
+        )
     };
     let since_ms = given.number(arg::SINCE_MS).unwrap_or_default();
     let mut left = given.number(arg::LIMIT).unwrap_or(u64::MAX);
@@ -232,13 +229,19 @@ async fn history(
 
 async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Answer {
     let given = arguments::from_url(CommandId::Usage, &[], &query)?;
-    let depth = given.required(arg::DEPTH).parse().ok().filter(|it| *it > 0);
+    let depth = given
+        .try_required(arg::DEPTH)?
+        .parse()
+        .ok()
+        .filter(|it| *it > 0);
     let depth =
         depth.ok_or_else(|| Refused::bad_request("depth must be from 1 to 255"))?;
     Ok(in_lines(async move |lines| {
-        let usage = state
-            .backups
-            .usage(given.required(arg::PREFIX), depth, &lines.doing);
+        let usage = state.backups.usage(
+            given.optional(arg::PREFIX).unwrap_or_default(),
+            depth,
+            &lines.doing,
+        );
         lines.send(KeyLine::Usage(usage.await?)).await;
         Ok(())
     }))
@@ -272,7 +275,7 @@ async fn restore(
     };
     let cluster_id = given.optional(arg::CLUSTER_ID).map(str::to_owned);
     let order = PrefixOrder {
-        backup: complete(&state, given.required(arg::BACKUP)).await?,
+        backup: complete(&state, given.try_required(arg::BACKUP)?).await?,
         prefix: prefixes.next().unwrap_or_default(),
         more_prefixes: prefixes.collect(),
         only_missing: given.is_set(arg::ONLY_MISSING),

@@ -1,10 +1,11 @@
 //! The arguments that code reads, as typed constants. A misspelt one does not compile.
 
 use std::ffi::OsString;
+use std::fmt;
 use std::marker::PhantomData;
 use std::path::Path;
 
-use super::Given;
+use super::{Argument, Given};
 
 /// The name of an argument whose values are of kind `K`.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +30,21 @@ pub enum File {}
 #[derive(Clone, Copy, Debug)]
 pub enum Text {}
 
+/// A request lacks an argument that its command needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingArgument {
+    /// As a client of the API writes it.
+    name: String,
+}
+
+impl fmt::Display for MissingArgument {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} must be given", self.name)
+    }
+}
+
+impl std::error::Error for MissingArgument {}
+
 impl Given {
     /// Whether a switch is on.
     #[must_use]
@@ -42,7 +58,24 @@ impl Given {
         self.get(arg.name)
     }
 
-    /// The value of a required argument.
+    /// The value of an argument that a client of the API has to send.
+    ///
+    /// # Errors
+    ///
+    /// If it is missing, or empty as from an unset variable of a script.
+    pub fn try_required<K>(&self, arg: Arg<K>) -> Result<&str, MissingArgument> {
+        match self.get(arg.name) {
+            Some(value) if !value.is_empty() => Ok(value),
+            _ => {
+                let declared = self.ask.argument(arg.name);
+                let name =
+                    declared.map_or_else(|| arg.name.to_owned(), Argument::sent_name);
+                Err(MissingArgument { name })
+            }
+        }
+    }
+
+    /// The value of an argument that the CLI's grammar insists on. Empty if it is missing.
     #[must_use]
     pub fn required<K>(&self, arg: Arg<K>) -> &str {
         self.text(arg.name)

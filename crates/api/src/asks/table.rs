@@ -497,7 +497,7 @@ pub static ASKS: &[Ask] = {
             flag("skip-lost-agents", "Do not wait for lost agents. Reservations and volumes stay there."),
             flag("yes", "Do not ask for confirmation. Without a terminal, nothing is asked.").short('y').local()])
         .answers(&[gives::<Message>("200", "Accepted. `/v1/plans/deploy` shows the progress."),
-            refuses("409", "The service has another name.")]),
+            says("400", "`service` is missing."), refuses("409", "The service has another name.")]),
 
     ask("debug", "Pause pods, and show what the scheduler stores and decides."),
     ask("debug pod", "Pause and resume pods.").alias("pods"),

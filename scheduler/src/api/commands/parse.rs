@@ -2,7 +2,8 @@
 //!
 //! Each function reads only the arguments of its own row in the request table.
 
-use etcd_api::asks::{Given, arg};
+use etcd_api::asks::Given;
+use etcd_api::asks::arg::{self, MissingArgument};
 use etcd_api::backup_id::UNLEASED;
 use etcd_launch::PodIndex;
 use etcd_planner::offer::Hostname;
@@ -19,6 +20,8 @@ pub(crate) type Parser = fn(&Given) -> Result<Command, ArgumentError>;
 /// Why the arguments of a request do not make a command.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ArgumentError {
+    #[error(transparent)]
+    Missing(#[from] MissingArgument),
     #[error("{0}")]
     InvalidPod(String),
     #[error("there is no such plan")]
@@ -120,7 +123,7 @@ pub(crate) fn defragment(given: &Given) -> Result<Command, ArgumentError> {
 }
 
 pub(crate) fn restore(given: &Given) -> Result<Command, ArgumentError> {
-    restore_from(given, given.required(arg::BACKUP))
+    restore_from(given, given.try_required(arg::BACKUP)?)
 }
 
 /// The restore of an uploaded snapshot, which has no ID yet. It can only be previewed.
@@ -138,7 +141,7 @@ pub(crate) fn reseed(given: &Given) -> Result<Command, ArgumentError> {
 
 pub(crate) fn uninstall(given: &Given) -> Result<Command, ArgumentError> {
     Ok(Command::Uninstall {
-        service: given.required(arg::SERVICE).to_owned(),
+        service: given.try_required(arg::SERVICE)?.to_owned(),
         skip_lost_agents: given.is_set(arg::SKIP_LOST_AGENTS),
     })
 }
@@ -157,17 +160,17 @@ fn restore_from(given: &Given, backup: &str) -> Result<Command, ArgumentError> {
 }
 
 fn plan_command(given: &Given, verb: PlanVerb) -> Result<Command, ArgumentError> {
-    let plan = PlanName::parse(given.required(arg::PLAN));
+    let plan = PlanName::parse(given.try_required(arg::PLAN)?);
     let part = PlanPart::plan(plan.ok_or(ArgumentError::UnknownPlan)?);
     Ok(Command::TellPlan { verb, part })
 }
 
 fn pod(given: &Given) -> Result<PodIndex, ArgumentError> {
-    pod_index(given.required(arg::POD))
+    pod_index(given.try_required(arg::POD)?)
 }
 
 fn host(given: &Given) -> Result<Hostname, ArgumentError> {
-    Ok(Hostname(given.required(arg::HOST).to_owned()))
+    Ok(Hostname(given.try_required(arg::HOST)?.to_owned()))
 }
 
 fn fenced_pods(given: &Given) -> Result<Vec<PodIndex>, ArgumentError> {
@@ -180,4 +183,39 @@ fn fenced_pods(given: &Given) -> Result<Vec<PodIndex>, ArgumentError> {
 fn pod_index(name: &str) -> Result<PodIndex, ArgumentError> {
     let pod = etcd_conditions::Pod::try_from(name.to_owned());
     pod.map(|pod| pod.0).map_err(ArgumentError::InvalidPod)
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_api::asks::CommandId as Id;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_or_empty_required_argument_is_an_error() {
+        let commands: [(Id, Parser, &str); 14] = [
+            (Id::PodRestart, restart_pod, "pod"),
+            (Id::PodReplace, replace_pod, "pod"),
+            (Id::PodReplaceCancel, cancel_replacement, "pod"),
+            (Id::PodReset, reset_pod, "pod"),
+            (Id::DebugPodPause, pause_pod, "pod"),
+            (Id::DebugPodResume, resume_pod, "pod"),
+            (Id::AgentGone, mark_agent_gone, "host"),
+            (Id::AgentDrain, drain_agent, "host"),
+            (Id::PlanStart, start_plan, "plan"),
+            (Id::PlanPause, pause_plan, "plan"),
+            (Id::PlanResume, resume_plan, "plan"),
+            (Id::Restore, restore, "BACKUP"),
+            (Id::Reseed, reseed, "POD"),
+            (Id::Uninstall, uninstall, "service"),
+        ];
+        for (id, parse, name) in commands {
+            let missing = Given::to(id.ask());
+            let empty = missing.clone().with(id.ask().arguments[0].name, "");
+            for given in [missing, empty] {
+                let error = parse(&given).unwrap_err();
+                assert_eq!(error.to_string(), format!("{name} must be given"), "{id:?}");
+            }
+        }
+    }
 }

@@ -6,7 +6,7 @@ use super::*;
 const HOST: &str = "dcos.corp.example";
 /// Requests that change something, as a form or a script sends them.
 const CHANGES: [(&str, &str); 3] = [
-    ("/v1/uninstall", ""),
+    ("/v1/uninstall?service=etcd", ""),
     ("/v1/pod/etcd-0/restart", ""),
     ("/page/do", "do=restart&on=etcd-0&sure=yes"),
 ];

@@ -327,6 +327,8 @@ async fn buttons_and_routes_come_from_the_table() {
     for (path, status) in [
         ("/v1/uninstall?service=etcd&skip_lost_agents=true", 200),
         ("/v1/agents/h/gone?dry_run=true&host=other", 200),
+        ("/v1/uninstall", 400),
+        ("/v1/uninstall?service=", 400),
         ("/v1/agents/h/gone?dry_run", 400),
         ("/v1/agents/h/gone?dry_run=true&dry_run=false", 400),
         ("/v1/pod/etcd-1/replace?place=here", 400),
