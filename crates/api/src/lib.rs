@@ -49,7 +49,7 @@ pub use configurations::ServiceSpec;
 pub use endpoints::{Endpoint, ScrapeTarget};
 pub use events::{Event, EventList, What};
 pub use health::Health;
-pub use message::{Message, Problem};
+pub use message::{DryRun, Message, Problem};
 pub use plans::{PhaseInfo, PlanInfo, StepInfo};
 pub use pods::{
     PodCommandResult, PodInstance, PodTask, PodType, ServicePods, TaskRecord,

@@ -10,6 +10,25 @@ pub struct Message {
     pub message: String,
 }
 
+/// The result of a dry run: the fields of the real command's result, and `"dry_run": true`.
+#[derive(Debug, Serialize)]
+pub struct DryRun<'a, T> {
+    dry_run: bool,
+    #[serde(flatten)]
+    result: &'a T,
+}
+
+impl<'a, T> DryRun<'a, T> {
+    /// Marks a result, which has to serialize as an object.
+    #[must_use]
+    pub fn new(result: &'a T) -> Self {
+        DryRun {
+            dry_run: true,
+            result,
+        }
+    }
+}
+
 /// Why a request was refused, on paths where the SDK does not demand plain
 /// text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

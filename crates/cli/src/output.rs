@@ -143,6 +143,16 @@ impl Output {
             false => drawn(data),
         })
     }
+
+    /// Prints the result of a dry run like [`Output::data`]. Its JSON says that it is one.
+    pub(crate) fn dry_run<Data: Serialize>(
+        &self,
+        data: &Data,
+        format: impl FnOnce(&Data) -> String,
+    ) -> Result<(), Failure> {
+        self.data(&etcd_api::DryRun::new(data), |_| format(data))
+    }
+
     /// Prints text for people, wrapped at the terminal's width. JSON stays as it is.
     pub(crate) fn prose(&self, text: &str) -> Result<(), Failure> {
         if self.json || text.starts_with(['{', '[']) {

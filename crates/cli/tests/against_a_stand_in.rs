@@ -41,6 +41,16 @@ fn against(words: &str, answer: &str) -> (Ended, String) {
 }
 
 #[test]
+fn the_json_of_a_dry_run_says_that_it_is_one() {
+    let copy = r#"{"id": "7", "saved_at_ms": 7, "masters": [], "has_cas": true, "changes": [], "warnings": []}"#;
+    let answer = response("200 OK", JSON, copy);
+    let (ended, _) = against("state restore --dry-run --json", &answer);
+    let printed: serde_json::Value = serde_json::from_str(&ended.out).unwrap();
+    assert_eq!(printed["dry_run"], true);
+    assert_eq!(printed["id"], "7");
+}
+
+#[test]
 fn changes_of_options() {
     let scratch = tempfile::tempdir().unwrap();
     let directory = scratch.path();

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use etcd_api::DryRun;
 use serde::Serialize;
 
 const JSON: &str = "application/json";
@@ -23,6 +24,15 @@ pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Response {
 /// 200 with JSON.
 pub(crate) fn ok<T: Serialize>(value: &T) -> Response {
     json(StatusCode::OK, value)
+}
+
+/// 200 with the result of a command, which says so if it was a dry run.
+pub(crate) fn result<T: Serialize>(value: &T, is_dry_run: bool) -> Response {
+    if is_dry_run {
+        ok(&DryRun::new(value))
+    } else {
+        ok(value)
+    }
 }
 
 /// An answer with more headers.

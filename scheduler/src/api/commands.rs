@@ -82,21 +82,27 @@ async fn pod_command(request: CommandRequest, id: CommandId, parse: Parser) -> A
     if given.ask.argument("tasks").is_some() {
         validate_tasks(pod, &request.body)?;
     }
-    let message = submit(&request.state, request.by, parse(&given)?).await?;
-    Ok(answer::ok(&PodCommandResult {
+    let command = parse(&given)?;
+    let is_dry_run = command.is_dry_run();
+    let message = submit(&request.state, request.by, command).await?;
+    let result = PodCommandResult {
         pod: pod.to_string(),
         tasks: vec![pod.task_name()],
         message,
-    }))
+    };
+    Ok(answer::result(&result, is_dry_run))
 }
 
 async fn agent_command(request: CommandRequest, id: CommandId, parse: Parser) -> Answer {
     let given = request.arguments(id)?;
-    let message = submit(&request.state, request.by, parse(&given)?).await?;
-    Ok(answer::ok(&AgentCommandResult {
+    let command = parse(&given)?;
+    let is_dry_run = command.is_dry_run();
+    let message = submit(&request.state, request.by, command).await?;
+    let result = AgentCommandResult {
         host: given.try_required(arg::HOST)?.to_owned(),
         message: message.unwrap_or_default(),
-    }))
+    };
+    Ok(answer::result(&result, is_dry_run))
 }
 
 async fn service_command(

@@ -9,10 +9,10 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::http::StatusCode;
 use serde::Deserialize;
 
-use etcd_api::Message;
 use etcd_api::asks::{CommandId, Given, Kind, Sent, arg};
 use etcd_api::backup_id::UNLEASED;
 use etcd_api::routes::Who;
+use etcd_api::{DryRun, Message};
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanRefusal, PlanVerb};
 use etcd_planner::plans::PlanView;
@@ -58,7 +58,7 @@ pub(crate) async fn command(
         asking::preview(&state, by, command).await?;
         let message =
             "Dry run: the command would be accepted. Nothing was changed.".to_owned();
-        return Ok(answer::ok(&Message { message }));
+        return Ok(answer::ok(&DryRun::new(&Message { message })));
     }
     if let Command::TellPlan {
         verb: PlanVerb::Continue,

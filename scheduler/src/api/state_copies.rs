@@ -113,7 +113,7 @@ async fn restore(
             format!("restore the CAs and options of copy {}", copy.id),
         );
     }
-    Ok(answer::ok(&report))
+    Ok(answer::result(&report, is_dry_run))
 }
 
 fn changes(proposal: &Proposal) -> Vec<String> {

@@ -102,7 +102,7 @@ pub(crate) async fn delete(
             return Err(Failure::NotDone(why));
         }
         let pins = pins_of(&overview, &backup.id);
-        return output.data(&backup, |backup| {
+        return output.dry_run(&backup, |backup| {
             let cost = backup
                 .deletion_cost
                 .as_ref()

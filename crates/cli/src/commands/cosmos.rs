@@ -136,7 +136,11 @@ pub(crate) async fn update(
     if version.is_some() && !is_in_force {
         text = format!("{text}\n\n{OTHER_PACKAGE}");
     }
-    if is_dry_run || (is_in_force && !output.json) {
+    if is_dry_run {
+        let result = etcd_api::Message { message: text };
+        return output.dry_run(&result, |result| result.message.clone());
+    }
+    if is_in_force && !output.json {
         return output.prose(&text);
     }
     if is_in_force {

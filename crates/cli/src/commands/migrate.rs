@@ -169,9 +169,12 @@ async fn show_preview(
             .await?,
     );
     if given.is_set(arg::DRY_RUN) || !preview.required.is_empty() {
-        output.data(&preview, |preview| {
-            format!("{preview}\nNothing was changed.")
-        })?;
+        let text = format!("{preview}\nNothing was changed.");
+        if given.is_set(arg::DRY_RUN) {
+            output.dry_run(&preview, |_| text)?;
+        } else {
+            output.data(&preview, |_| text)?;
+        }
         return if preview.required.is_empty() {
             Ok(false)
         } else {

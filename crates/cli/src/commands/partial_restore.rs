@@ -83,7 +83,7 @@ pub(crate) async fn run(
     if given.is_set(arg::DRY_RUN) {
         let revision = order.revision;
         let backup = &order.backup;
-        return output.data(&preview, |_| {
+        return output.dry_run(&preview, |_| {
             format!(
                 "{said}Dry run: nothing was changed. To leave alone what clients change from now on, \
                  restore {backup} with --unchanged-since {revision}."

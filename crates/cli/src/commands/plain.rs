@@ -114,7 +114,7 @@ fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Fail
     })
 }
 
-/// The scheduler answers a dry run as it does the command, so the JSON gets a field that tells them apart.
+/// A scheduler before 1.7.0 answers a dry run as it does the command, so the JSON gets a field that tells them apart.
 fn json(given: &Given, answer: &Answer) -> String {
     let fields = answer.parse::<serde_json::Map<_, _>>().unwrap_or_default();
     if !given.is_set(arg::DRY_RUN) || fields.is_empty() || fields.contains_key("dry_run")

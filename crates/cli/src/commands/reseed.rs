@@ -49,7 +49,7 @@ pub(crate) async fn run(
             message: consequences,
             candidates: copies,
         };
-        output.data(&preview, |preview| preview.message.clone())?;
+        output.dry_run(&preview, |preview| preview.message.clone())?;
         let checked: Message = client.read(&Request::of(given)).await?;
         eprintln!("{}", checked.message);
         return Ok(());

@@ -118,7 +118,7 @@ pub(crate) async fn restore(
         current_data(checked, given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA))
     );
     if given.is_set(arg::DRY_RUN) {
-        return output.data(&Message { message: loses }, |it| {
+        return output.dry_run(&Message { message: loses }, |it| {
             format!("{}\n\nDry run: nothing was changed.", it.message)
         });
     }

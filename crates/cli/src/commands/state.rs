@@ -19,11 +19,12 @@ pub(crate) async fn restore(
     let preview: StateRestore = client
         .read(&Request::of(given).with("dry_run", Some(true)))
         .await?;
-    output.data(&preview, format)?;
     if given.is_set(arg::DRY_RUN) {
+        output.dry_run(&preview, format)?;
         eprintln!("Dry run: nothing was changed.");
         return Ok(());
     }
+    output.data(&preview, format)?;
     if !given.is_set(arg::YES) {
         terminal::confirm("", "Restore this copy?")?;
     }

@@ -346,6 +346,29 @@ async fn buttons_and_routes_come_from_the_table() {
     );
 }
 
+#[tokio::test]
+async fn only_the_result_of_a_dry_run_says_that_it_is_one() {
+    let mut service = healthy();
+    let _commands = taken(&mut service);
+    for is_dry_run in [true, false] {
+        let reseed = json!({"POD": "etcd-1", "DRY_RUN": is_dry_run.to_string()});
+        for (path, body) in [
+            ("/v1/pod/etcd-1/replace", String::new()),
+            ("/v1/agents/h/gone", String::new()),
+            ("/v1/agents/h/drain", String::new()),
+            ("/v1/plans/restore/start", reseed.to_string()),
+        ] {
+            let path = format!("{path}?dry_run={is_dry_run}");
+            let answer = service
+                .ask_with("POST", &path, Some(WRITE), body.into())
+                .await;
+            assert_eq!(answer.status, 200, "{path}: {}", answer.body);
+            let expected = is_dry_run.then_some(json!(true));
+            assert_eq!(answer.json().get("dry_run"), expected.as_ref(), "{path}");
+        }
+    }
+}
+
 /// Notes that the present options have a heartbeat of 200 ms, and the ones before had 150 ms.
 fn note_a_change(service: &Service) {
     let before = TargetId("before".to_owned());

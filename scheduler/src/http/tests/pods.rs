@@ -204,6 +204,7 @@ async fn replacing_a_pod() {
         assert_eq!(command, Command::ReplacePod { pod, how, dry_run });
         assert_eq!(status, 200);
         assert!(body.contains("It stays where it is."), "{body}");
+        assert_eq!(body.contains("dry_run"), dry_run, "{body}");
     }
     let path = "/v1/pod/etcd-1/replace";
     let refusal = CommandRefusal::Replace(pod, ReplaceRefusal::OnlyVoter);
