@@ -44,6 +44,15 @@ pub(crate) enum Failure {
         /// Nothing listens there, so the request did not arrive.
         is_refused: bool,
     },
+    /// The server of a snapshot's URL has answered with an error.
+    #[error(
+        "the server refused the link {url} with {status}. If the link has expired, create a new one"
+    )]
+    LinkRefused {
+        /// Without its password and its query, which may have a signature.
+        url: String,
+        status: reqwest::StatusCode,
+    },
     /// The answer is an error.
     #[error("{}", .0.text)]
     Refused(Refusal),
@@ -136,7 +145,7 @@ impl Failure {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Failure::Usage(_) | Failure::NoAddress => exit::USAGE,
-            Failure::NotReached { .. } => exit::NOT_REACHED,
+            Failure::NotReached { .. } | Failure::LinkRefused { .. } => exit::NOT_REACHED,
             Failure::Refused(refusal) if refusal.is_no_answer() => exit::NOT_REACHED,
             Failure::Refused(refusal) if matches!(refusal.status, 401 | 403) => {
                 exit::NOT_PERMITTED
@@ -201,7 +210,7 @@ impl Failure {
     fn code(&self) -> &str {
         match self {
             Failure::Usage(_) | Failure::NoAddress => "usage",
-            Failure::NotReached { .. } => "not_reached",
+            Failure::NotReached { .. } | Failure::LinkRefused { .. } => "not_reached",
             Failure::Refused(refusal) => match &refusal.code {
                 Some(code) => code,
                 None if refusal.is_wrong_address => "not_understood",

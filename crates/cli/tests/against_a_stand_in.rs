@@ -51,6 +51,22 @@ fn the_json_of_a_dry_run_says_that_it_is_one() {
 }
 
 #[test]
+fn a_snapshot_url_that_cannot_be_used_is_explained() {
+    let storage = StandIn::answering(&[&response("403 Forbidden", TEXT, "expired")]);
+    let scheduler = StandIn::answering(&[""; 0]);
+    let restore = |from: &str| {
+        let words = format!("restore {from} --yes");
+        run(&words, &[("ETCDFW_URL", &scheduler.url())])
+    };
+    let link = format!("{}/etcd.db", storage.url());
+    let error = restore(&format!("{link}?signature=secret")).error;
+    let expected = format!("the server refused the link {link} with 403 Forbidden");
+    assert!(error.contains(&expected), "{error}");
+    let error = restore("s3://bucket/etcd.db").error;
+    assert!(error.contains("http:// or https:// URL"), "{error}");
+}
+
+#[test]
 fn changes_of_options() {
     let scratch = tempfile::tempdir().unwrap();
     let directory = scratch.path();

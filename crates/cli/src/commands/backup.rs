@@ -271,9 +271,21 @@ pub(crate) async fn open(
         };
         let client = crate::client::builder().build().map_err(not_reached)?;
         let response = client.get(from).send().await.map_err(not_reached)?;
+        if response.status().is_client_error() {
+            let address = from.split_once('?').map_or(from, |(address, _)| address);
+            return Err(Failure::LinkRefused {
+                url: etcd_config::hide_url_passwords(address),
+                status: response.status(),
+            });
+        }
         let response = response.error_for_status().map_err(not_reached)?;
         let length = response.content_length();
         (reqwest::Body::from(response), length)
+    } else if let Some((scheme, _)) = from.split_once("://") {
+        return Err(Failure::Usage(format!(
+            "cannot read {scheme}:// URLs. Give an http:// or https:// URL, such as a presigned link to the \
+             object, or the path of a file"
+        )));
     } else {
         if let Some(known) = foreign::judge_file(from, is_plain_copy)? {
             eprintln!("dcos-etcd: {from}: {known}");

@@ -196,9 +196,27 @@ fn imported() -> Manifest {
 }
 
 /// What is at a URL. The URL may have a password, so it is not repeated.
-async fn open_url(url: &str) -> Result<Upload, reqwest::Error> {
+async fn open_url(url: &str) -> Result<Upload, NoBackup> {
     let client = etcd_resolver::http_client().read_timeout(SILENT_FOR);
-    let answer = client.build()?.get(url).send().await?.error_for_status()?;
+    let failed = |error: reqwest::Error| match error.status() {
+        Some(status) if status.is_client_error() => broken(format!(
+            "the server refused the link with {status}. If the link has expired, create a new one"
+        )),
+        // For example, with the scheme `s3`.
+        _ if error.is_builder() => broken(
+            "the URL is not supported. Give an http:// or https:// URL, such as a presigned link to the object",
+        ),
+        _ => broken(error.without_url()),
+    };
+    let request = client
+        .build()
+        .map_err(|error| broken(error.without_url()))?
+        .get(url);
+    let answer = request
+        .send()
+        .await
+        .and_then(reqwest::Response::error_for_status);
+    let answer = answer.map_err(failed)?;
     let length = answer.content_length();
     let data = answer.bytes_stream();
     let data = data.map_err(|why| why.without_url().to_string()).boxed();
@@ -258,11 +276,7 @@ impl FullBackups {
         self.context.jobs.spawn(async move {
             let (this, backup) = (&this, &backup);
             let copy = |job: Job| async move {
-                let upload = async {
-                    let opened = open_url(&url).await;
-                    opened.map_err(|why| broken(why.without_url()))
-                };
-                let upload = job.interruptible(upload).await?;
+                let upload = job.interruptible(open_url(&url)).await?;
                 this.copy(backup, upload, false, imported(), &job).await
             };
             this.follow_copy(backup, &Job::default(), copy).await
@@ -501,6 +515,12 @@ mod tests {
         assert_eq!(backups.list().await.unwrap().backups.len(), 1);
         let why = fetch("absent").await.unwrap();
         assert!(why.contains("404") && !why.contains("secret"), "{why}");
+        assert!(why.contains("the server refused the link"), "{why}");
+        let unsupported = open_url("s3://127.0.0.1/etcd.db").await.err().unwrap();
+        assert!(
+            unsupported.to_string().contains("https://"),
+            "{unsupported}"
+        );
     }
 
     #[tokio::test]
