@@ -38,6 +38,7 @@ pub use changes::update::rolling::restart_order;
 pub use commands::plan_commands;
 pub use health::other_clusters::needs_task_list;
 pub use health::{alarms, quorum};
+pub use members::recipe::has_failed_update;
 pub use model::{
     Model, adoption, alarm, effect, event, observed, offer, overrides, plan_command,
     programs, record, refusal, target, time, versions,

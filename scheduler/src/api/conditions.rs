@@ -170,7 +170,28 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     if let Some(fault) = prober_fault {
         explain_missing_probes(&fault, &mut conditions);
     }
+    if has_failed_update(published)
+        && let Some(alternative) =
+            &backups.context.findings.borrow().alternative_to_cancel
+    {
+        replace_cancel(alternative, &mut conditions);
+    }
     conditions
+}
+
+pub(super) fn has_failed_update(published: &Published) -> bool {
+    let mut conditions = published.conditions.iter();
+    conditions.any(|condition| condition.code == Code::UpdateFailed)
+}
+
+fn replace_cancel(alternative: &Remedy, conditions: &mut [Condition]) {
+    for condition in conditions {
+        for remedy in &mut condition.remedies {
+            if remedy.actions.contains(&Action::CancelUpdate) {
+                remedy.clone_from(alternative);
+            }
+        }
+    }
 }
 
 /// Without its prober, the scheduler has no answers whatever the network and the members do.

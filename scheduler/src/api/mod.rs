@@ -74,6 +74,7 @@ use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::certificates::{Certificates, are_needed};
 use crate::controllers::options::options_in_use::Started;
+use crate::controllers::options::options_in_use::rollback::Rollback;
 use crate::controllers::workers::Backups;
 use crate::state::commands::Order;
 use crate::state::freshness;
@@ -143,6 +144,14 @@ impl ApiState {
             .context
             .findings
             .send_modify(|findings| findings.unknown_options = target.unknown_options());
+    }
+
+    /// Makes `status` advise this rollback if the update to the current target fails.
+    pub(crate) fn set_rollback(&self, rollback: &Rollback) {
+        let findings = &self.backups.context.findings;
+        findings.send_modify(|findings| {
+            findings.alternative_to_cancel = rollback.alternative()
+        });
     }
 
     /// The latest cluster state, without the answers of members that have expired since.

@@ -51,6 +51,8 @@ pub(crate) struct Findings {
     pub(crate) role: RoleFacts,
     /// The stored options that this release does not know.
     pub(crate) unknown_options: Vec<String>,
+    /// What undoes a failed update to the current target, if `update cancel` cannot.
+    pub(crate) alternative_to_cancel: Option<etcd_conditions::Remedy>,
     /// The options whose files have changed since the operator copied them.
     pub(crate) changed_since_kept: Vec<String>,
     /// Why the backup store may lack the current CAs and options.

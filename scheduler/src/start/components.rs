@@ -23,6 +23,7 @@ use crate::controllers::context::TaskFaults;
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
 use crate::controllers::options::marathon::Marathon;
+use crate::controllers::options::options_in_use::rollback;
 use crate::controllers::options::options_in_use::{self, Beginning, Started};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
@@ -171,6 +172,13 @@ pub(super) async fn build(
     if let Some(target) = api.store.target(&beginning.model.target_id)? {
         api.note_unknown_options(&target);
     }
+    let model = &beginning.model;
+    api.set_rollback(&rollback::after_failure(
+        &api.store,
+        &api.started,
+        &model.target_id,
+        &model.record,
+    )?);
     Ok(Components {
         owners: state_owners(&api)?,
         past: keeper(&api),

@@ -73,9 +73,8 @@ async fn form(
     };
     let is_kept_elsewhere = state.started.marathon.app.is_some();
     let may_change = scope >= Who::Writers && !is_kept_elsewhere;
-    let target_id = state.published().target_id.clone();
-    let before = changing::options_before(state, &target_id).await;
-    let can_go_back = may_change && before.is_ok_and(|options| options.is_some());
+    let before = changing::previous_options(state, &state.published()).await;
+    let can_go_back = may_change && before.is_ok();
     let content = html! {
         h1 { "Options" }
         @if let Some(app) = &state.started.marathon.app {

@@ -432,7 +432,8 @@ pub static ASKS: &[Ask] = {
                 that DC/OS installed.").of(Text).local(),
             DRY_RUN.excludes("wait"), WAIT]),
     ask("update cancel", "Roll back to the options before the last change.\n\n\
-            Members that already have the new options restart once more.")
+            After a failed update, roll back to the last options that all members ran. Members that already have the \
+            new options restart once more.")
         .at(Put, "/v1/configurations/target", Writers).follows("update")
         .with(&[parameter("previous", Switch, "").or("true"), DRY_RUN.excludes("wait"), WAIT]),
     ask("update package-versions", "Show to which versions DC/OS can change the package."),

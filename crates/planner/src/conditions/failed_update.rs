@@ -29,10 +29,10 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
         return Some(condition.with([add_capacity, cancel]));
     }
 
-    let cancel = format!(
-        "To undo the last change, run {}, or set the changed options back with `update start`. After a change of \
-         binaries, go back to the previous package version, etcd.uri or scheduler.etcd_dir instead",
-        Action::CancelUpdate
+    // Only the scheduler knows the earlier options. It replaces this remedy where the command cannot roll back.
+    let cancel = Remedy::command(
+        "To return to the last options that the members ran, run",
+        Action::CancelUpdate,
     );
     let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);
     let retry = Remedy::command(
@@ -41,11 +41,5 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
     );
     // A pod that leaves has no step to restart.
     let retry = model.target.wants(pod).then_some(retry);
-    Some(
-        condition.with(
-            [Remedy::new(cancel, [Action::CancelUpdate])]
-                .into_iter()
-                .chain(retry),
-        ),
-    )
+    Some(condition.with([cancel].into_iter().chain(retry)))
 }

@@ -175,6 +175,12 @@ pub(crate) fn failed<'r>(
         .find_map(|(index, seat)| Some((index, kept_back(model, seat)?.why.as_str())))
 }
 
+/// Whether the update to the current target has failed, and waits for an operator.
+#[must_use]
+pub fn has_failed_update(model: &Model) -> bool {
+    failed(model, &model.record).is_some()
+}
+
 /// Whether a voter has this etcd already.
 pub(crate) fn has_begun(record: &Record, etcd: &Programs) -> bool {
     with_recipes(record).any(|(_, recipe)| recipe.program.has_same_etcd(etcd))

@@ -61,6 +61,15 @@ where
         Ok(stored.map(|stored| stored.value).unwrap_or_default())
     }
 
+    /// Writes a value at once, for a caller that keeps no `Entry`. It blocks.
+    pub(super) fn write(store: &Store, key: &str, value: &T) -> Result<(), StoreError> {
+        let versioned = Versioned {
+            format: FORMAT,
+            value,
+        };
+        store.put_value(key, key, &versioned, TARGET_LIMIT_BYTES)
+    }
+
     /// Writes the current value if it has changed. After a failure, the next call tries again.
     pub(crate) async fn save(&self, current: impl FnOnce() -> T) {
         let saving = async {

@@ -1,6 +1,8 @@
 //! `PUT /v1/configurations/target`: options changed in a service that runs, and
 //! what a change from one configuration to another means.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -14,12 +16,14 @@ use etcd_api::configurations::{
 use etcd_config::load::{LoadError, abbreviate};
 use etcd_config::{Change, GivenOptions, Options, Schedule, Value, changes};
 
+use etcd_planner::Model;
 use etcd_planner::record::TargetId;
 
 use super::preview;
 use crate::adapters::store::{Store, StoredTarget, option_keys};
 use crate::api::refusal::{Answer, Refusal, Refused};
-use crate::api::{ApiState, answer, asking, from_store};
+use crate::api::{ApiState, answer, asking, conditions, from_store};
+use crate::controllers::options::options_in_use::rollback::{self, Rollback};
 use crate::controllers::options::options_in_use::{
     self, NotProposed, Proposal, Started, state_location,
 };
@@ -66,7 +70,7 @@ pub(crate) enum Wanted<'a> {
     Merged(&'a [u8]),
     /// Those of this options file.
     Only(&'a [u8]),
-    /// Those that counted before the last change.
+    /// Those that counted before the last change. After a failed update, the last that all members ran.
     Previous,
 }
 
@@ -241,8 +245,7 @@ async fn propose(
         Wanted::Merged(sent) => (sent, false),
         Wanted::Only(sent) => (sent, true),
         Wanted::Previous => {
-            let options = options_before(state, &published.target_id).await?;
-            before = options.ok_or_else(nothing_before)?.to_string();
+            before = previous_options(state, published).await?.to_string();
             // The previous options are complete, so the file adds nothing to them.
             started.given = GivenOptions::default();
             (before.as_bytes(), true)
@@ -304,34 +307,58 @@ async fn run_validation<T: Send + 'static>(
     }
 }
 
-/// What a step back would bring, as an options file has it.
-pub(crate) async fn options_before(
+/// The options that `update cancel` returns to, as an options file has them.
+///
+/// # Errors
+///
+/// If there are none. After a failed update, the refusal says what to do instead.
+pub(crate) async fn previous_options(
     state: &ApiState,
-    present: &TargetId,
-) -> Result<Option<serde_json::Value>, Refused> {
-    let published = state.published();
+    published: &Published,
+) -> Result<serde_json::Value, Refused> {
+    let id = published.target_id.clone();
+    if conditions::has_failed_update(published) {
+        return match find_rollback(state, id, published).await? {
+            Rollback::Cancel(options) => Ok(options),
+            other => {
+                let advice = other.alternative().map(|remedy| remedy.text);
+                let advice = advice.unwrap_or_default();
+                Err(no_previous(&format!(
+                    "This update cannot be cancelled. {advice}."
+                )))
+            }
+        };
+    }
     if published
         .plans
         .iter()
         .any(|it| it.name == "deploy" && !it.errors.is_empty())
     {
         // The last change was refused at the start. The stored one is an earlier change.
-        return Ok(None);
+        return Err(no_previous(NOTHING_BEFORE));
     }
-    let id = present.clone();
-    Ok(from_store(state, move |store| store.options_before(&id)).await?)
+    let options = from_store(state, move |store| store.options_before(&id)).await?;
+    options.ok_or_else(|| no_previous(NOTHING_BEFORE))
+}
+
+async fn find_rollback(
+    state: &ApiState,
+    target: TargetId,
+    published: &Published,
+) -> Result<Rollback, Refusal> {
+    let (started, record) = (Arc::clone(&state.started), published.record.clone());
+    from_store(state, move |store| {
+        rollback::after_failure(store, &started, &target, &record)
+    })
+    .await
 }
 
 const NOTHING_BEFORE: &str = "There are no previous options: nothing was changed yet, or the last \
                               change was already rolled back, was refused, or brought other binaries. \
                               Use `update start` with the options or the package version that you want.";
 
-fn nothing_before() -> Refused {
-    refused(
-        StatusCode::CONFLICT,
-        "no_previous",
-        about_all(NOTHING_BEFORE),
-    )
+fn no_previous(reason: &str) -> Refused {
+    refused(StatusCode::CONFLICT, "no_previous", about_all(reason))
 }
 
 /// A reason that is about no single option.
@@ -424,7 +451,7 @@ pub(crate) async fn take(
         return Ok(None);
     }
     let target = Box::new(wanted.target.clone());
-    let (from, to) = (published.target_id.clone(), id.clone());
+    let to = id.clone();
     let key = id.clone();
     from_store(state, move |store| store.put_target(&key, &wanted)).await?;
     let command = Command::ChangeTarget {
@@ -445,11 +472,18 @@ pub(crate) async fn take(
     state.note_unknown_options(&proposal.wanted);
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();
+    let before = Model::new(
+        published.target_id.clone(),
+        published.target.clone(),
+        published.record.clone(),
+    );
+    let current = to.clone();
     let note = move |store: &Store| {
-        store.note_change(&from, &to)?;
+        rollback::record_change(store, &before, &to)?;
         store.put_start_options(&given)
     };
     from_store(state, note).await?;
+    state.set_rollback(&find_rollback(state, current, published).await?);
     Ok(None)
 }
 

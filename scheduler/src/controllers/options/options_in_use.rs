@@ -13,6 +13,7 @@
 //! | do the options of a start hold, or the stored ones? | `found.rs`, `signer.rs` |
 //! | what would a start change? | `preview.rs` |
 //! | what does a request change, and may it? | `proposal.rs`, `etcd_source.rs`, `state_location.rs` |
+//! | how is a failed update undone? | `rollback.rs` |
 //! | how are options stored, also by earlier releases? | `stored.rs` |
 //! | what applies if the stored options cannot be read? | `unreadable.rs` |
 
@@ -32,6 +33,7 @@ mod found;
 mod preview;
 mod proposal;
 mod restored;
+pub(crate) mod rollback;
 mod scale_in;
 mod signer;
 pub(crate) mod state_location;
@@ -134,7 +136,12 @@ pub fn begin(
         held.programs,
         so_far.as_ref(),
     )?;
-    store.note_change(&record.target, &id)?;
+    if let Some(so_far) = &so_far {
+        let mut target = so_far.target.clone();
+        target.program = found.programs.clone();
+        let before = new_model(record.target.clone(), target, record.clone());
+        rollback::record_change(store, &before, &id)?;
+    }
     if is_as_before {
         record.rename_target(&id);
     }

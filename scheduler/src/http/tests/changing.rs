@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use etcd_launch::TlsStage;
 use etcd_planner::Event;
 use etcd_planner::programs::Programs;
-use etcd_planner::record::TargetId;
+use etcd_planner::record::{KeptBack, TargetId};
 
 use super::*;
 use crate::adapters::store::StoredTarget;
@@ -19,6 +19,7 @@ const TARGET: &str = "/v1/configurations/target";
 struct Changing {
     state: ApiState,
     model: Arc<Mutex<Model>>,
+    published: watch::Sender<Arc<Published>>,
     _service_directory: TempDir,
 }
 
@@ -64,6 +65,7 @@ impl Changing {
         sender.send_replace(Arc::new(samples::published(&model)));
         let model = Arc::new(Mutex::new(model));
         let owned = Arc::clone(&model);
+        let published = sender.clone();
         tokio::spawn(async move {
             while let Some(order) = commands.recv().await {
                 let answer = judge(&mut owned.lock().unwrap(), order.command);
@@ -74,6 +76,7 @@ impl Changing {
         Changing {
             state,
             model,
+            published,
             _service_directory: _directory,
         }
     }
@@ -111,6 +114,56 @@ impl Changing {
 
     async fn get(&self, path: &str) -> Answer {
         self.send("GET", path, None, Vec::new()).await
+    }
+
+    /// Gives all members the current target.
+    fn complete_update(&self) {
+        self.change_model(|model| {
+            for seat in model.record.seats.values_mut() {
+                seat.wish.recipe = Some(model.target.recipe(model.target.tls));
+                let placement = seat.placement.as_mut().unwrap();
+                placement.needs = model.target.needs;
+                placement.user = Some(model.target.user.clone());
+            }
+        });
+    }
+
+    /// Has the trial refuse the current target.
+    fn fail_update(&self) {
+        self.change_model(|model| {
+            let seat = model.record.seats.values_mut().next().unwrap();
+            seat.wish.kept_back = Some(KeptBack {
+                target: model.target_id.clone(),
+                why: "the trial refused it".to_owned(),
+                went_back: true,
+            });
+        });
+    }
+
+    fn change_model(&self, change: impl FnOnce(&mut Model)) {
+        let mut model = self.model.lock().unwrap();
+        change(&mut model);
+        let published = Arc::new(samples::published(&model));
+        self.published.send_replace(published);
+    }
+
+    async fn set(&self, options: Value) {
+        let answer = self.put("", None, &options).await;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+    }
+
+    async fn cancel(&self) -> Answer {
+        self.put("?previous=true", None, &json!({})).await
+    }
+
+    /// The first remedy for the failed update in `status`.
+    async fn advice(&self) -> Option<String> {
+        let status: etcd_api::ServiceStatus =
+            serde_json::from_value(self.get("/v1/status").await.json()).unwrap();
+        let mut conditions = status.conditions.unwrap().into_iter();
+        let failure = conditions
+            .find(|condition| condition.code == etcd_conditions::Code::UpdateFailed)?;
+        Some(failure.remedies[0].text.clone())
     }
 
     fn members(&self) -> u16 {
@@ -384,6 +437,68 @@ async fn one_step_back() {
     let refused = service.put("", None, &count(1)).await;
     assert_eq!((refused.status, service.members()), (409, 3));
     assert!(refused.body.contains("allow_scale_in"), "{}", refused.body);
+}
+
+#[tokio::test]
+async fn cancel_ends_a_failure_that_an_unrelated_change_has_followed() {
+    for fails_before_next_change in [true, false] {
+        let service = Changing::new();
+        service
+            .set(json!({"etcd": {"heartbeat_interval": 120}}))
+            .await;
+        service.complete_update();
+        let working = service.state.published().target.clone();
+        service
+            .set(json!({"service": {"user": "nosuchuser"}}))
+            .await;
+        if fails_before_next_change {
+            service.fail_update();
+        }
+        service.set(json!({"backup": {"schedule": "86400"}})).await;
+        service.fail_update();
+
+        assert!(
+            service
+                .advice()
+                .await
+                .unwrap()
+                .ends_with("run `update cancel`")
+        );
+        let cancelled = service.cancel().await;
+        assert_eq!(cancelled.status, 200, "{}", cancelled.body);
+        assert_eq!(service.state.published().target, working);
+        assert_eq!(service.advice().await, None);
+        assert_eq!(service.cancel().await.status, 409, "it would fail again");
+    }
+}
+
+#[tokio::test]
+async fn cancel_ends_the_failure_of_a_rollback() {
+    let service = Changing::new();
+    service.complete_update();
+    service.set(json!({"service": {"user": "nobody"}})).await;
+    service.complete_update();
+    assert_eq!(service.cancel().await.status, 200);
+    service.fail_update();
+    assert_eq!(service.cancel().await.status, 200);
+    assert_eq!(service.state.published().target.user, "nobody");
+}
+
+#[tokio::test]
+async fn a_cancel_that_would_be_refused_is_not_advised() {
+    let service = Changing::new();
+    service.complete_update();
+    service
+        .set(json!({"service": {"user": "nosuchuser"}}))
+        .await;
+    service.fail_update();
+    assert_eq!(service.cancel().await.status, 200);
+    service.fail_update();
+    let advice = service.advice().await.unwrap();
+    assert!(!advice.contains("update cancel"), "{advice}");
+    let refused = service.cancel().await;
+    assert_eq!(refused.json()["code"], "no_previous");
+    assert!(refused.body.contains(&advice), "{}", refused.body);
 }
 
 #[tokio::test]

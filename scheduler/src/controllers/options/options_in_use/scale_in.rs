@@ -19,7 +19,7 @@ pub(super) fn validate_change(
 }
 
 /// Until the cluster has formed, or while its volumes are compared, the record does not say who votes.
-fn removes_no_voter(record: &Record, count: u64) -> bool {
+pub(super) fn removes_no_voter(record: &Record, count: u64) -> bool {
     let mut surplus = record
         .seats
         .values()

@@ -1,0 +1,223 @@
+//! The way back after a failed update: to the last options that all members ran.
+//!
+//! One step back may not be enough, since the options before the last change can have the failed value too.
+//! `update cancel` and the next step in `status` both come from [`after_failure`], so `status` advises the command only
+//! where it can roll back.
+
+use etcd_conditions::{Action, Remedy};
+use etcd_config::{
+    Change, GivenOptions, OptionRow, Options, changes, find_option, hide_url_passwords,
+};
+use etcd_planner::changes::rollout;
+use etcd_planner::record::{Seat, TargetId};
+use etcd_planner::{Model, Record, has_failed_update};
+use serde_json::Value;
+
+use super::Started;
+use super::scale_in::removes_no_voter;
+use super::stored::{is_about_the_service, options_of};
+use crate::adapters::store::{Store, StoreError, StoredTarget};
+
+/// How a failed update is undone.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Rollback {
+    /// `update cancel` replaces the options with those of this options file.
+    Cancel(Value),
+    /// The operator has to set these options, which name the previous etcd.
+    SetEtcd(Vec<(String, String)>),
+    /// The binaries came with a package version or a scheduler's start, which no request can undo.
+    RestoreBinaries { is_on_dcos: bool },
+    /// No other options are known that the members ran.
+    Unknown,
+}
+
+impl Rollback {
+    /// What to do instead of `update cancel`. `None` if that command works.
+    pub(crate) fn alternative(&self) -> Option<Remedy> {
+        Some(match self {
+            Rollback::Cancel(_) => return None,
+            Rollback::SetEtcd(options) => Remedy::command(
+                "To return to the previous etcd, run",
+                Action::SetOptions {
+                    options: options.clone(),
+                },
+            ),
+            Rollback::RestoreBinaries { is_on_dcos: true } => Remedy::manual(
+                "To return to the previous binaries, go back to the previous package version. \
+                 `update package-versions` lists the versions",
+            ),
+            Rollback::RestoreBinaries { is_on_dcos: false } => Remedy::manual(
+                "To return to the previous binaries, put them back on the scheduler's host, and restart the scheduler",
+            ),
+            Rollback::Unknown => Remedy::manual(
+                "No earlier options are known that all members ran. Correct the options with `update start`",
+            ),
+        })
+    }
+}
+
+/// Records that the target of `before` is replaced by `new`, so that `update cancel` can undo that.
+pub(crate) fn record_change(
+    store: &Store,
+    before: &Model,
+    new: &TargetId,
+) -> Result<(), StoreError> {
+    let old = &before.target_id;
+    if old == new {
+        return Ok(());
+    }
+    let has_failed = has_failed_update(before);
+    let point = if !has_failed && is_rolled_out(before) {
+        Some(old.clone())
+    } else {
+        store.rollback_point(old)?
+    };
+    let Some(point) = point else {
+        return store.note_change(old, new);
+    };
+    store.put_rollback_point(new, &point)?;
+    // Options that have failed are nothing to return to.
+    store.note_change(if has_failed { &point } else { old }, new)
+}
+
+/// Whether the service has members, and they all run its target.
+fn is_rolled_out(model: &Model) -> bool {
+    let seats = || model.record.seats.values();
+    model.record.cluster.is_formed()
+        && !seats().any(is_trying_new_options)
+        && rollout::predict(model).members.is_empty()
+}
+
+/// Whether a member has been given other options, and has yet to prove that it serves with them.
+fn is_trying_new_options(seat: &Seat) -> bool {
+    let updating = seat.wish.updating.as_ref();
+    updating.is_some_and(|updating| updating.moves || updating.from != seat.wish.recipe)
+}
+
+/// How to undo the update to the target `current`, if it fails.
+pub(crate) fn after_failure(
+    store: &Store,
+    started: &Started,
+    current: &TargetId,
+    record: &Record,
+) -> Result<Rollback, StoreError> {
+    let previous = match store.rollback_point(current)? {
+        Some(point) => store.target(&point)?,
+        None => None,
+    };
+    let Some((previous, failed)) = previous.zip(store.target(current)?) else {
+        // A release before 1.7.0 has stored only the last change.
+        let options = store.options_before(current)?;
+        return Ok(options.map_or(Rollback::Unknown, Rollback::Cancel));
+    };
+    Ok(choose(started, &failed, &previous, record))
+}
+
+fn choose(
+    started: &Started,
+    failed: &StoredTarget,
+    previous: &StoredTarget,
+    record: &Record,
+) -> Rollback {
+    let (Some((failed_options, failed_given)), Some((options, given))) =
+        (options_of(failed), options_of(previous))
+    else {
+        return Rollback::Unknown;
+    };
+    let is_on_dcos = started.marathon.app.is_some();
+    let (new, old) = (&failed.target.program, &previous.target.program);
+    let has_other_executor = new.executor != old.executor;
+    let has_other_etcd = !new.has_same_etcd(old);
+    let names_other_etcd = etcd_source(&failed_options) != etcd_source(&options);
+    let came_with_package =
+        has_other_executor && is_etcd_of_package(started, &failed_options);
+    let reverts_etcd = has_other_etcd && names_other_etcd && !came_with_package;
+    if reverts_etcd && is_on_dcos {
+        // `update cancel` sends DC/OS the old values. That would pin the package's etcd for all later package versions.
+        return Rollback::SetEtcd(etcd_settings(started, &options));
+    }
+
+    // Members that have joined since stay, because their removal would be a scale-in.
+    let count = options.node.count.get();
+    let keeps_count =
+        count < failed_options.node.count.get() && !removes_no_voter(record, count);
+    let stays = |row: &OptionRow| {
+        (row.is_etcd_source() && !reverts_etcd)
+            || (row.name == "node.count" && keeps_count)
+    };
+    let is_reverted = |change: &Change| {
+        find_option(change.option).is_some_and(|row| {
+            if is_about_the_service(row) {
+                !stays(row)
+            } else {
+                // Only DC/OS restarts the scheduler for a request.
+                is_on_dcos && !row.names_a_binary() && !row.is_set_by_package()
+            }
+        })
+    };
+    let mut reverted = changes(&failed_options, &options);
+    reverted.retain(is_reverted);
+
+    let keeps_new_binaries = has_other_executor || (has_other_etcd && !reverts_etcd);
+    let changes_members = reverted
+        .iter()
+        .any(|change| change.class.restarts_members());
+    if keeps_new_binaries && !changes_members {
+        return Rollback::RestoreBinaries { is_on_dcos };
+    }
+    if reverted.is_empty() {
+        return Rollback::Unknown;
+    }
+    let given = given
+        .only(|row| !stays(row))
+        .onto(&failed_given.only(stays));
+    Rollback::Cancel(options_file(&given, &options, &reverted))
+}
+
+/// The given options, and those `reverted` ones of the scheduler process, which are never stored as given.
+fn options_file(given: &GivenOptions, options: &Options, reverted: &[Change]) -> Value {
+    let (mut file, values) = (given.to_json(), options.to_json());
+    for change in reverted {
+        if find_option(change.option).is_some_and(|row| !is_about_the_service(row))
+            && let Some((section, key)) = change.option.split_once('.')
+        {
+            file[section][key] = values[section][key].clone();
+        }
+    }
+    file
+}
+
+/// The default options, with the etcd that these name.
+fn etcd_source(options: &Options) -> Options {
+    Options::default().with(options, OptionRow::is_etcd_source)
+}
+
+fn is_etcd_of_package(started: &Started, options: &Options) -> bool {
+    let package = started.marathon.package_etcd.as_deref();
+    package.is_some_and(|package| {
+        package.applied_to(&Options::default()) == etcd_source(options)
+    })
+}
+
+/// The values for `update start --set` that give a DC/OS service the etcd of these options.
+fn etcd_settings(started: &Started, options: &Options) -> Vec<(String, String)> {
+    let etcd = &options.etcd;
+    let [mut uri, sha256, version] = if is_etcd_of_package(started, options) {
+        Default::default()
+    } else {
+        [&etcd.uri, &etcd.sha256, &etcd.version]
+            .map(|value| value.clone().unwrap_or_default())
+    };
+    // Every reader sees `status`, and the URL may have a password or a signature.
+    if uri.contains('?') || hide_url_passwords(&uri) != uri {
+        uri = "PREVIOUS_URL".to_owned();
+    }
+    vec![
+        ("etcd.uri".to_owned(), uri),
+        ("etcd.sha256".to_owned(), sha256),
+        ("etcd.version".to_owned(), version),
+    ]
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,130 @@
+use etcd_config::load::Origin;
+use etcd_planner::programs::{Archive, ExecutorProgram};
+use serde_json::json;
+
+use super::*;
+use crate::controllers::options::marathon::Marathon;
+use crate::controllers::options::options_in_use::propose_for;
+use crate::controllers::options::options_in_use::stored::stored_target;
+use crate::samples;
+
+/// The etcd of the package.
+const PACKAGE: char = 'a';
+
+fn uri(etcd: char) -> String {
+    format!("https://example.org/{etcd}.tar.gz")
+}
+
+fn checksum(letter: char) -> String {
+    letter.to_string().repeat(64)
+}
+
+/// A target with these options. Each binary is named by a hexadecimal digit.
+fn target(etcd: char, executor: char, options: &Value) -> StoredTarget {
+    let source = json!({"etcd": {"uri": uri(etcd), "sha256": checksum(etcd), "version": "3.5.30"}});
+    let text = etcd_config::merged(source, options).to_string();
+    let given = GivenOptions::parse(text.as_bytes(), &Origin::Stored).unwrap();
+    let mut base = samples::options();
+    base.scheduler.etcd_dir = None;
+    let mut programs = samples::target().program;
+    programs.archive = Some(Archive {
+        uri: uri(etcd),
+        sha256: checksum(etcd).parse().unwrap(),
+    });
+    programs.executor = Some(ExecutorProgram {
+        sha256: checksum(executor).parse().unwrap(),
+        uri: None,
+    });
+    let options = given.applied_to(&base);
+    stored_target(&options, &given.only(is_about_the_service), programs)
+}
+
+fn started(is_on_dcos: bool, target: &StoredTarget) -> Started {
+    let marathon = Marathon::new(|name| match name {
+        "MARATHON_APP_ID" if is_on_dcos => Some("/etcd".to_owned()),
+        "PACKAGE_ETCD_URI" if is_on_dcos => Some(uri(PACKAGE)),
+        "PACKAGE_ETCD_SHA256" => Some(checksum(PACKAGE)),
+        "PACKAGE_ETCD_VERSION" => Some("3.5.30".to_owned()),
+        _ => None,
+    });
+    Started {
+        options: options_of(target).unwrap().0,
+        given: GivenOptions::default(),
+        marathon,
+    }
+}
+
+/// The options that an accepted `update cancel` changes, or the advice that replaces it.
+fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) -> String {
+    let (started, record) = (started(is_on_dcos, failed), samples::formed_record());
+    let rollback = choose(&started, failed, previous, &record);
+    let Rollback::Cancel(file) = &rollback else {
+        return rollback.alternative().unwrap().text;
+    };
+    let file = file.to_string();
+    let proposal = propose_for(Some(&record), &started, failed, file.as_bytes(), true);
+    let changes = proposal.unwrap().changes;
+    let mut names: Vec<&str> = changes.iter().map(|change| change.option).collect();
+    names.sort_unstable();
+    names.join(" ")
+}
+
+#[test]
+fn on_plain_mesos_cancel_returns_to_the_previous_etcd() {
+    let (previous, failed) = (target('a', 'e', &json!({})), target('b', 'e', &json!({})));
+    assert_eq!(way_back(false, &previous, &failed), "etcd.sha256 etcd.uri");
+}
+
+#[test]
+fn on_dcos_the_advice_names_the_previous_etcd() {
+    let failed = target('b', 'e', &json!({}));
+    let advice = way_back(true, &target(PACKAGE, 'e', &json!({})), &failed);
+    let cleared = "`update start --set etcd.uri= --set etcd.sha256= --set etcd.version=`";
+    assert!(advice.ends_with(cleared), "{advice}");
+
+    let advice = way_back(true, &target('c', 'e', &json!({})), &failed);
+    assert!(
+        advice.contains(&format!("etcd.uri={} ", uri('c'))),
+        "{advice}"
+    );
+
+    let signed =
+        json!({"etcd": {"uri": "https://example.org/c.tar.gz?signature=secret"}});
+    let advice = way_back(true, &target('c', 'e', &signed), &failed);
+    assert!(advice.contains("etcd.uri=PREVIOUS_URL "), "{advice}");
+}
+
+#[test]
+fn binaries_of_a_package_or_a_start_are_not_left_to_cancel() {
+    let schedule = json!({"backup": {"schedule": "86400"}});
+    let upgraded = target(PACKAGE, 'f', &schedule);
+    let advice = way_back(true, &target('c', 'e', &json!({})), &upgraded);
+    assert!(advice.contains("previous package version"), "{advice}");
+    let advice = way_back(false, &target(PACKAGE, 'e', &json!({})), &upgraded);
+    assert!(advice.contains("restart the scheduler"), "{advice}");
+}
+
+#[test]
+fn options_of_the_process_are_rolled_back_only_on_dcos() {
+    let previous = target(PACKAGE, 'e', &json!({}));
+    let options = json!({"service": {"user": "nobody"}, "scheduler": {"mem": 1234}});
+    let failed = target(PACKAGE, 'e', &options);
+    assert_eq!(way_back(false, &previous, &failed), "service.user");
+    assert_eq!(
+        way_back(true, &previous, &failed),
+        "scheduler.mem service.user"
+    );
+}
+
+#[test]
+fn members_that_have_joined_since_stay() {
+    let previous = target(PACKAGE, 'e', &json!({"node": {"count": 1}}));
+    let failed = target(PACKAGE, 'e', &json!({"service": {"user": "nobody"}}));
+    assert_eq!(way_back(false, &previous, &failed), "service.user");
+}
+
+#[test]
+fn cancel_is_not_advised_if_it_would_change_nothing() {
+    let same = target(PACKAGE, 'e', &json!({}));
+    assert!(way_back(false, &same, &same).contains("`update start`"));
+}
