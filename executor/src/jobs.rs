@@ -7,5 +7,6 @@ pub(crate) mod lone_etcd;
 pub mod restoring;
 pub mod trial;
 pub(crate) mod upload;
+pub(crate) mod user_check;
 pub mod verification;
 pub(crate) mod volume_jobs;

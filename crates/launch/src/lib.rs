@@ -46,7 +46,9 @@ pub use spec::{
     LaunchSpec, LogPosition, NEW_REVISIONS, SNAPSHOT_FILE, SupersededIdentity, TlsStage,
     Tuning,
 };
-pub use trial::{TrialAnswer, TrialProgram, TrialRecipe, TrialRequest, TrialVerdict};
+pub use trial::{
+    TrialAnswer, TrialMessage, TrialProgram, TrialRecipe, TrialRequest, TrialVerdict,
+};
 pub use version::EtcdVersion;
 
 /// The newest format of [`LaunchSpec`], [`Report`] and [`Guard`] that this release

@@ -25,6 +25,18 @@ pub struct TrialRequest {
     pub recipe: TrialRecipe,
 }
 
+/// A request with what only the scheduler knows. An executor of a release before 1.7.0 reads it as a [`TrialRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TrialMessage {
+    /// What to check.
+    #[serde(flatten)]
+    pub request: TrialRequest,
+    /// Whether an agent without a member may take the member that replaces this one.
+    #[serde(default)]
+    pub has_spare_agent: bool,
+}
+
 /// The part of a launch spec that is checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialRecipe {

@@ -15,7 +15,9 @@ use crate::endpoint::{Endpoint, Scheme};
 use crate::executor::{Call, call};
 use crate::executor_environment::ExecutorEnvironment;
 use crate::executor_subscription::{ExecutorAction, ExecutorEvent, ExecutorSubscription};
-use crate::http::{Access, CallError, ClientSetupError, HttpClient, Streams, send};
+use crate::http::{
+    Access, CallError, ClientSetupError, HttpClient, Streams, error_body, explain, send,
+};
 use crate::link::Attempt;
 use crate::tls::TlsSettings;
 use crate::v1::{TaskStatus, task_status};
@@ -201,6 +203,24 @@ impl ExecutorHandle {
         call.r#type = Some(call::Type::Message.into());
         call.message = Some(call::Message { data: data.into() });
         send(self.agent.calls.post(&self.agent.url(), &call)).await
+    }
+
+    /// The JSON of the agent's `/flags`.
+    ///
+    /// # Errors
+    ///
+    /// If the agent does not answer, or shows its flags only to operators.
+    pub async fn agent_flags(&self) -> Result<Bytes, CallError> {
+        let failed = |error: reqwest::Error| CallError::Transport(explain(&error));
+        let url = self.agent.endpoint.borrow().url("/flags");
+        let response = self.agent.calls.get(&url).send().await.map_err(failed)?;
+        if !response.status().is_success() {
+            return Err(CallError::Refused {
+                status: response.status().as_u16(),
+                body: error_body(response).await,
+            });
+        }
+        response.bytes().await.map_err(failed)
     }
 }
 

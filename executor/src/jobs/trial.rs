@@ -18,11 +18,12 @@ use tokio::io::{AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::jobs::download::download;
+use crate::jobs::user_check::{self, Successor};
 use crate::log::log_tail::LogTail;
 use crate::log::messages::Finding;
 use crate::log::pipeline;
 use crate::process::etcd_arguments::etcd_arguments;
-use crate::process::{closed_directory, etcd_process, program_check};
+use crate::process::{etcd_process, program_check};
 use crate::volume::directories::Directories;
 
 /// The directory for the check, below the sandbox. Only one check runs at a time.
@@ -52,19 +53,26 @@ pub async fn try_options(
     spec: &LaunchSpec,
     sandbox: &Path,
 ) -> TrialVerdict {
-    run_trial(request, spec, &Directories::resolve(sandbox)).await
+    run_trial(
+        request,
+        spec,
+        &Directories::resolve(sandbox),
+        Successor::default(),
+    )
+    .await
 }
 
 async fn run_trial(
     request: &TrialRequest,
     spec: &LaunchSpec,
     directories: &Directories,
+    successor: Successor,
 ) -> TrialVerdict {
     let directory = directories.sandbox.join(TRIAL_DIRECTORY);
     // An earlier executor may have left this directory.
     let _ = std::fs::remove_dir_all(&directory);
     let verdict = match std::fs::create_dir(&directory) {
-        Ok(()) => try_in(&directory, &request.recipe, spec, directories).await,
+        Ok(()) => try_in(&directory, &request.recipe, spec, directories, successor).await,
         Err(error) => Err(format!("{}: {error}", directory.display())),
     };
     if let Err(error) = std::fs::remove_dir_all(&directory) {
@@ -78,19 +86,13 @@ async fn try_in(
     recipe: &TrialRecipe,
     spec: &LaunchSpec,
     directories: &Directories,
+    successor: Successor,
 ) -> Result<TrialVerdict, String> {
-    if let Some(user) = &recipe.user
-        && is_unknown(user).await
-    {
-        let host = &spec.advertise_host;
-        let why = format!("user {user} does not exist on agent {host}. Create it there");
-        return Ok(refused(why));
-    }
-    if let Some(user) = &recipe.user
-        && let Some(closed) = closed_directory::for_user(user, &directories.sandbox).await
-    {
-        let host = &spec.advertise_host;
-        return Ok(refused(format!("on agent {host}, {closed}")));
+    if let Some(user) = &recipe.user {
+        let (host, sandbox) = (&spec.advertise_host, &directories.sandbox);
+        if let Err(why) = user_check::validate(user, successor, host, sandbox).await {
+            return Ok(refused(why));
+        }
     }
     let mut spec = trial_spec(recipe, spec);
     let programs = match &recipe.program {
@@ -127,12 +129,6 @@ async fn try_in(
     let child = etcd_process::command(&program, &arguments, directory).spawn();
     let child = child.map_err(|error| format!("{}: {error}", program.display()))?;
     Ok(watch(child).await)
-}
-
-/// Whether the agent has no such user. Users can be in a directory service, so the system is asked.
-async fn is_unknown(user: &str) -> bool {
-    let asked = Command::new("id").arg("--").arg(user).output().await;
-    asked.is_ok_and(|output| !output.status.success())
 }
 
 /// Whether the member has data with which the new etcd does not start.
@@ -267,6 +263,7 @@ async fn unpack(archive: &Path, directory: &Path) -> Result<(), String> {
 #[derive(Debug)]
 pub struct Trials {
     directories: Directories,
+    successor: Successor,
     last: Option<(TrialRequest, TrialVerdict)>,
 }
 
@@ -279,7 +276,16 @@ impl Trials {
     pub(crate) fn with_directories(directories: Directories) -> Self {
         Trials {
             directories,
+            successor: Successor::default(),
             last: None,
+        }
+    }
+
+    /// A check that has passed for another kind of successor is run again.
+    pub(crate) fn set_successor(&mut self, successor: Successor) {
+        if self.successor != successor {
+            self.successor = successor;
+            self.last = None;
         }
     }
 
@@ -292,7 +298,8 @@ impl Trials {
         match &self.last {
             Some((last, verdict)) if last.id == request.id => verdict.clone(),
             _ => {
-                let verdict = run_trial(&request, spec, &self.directories).await;
+                let verdict =
+                    run_trial(&request, spec, &self.directories, self.successor).await;
                 tracing::info!(id = request.id, ?verdict, "checked new options");
                 // An operator can correct the cause of any other result, and files of certificates may change.
                 if verdict == TrialVerdict::Taken

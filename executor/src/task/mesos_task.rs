@@ -7,13 +7,14 @@ use std::time::Duration;
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_launch::verification::VerifyBackup;
 use etcd_launch::volume_jobs::VolumeRequest;
-use etcd_launch::{DRAIN_TIME, FORMAT, LaunchSpec, Phase, TrialAnswer, TrialRequest};
+use etcd_launch::{DRAIN_TIME, FORMAT, LaunchSpec, Phase, TrialAnswer, TrialMessage};
 use mesos_v1::{ExecutorEnvironment, ExecutorEvent, ExecutorHandle, v1};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
 use crate::jobs::trial::Trials;
+use crate::jobs::user_check::Successor;
 use crate::jobs::{verification, volume_jobs};
 use crate::log::log_rotation;
 use crate::process::{container_limits, program_check};
@@ -211,13 +212,15 @@ async fn answer_requests(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
     directories: &Directories,
-    mut requests: mpsc::Receiver<TrialRequest>,
+    mut requests: mpsc::Receiver<TrialMessage>,
 ) {
     let mut trials = Trials::with_directories(directories.clone());
-    while let Some(request) = requests.recv().await {
+    while let Some(message) = requests.recv().await {
         let Some(spec) = spec else {
             continue;
         };
+        trials.set_successor(Successor::find(&message, &handle).await);
+        let request = message.request;
         let verdict = trials.answer(request.clone(), spec).await;
         let answer = TrialAnswer::to(&request, spec, verdict);
         // This is plain data with string keys, so creating the JSON cannot fail.
@@ -246,7 +249,7 @@ struct Listener<'a> {
     handle: ExecutorHandle,
     task_id: v1::TaskId,
     stop: watch::Sender<Option<StopAsked>>,
-    requests: mpsc::Sender<TrialRequest>,
+    requests: mpsc::Sender<TrialMessage>,
     certificates: mpsc::Sender<SchedulerMessage>,
     jobs: watch::Sender<VolumeRequest>,
     shutdown_grace: Duration,
@@ -342,12 +345,12 @@ impl Listener<'_> {
             }
             return;
         }
-        match serde_json::from_slice::<TrialRequest>(data) {
+        match serde_json::from_slice::<TrialMessage>(data) {
             // If the queue is full, the request is dropped. The scheduler asks again.
-            Ok(request) if request.format <= FORMAT => {
-                let _ = self.requests.try_send(request);
+            Ok(message) if message.request.format <= FORMAT => {
+                let _ = self.requests.try_send(message);
             }
-            Ok(request) => {
+            Ok(TrialMessage { request, .. }) => {
                 warn!(request.format, "ignored a request from a newer release")
             }
             Err(error) => warn!(%error, "ignored a message that is not a request"),

@@ -23,8 +23,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 
-use crate::adapters::members::probing;
 use crate::adapters::members::reading::Readers;
+use crate::adapters::members::{probing, trials};
 use crate::adapters::mesos::executor_tls::ExecutorTls;
 use crate::adapters::mesos::translate::offers::Claims;
 use crate::adapters::mesos::translate::operations::Feedback;
@@ -542,6 +542,9 @@ impl Shell for EventLoop {
             Ok(Some(mut call)) => {
                 if let Some(tls) = &self.executor_tls {
                     tls.add_to(&mut call, &self.model);
+                }
+                if let Effect::TryRecipe { user: Some(_), .. } = effect {
+                    trials::add_spare_agent(&mut call, &self.model);
                 }
                 let epoch = self.model.session().map_or(0, |session| session.epoch);
                 let job = MesosJob {

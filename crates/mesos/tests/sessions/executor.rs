@@ -61,6 +61,22 @@ async fn subscribe(agent: &mut StandIn) -> (Stream, call::Subscribe) {
     (stream, call.subscribe.unwrap())
 }
 
+#[tokio::test]
+async fn the_flags_of_the_agent_are_read_if_it_shows_them() {
+    let mut agent = StandIn::start().await;
+    let session = Session::start(&agent, "15mins");
+    let _stream = subscribe(&mut agent).await;
+    for (status, is_shown) in [(200, true), (401, false)] {
+        let answering = async {
+            let request = agent.request().await;
+            assert_eq!(request.path, "/flags");
+            request.answer(status, "", b"{}").await;
+        };
+        let (flags, ()) = tokio::join!(session.handle.agent_flags(), answering);
+        assert_eq!(flags.ok(), is_shown.then(|| Bytes::from_static(b"{}")));
+    }
+}
+
 fn event_of(kind: event::Type) -> Event {
     Event {
         r#type: Some(kind.into()),

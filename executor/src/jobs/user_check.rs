@@ -1,0 +1,117 @@
+//! The part of a trial that checks a new `service.user`.
+//!
+//! Another user means a new member, with a new executor and sandbox. The old executor sees only its own agent, so a
+//! directory that is closed there speaks against the user only if the new member has to run below it as that user.
+
+use std::path::Path;
+
+use etcd_launch::TrialMessage;
+use mesos_v1::ExecutorHandle;
+use tokio::process::Command;
+
+use crate::process::closed_directory;
+
+/// What is known of the member that is to replace this executor's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Successor {
+    /// It can join on another agent while the old member serves. Its start is then the test.
+    may_use_other_agent: bool,
+    /// With `--no-switch_user`, this agent runs it as the agent's own user, whatever `service.user` is.
+    keeps_user_of_agent: bool,
+}
+
+impl Successor {
+    pub(crate) async fn find(message: &TrialMessage, agent: &ExecutorHandle) -> Self {
+        let mut flags = None;
+        if message.request.recipe.user.is_some() && !message.has_spare_agent {
+            match agent.agent_flags().await {
+                Ok(json) => flags = Some(json),
+                Err(error) => {
+                    tracing::info!(%error, "assuming that the agent switches users")
+                }
+            }
+        }
+        Successor {
+            may_use_other_agent: message.has_spare_agent,
+            keeps_user_of_agent: flags.is_some_and(|json| disables_switch_user(&json)),
+        }
+    }
+}
+
+/// Mesos switches users by default, and shows each flag's value as a string.
+fn disables_switch_user(flags: &[u8]) -> bool {
+    let page: serde_json::Value = serde_json::from_slice(flags).unwrap_or_default();
+    page["flags"]["switch_user"] == "false"
+}
+
+/// Checks that a new member can run as `user`. `host` and `sandbox` are those of this executor.
+///
+/// # Errors
+///
+/// What the operator has to correct.
+pub(super) async fn validate(
+    user: &str,
+    successor: Successor,
+    host: &str,
+    sandbox: &Path,
+) -> Result<(), String> {
+    if is_unknown(user).await {
+        return Err(format!(
+            "user {user} does not exist on agent {host}. Create it there"
+        ));
+    }
+    if successor.may_use_other_agent || successor.keeps_user_of_agent {
+        return Ok(());
+    }
+    match closed_directory::for_user(user, sandbox).await {
+        Some(closed) => Err(format!("on agent {host}, {closed}")),
+        None => Ok(()),
+    }
+}
+
+/// Whether the agent has no such user. Users can be in a directory service, so the system is asked.
+async fn is_unknown(user: &str) -> bool {
+    let asked = Command::new("id").arg("--").arg(user).output().await;
+    asked.is_ok_and(|output| !output.status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_closed_directory_counts_only_if_the_user_has_to_enter_it() {
+        let work = tempfile::tempdir().unwrap();
+        fs::set_permissions(work.path(), Permissions::from_mode(0o750)).unwrap();
+        let sandbox = work.path().join("executors/etcd-0/runs/1");
+        fs::create_dir_all(&sandbox).unwrap();
+        // Only root can try as another user.
+        let is_root = rustix::process::geteuid().is_root();
+        for (may_use_other_agent, keeps_user_of_agent, is_refused) in [
+            (false, false, is_root),
+            (true, false, false),
+            (false, true, false),
+        ] {
+            let successor = Successor {
+                may_use_other_agent,
+                keeps_user_of_agent,
+            };
+            let result = validate("nobody", successor, "host", &sandbox).await;
+            assert_eq!(result.is_err(), is_refused, "{successor:?}: {result:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_flag_itself_shows_that_users_are_not_switched() {
+        assert!(disables_switch_user(
+            br#"{"flags": {"switch_user": "false"}}"#
+        ));
+        assert!(!disables_switch_user(
+            br#"{"flags": {"switch_user": "true"}}"#
+        ));
+        assert!(!disables_switch_user(b"<html>"));
+    }
+}
