@@ -1,126 +1,116 @@
-//! Server-sent events, read from bytes as they come. Knows no network.
+//! Server-sent events. `sse-stream` parses them, and this module adds the limits that it lacks.
 
-/// A longer line is no event of ours: the largest are some kilobytes.
-const LONGEST_LINE: usize = 1 << 20;
+use std::time::Duration;
 
-/// One event.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sent {
-    /// Its id, if it has one.
-    pub(crate) id: Option<String>,
-    /// Its name; none for ordinary ones.
-    pub(crate) name: Option<String>,
-    /// Its data, lines joined.
-    pub(crate) data: String,
+use futures_util::{Stream, StreamExt, TryStreamExt, future, stream};
+use sse_stream::{Sse, SseByteStream};
+
+use crate::client::chain;
+
+/// The scheduler's largest events have some kilobytes.
+const MAX_LINE_BYTES: usize = 1 << 20;
+
+/// The scheduler sends an event or a comment at least every 15 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Why a stream has ended early.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum StreamError {
+    /// The connection is lost. A new one may work.
+    #[error("{0}")]
+    Disconnected(String),
+    /// The data is no event stream of a scheduler.
+    #[error("{0}")]
+    Invalid(String),
 }
 
-/// A line that never ends.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a line of the event stream is longer than {LONGEST_LINE} bytes")]
-pub(crate) struct EndlessLine;
-
-/// Puts pieces of a stream together.
-#[derive(Debug, Default)]
-pub(crate) struct EventStream {
-    line: Vec<u8>,
-    event: Sent,
-    has_data: bool,
-}
-
-impl EventStream {
-    /// Takes the next piece, and gives the events that end in it.
-    ///
-    /// Lines end with LF or CR LF; that a lone CR may end one, too, is left out, for
-    /// no server does it.
-    ///
-    /// # Errors
-    ///
-    /// When a line is longer than anything that is sent.
-    pub(crate) fn take(&mut self, piece: &[u8]) -> Result<Vec<Sent>, EndlessLine> {
-        let mut events = Vec::new();
-        for part in piece.split_inclusive(|byte| *byte == b'\n') {
-            self.line.extend_from_slice(part);
-            if self.line.len() > LONGEST_LINE {
-                return Err(EndlessLine);
+/// The events in the body of a response. Blocks without data are left out.
+pub(crate) fn events<Chunk: AsRef<[u8]>>(
+    body: impl Stream<Item = reqwest::Result<Chunk>> + Unpin,
+) -> impl Stream<Item = Result<Sse, StreamError>> {
+    // The timeout is on chunks, because the parser hides the comments that keep a connection alive.
+    let chunks = stream::try_unfold((body, 0), async |(mut body, mut line_bytes)| {
+        let chunk = match tokio::time::timeout(IDLE_TIMEOUT, body.next()).await {
+            Ok(Some(Ok(chunk))) => chunk,
+            Ok(None) => return Ok(None),
+            Ok(Some(Err(error))) => {
+                let why =
+                    format!("the event stream broke: {}", chain(&error.without_url()));
+                return Err(StreamError::Disconnected(why));
             }
-            if part.ends_with(b"\n") {
-                let line = String::from_utf8_lossy(&self.line).into_owned();
-                self.line.clear();
-                events.extend(self.take_line(line.trim_end_matches(['\n', '\r'])));
+            Err(_) => {
+                let seconds = IDLE_TIMEOUT.as_secs();
+                let why = format!("no data from the scheduler for {seconds} s");
+                return Err(StreamError::Disconnected(why));
+            }
+        };
+        for byte in chunk.as_ref() {
+            line_bytes = if *byte == b'\n' { 0 } else { line_bytes + 1 };
+            if line_bytes > MAX_LINE_BYTES {
+                let why = format!(
+                    "a line of the event stream is longer than {MAX_LINE_BYTES} bytes"
+                );
+                return Err(StreamError::Invalid(why));
             }
         }
-        Ok(events)
-    }
-
-    fn take_line(&mut self, line: &str) -> Option<Sent> {
-        if line.is_empty() {
-            let event = std::mem::take(&mut self.event);
-            // Without data nothing happened, says the standard.
-            return std::mem::take(&mut self.has_data).then_some(event);
-        }
-        let (field, value) = line.split_once(':').unwrap_or((line, ""));
-        let value = value.strip_prefix(' ').unwrap_or(value);
-        match field {
-            "id" => self.event.id = Some(value.to_owned()),
-            "event" => self.event.name = Some(value.to_owned()),
-            "data" => {
-                if self.has_data {
-                    self.event.data.push('\n');
-                }
-                self.event.data.push_str(value);
-                self.has_data = true;
-            }
-            // Comments (an empty field name) are signs of life.
-            _ => {}
-        }
-        None
-    }
+        Ok(Some((std::io::Cursor::new(chunk), (body, line_bytes))))
+    });
+    SseByteStream::new(chunks)
+        .try_filter(|event| future::ready(event.data.is_some()))
+        .map_err(|error| {
+            let own = std::error::Error::source(&error)
+                .and_then(|source| source.downcast_ref());
+            own.cloned()
+                .unwrap_or_else(|| StreamError::Invalid(error.to_string()))
+        })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shown(events: &[Sent]) -> Vec<String> {
-        let show = |event: &Sent| {
-            let id = event.id.as_deref().unwrap_or("-");
-            let name = event.name.as_deref().unwrap_or("-");
-            format!("{id} {name} {}", event.data)
+    async fn parse(text: &str, chunk_size: usize) -> Result<Vec<String>, StreamError> {
+        let body = stream::iter(text.as_bytes().chunks(chunk_size).map(Ok));
+        let describe = |event: Sse| {
+            let fields = [event.id, event.event, event.data];
+            fields
+                .map(|field| field.unwrap_or("-".to_owned()))
+                .join(" ")
         };
-        events.iter().map(show).collect()
+        events(body).map_ok(describe).try_collect().await
     }
 
-    #[test]
-    fn streams_in_every_cut() {
-        #[track_caller]
-        fn check(text: &str, expected: &[&str]) {
+    #[tokio::test]
+    async fn streams_in_every_cut() {
+        for (text, expected) in [
+            ("id: 7\ndata: {}\n\n", &["7 - {}"][..]),
+            (
+                "id:7\r\ndata:a\r\ndata: b\r\n\r\n: alive\r\n\r\ndata: c\r\n\r\n",
+                &["7 - a\nb", "- - c"],
+            ),
+            (
+                "event: missed\ndata: {\"ü\":1}\n\n",
+                &["- missed {\"ü\":1}"],
+            ),
+            ("id: 1\n\ndata\n\n", &["- - "]),
+            ("data: not yet ended\n", &[]),
+        ] {
             for size in 1..=text.len() {
-                let mut stream = EventStream::default();
-                let mut events = Vec::new();
-                for piece in text.as_bytes().chunks(size) {
-                    events.extend(stream.take(piece).unwrap());
-                }
-                assert_eq!(shown(&events), expected, "in pieces of {size}");
+                let events = parse(text, size).await.unwrap();
+                assert_eq!(events, expected, "in chunks of {size}");
             }
         }
-        check("id: 7\ndata: {}\n\n", &["7 - {}"]);
-        check(
-            "id:7\r\ndata:a\r\ndata: b\r\n\r\n: alive\r\n\r\ndata: c\r\n\r\n",
-            &["7 - a\nb", "- - c"],
-        );
-        check(
-            "event: missed\ndata: {\"ü\":1}\n\n",
-            &["- missed {\"ü\":1}"],
-        );
-        check("id: 1\n\ndata\n\n", &["- - "]);
-        check("data: not yet ended\n", &[]);
     }
 
-    #[test]
-    fn a_line_without_an_end() {
-        let mut stream = EventStream::default();
-        let piece = vec![b'x'; LONGEST_LINE];
-        assert_eq!(stream.take(&piece), Ok(Vec::new()));
-        assert_eq!(stream.take(b"x"), Err(EndlessLine));
+    #[tokio::test]
+    async fn the_limit_applies_to_each_line() {
+        let longest = "x".repeat(MAX_LINE_BYTES);
+        let two_lines = format!("{longest}\n{longest}");
+        assert_eq!(parse(&two_lines, 4096).await, Ok(Vec::new()));
+        let too_long = parse(&format!("{longest}x"), 4096).await;
+        assert!(
+            matches!(too_long, Err(StreamError::Invalid(_))),
+            "{too_long:?}"
+        );
     }
 }

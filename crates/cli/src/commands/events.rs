@@ -1,23 +1,22 @@
 //! `events`: lists events, or follows them.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use etcd_api::asks::{Given, arg};
 use etcd_api::events::{Event, EventList, What};
+use futures_util::StreamExt;
 use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
+use sse_stream::Sse;
 
 use crate::arguments::{Since, since};
-use crate::client::event_stream::{EventStream, Sent};
+use crate::client::Client;
+use crate::client::event_stream::{self, StreamError};
 use crate::client::request::Request;
-use crate::client::{Client, chain};
 use crate::failure::Failure;
 use crate::output::utc;
 use crate::output::{Output, Paint, Tone, laid_out, one_line};
-
-/// The scheduler sends something at least every 15 s. Without it for three times as long,
-/// the connection is dead.
-const SILENT_FOR: Duration = Duration::from_secs(45);
 
 /// A restart of the scheduler takes less time.
 const AWAY_FOR: Duration = Duration::from_secs(300);
@@ -167,48 +166,34 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Shows all events of one connection. Returns why it ended.
-    async fn read_to_the_end(
-        &mut self,
-        mut response: Response,
-    ) -> Result<String, Failure> {
+    async fn read_to_the_end(&mut self, response: Response) -> Result<String, Failure> {
         let url = response.url().to_string();
-        let mut stream = EventStream::default();
-        loop {
-            let piece = match tokio::time::timeout(SILENT_FOR, response.chunk()).await {
-                Ok(Ok(Some(piece))) => piece,
-                Ok(Ok(None)) => {
-                    return Ok("the scheduler closed the event stream".to_owned());
-                }
-                Ok(Err(error)) => {
-                    let why = chain(&error.without_url());
-                    return Ok(format!("the event stream broke: {why}"));
-                }
-                Err(_) => {
-                    let seconds = SILENT_FOR.as_secs();
-                    return Ok(format!("no data from the scheduler for {seconds} s"));
+        let mut events = pin!(event_stream::events(response.bytes_stream()));
+        while let Some(event) = events.next().await {
+            let event = match event {
+                Ok(event) => event,
+                Err(StreamError::Disconnected(why)) => return Ok(why),
+                Err(StreamError::Invalid(why)) => {
+                    return Err(Failure::NotUnderstood { url, why });
                 }
             };
-            let events = stream.take(&piece).map_err(|error| {
-                let (url, why) = (url.clone(), error.to_string());
-                Failure::NotUnderstood { url, why }
-            })?;
-            for event in events {
-                let Output { json, paint, .. } = *self.output;
-                self.output
-                    .prose(&shown(&event, json, paint, &mut self.last_at_ms))?;
-                // Only after it was shown, so that no event is skipped.
-                self.last_event_id = event.id.or(self.last_event_id.take());
-            }
+            let Output { json, paint, .. } = *self.output;
+            self.output
+                .prose(&shown(&event, json, paint, &mut self.last_at_ms))?;
+            // Only after it was shown, so that no event is skipped.
+            self.last_event_id = event.id.or(self.last_event_id.take());
         }
+        Ok("the scheduler closed the event stream".to_owned())
     }
 }
 
 /// One event as one line.
-fn shown(sent: &Sent, json: bool, paint: Paint, last_at_ms: &mut Option<u64>) -> String {
-    let is_missed = sent.name.as_deref() == Some(MISSED);
+fn shown(sent: &Sse, json: bool, paint: Paint, last_at_ms: &mut Option<u64>) -> String {
+    let is_missed = sent.event.as_deref() == Some(MISSED);
+    let data = sent.data.as_deref().unwrap_or_default();
     if json {
         // One line each, so that programs can read them as they come.
-        let data = sent.data.replace('\n', " ");
+        let data = data.replace('\n', " ");
         return if is_missed {
             format!("{{\"missed\":{data}}}")
         } else {
@@ -218,8 +203,8 @@ fn shown(sent: &Sent, json: bool, paint: Paint, last_at_ms: &mut Option<u64>) ->
     if is_missed {
         return gap(*last_at_ms, None);
     }
-    let Ok(event) = serde_json::from_str::<Event>(&sent.data) else {
-        return one_line(&sent.data);
+    let Ok(event) = serde_json::from_str::<Event>(data) else {
+        return one_line(data);
     };
     *last_at_ms = Some(event.at_ms);
     line(&event, paint)
@@ -253,11 +238,11 @@ fn line(event: &Event, paint: Paint) -> String {
 mod tests {
     use super::*;
 
-    fn sent(name: Option<&str>, data: &str) -> Sent {
-        Sent {
-            id: None,
-            name: name.map(str::to_owned),
-            data: data.to_owned(),
+    fn sent(name: Option<&str>, data: &str) -> Sse {
+        Sse {
+            event: name.map(str::to_owned),
+            data: Some(data.to_owned()),
+            ..Sse::default()
         }
     }
 
