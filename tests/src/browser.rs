@@ -1,5 +1,8 @@
 //! A real browser without a window, driven over WebDriver. Debian's packages `chromium` and
 //! `chromium-driver` have it.
+//!
+//! The protocol takes only `ask` and `find` here. `fantoccini` would replace those, but needs about as much code for
+//! Chromium's emulation commands, and adds more than 20 crates to the build, among them ICU and a second `http`.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

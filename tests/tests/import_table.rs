@@ -154,3 +154,26 @@ fn the_planner_stays_pure() {
         assert!(!forbidden.contains(&name), "the planner depends on {name}");
     }
 }
+
+/// `make test` opens no browser, and a WebDriver client would add dozens of crates to its first build.
+#[test]
+fn the_quick_tests_build_no_webdriver_crate() {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--workspace", "--edges", "normal,build,dev"])
+        .args(["--prefix", "none", "--offline"])
+        .current_dir(workspace_root())
+        .output()
+        .unwrap();
+    let tree = String::from_utf8(output.stdout).unwrap();
+    let names: BTreeSet<&str> = tree
+        .lines()
+        .filter_map(|line| line.split(' ').next())
+        .collect();
+    assert!(
+        names.contains("expect-test"),
+        "development dependencies are missing: {tree}"
+    );
+    for client in ["fantoccini", "thirtyfour", "webdriver"] {
+        assert!(!names.contains(client), "`make test` builds {client}");
+    }
+}

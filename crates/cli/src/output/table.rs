@@ -1,4 +1,7 @@
 //! Tables of text, with columns as wide as their widest cell.
+//!
+//! `comfy-table` would replace only the padding of cells. It cannot put a last column that overflows below its row, so
+//! we would still measure the columns, and it has colours only with `crossterm`, a second terminal library.
 
 use crate::output::{Paint, Tone};
 

@@ -1,4 +1,7 @@
 //! Wraps text between words. A terminal would break it anywhere.
+//!
+//! `textwrap` would replace only `rows`, with as many lines of options. The hanging indent and the rule for commands
+//! would stay ours, and its indent is the same for all rows, while a long command needs a smaller one to fit.
 
 use console::{Term, measure_text_width};
 
