@@ -275,6 +275,10 @@ pub struct MemberHealth {
     pub last_restart_ms: Option<u64>,
     /// How many Raft entries it is behind.
     pub lag_entries: Option<u64>,
+    /// Who has cancelled a replacement of the pod. The next `pod replace` or `pod reset` clears it, and so does a restart
+    /// of the scheduler. Absent before 1.7.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replacement_cancelled_by: Option<String>,
 }
 
 /// Whether a member serves.

@@ -217,6 +217,10 @@ fn member_health(member: &PublishedMember) -> MemberHealth {
     health.restarts = member.restarts.count;
     health.last_restart_ms = member.restarts.last_at.map(|at| at.0);
     health.lag_entries = member.lag;
+    health.replacement_cancelled_by = member
+        .replacement_cancelled_by
+        .as_ref()
+        .map(ToString::to_string);
     health
 }
 

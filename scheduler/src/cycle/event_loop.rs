@@ -35,7 +35,7 @@ use crate::controllers::jobs::JobKind;
 use crate::controllers::workers::Backups;
 use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
 use crate::state::clock;
-use crate::state::commands::{Order, SaveOrder};
+use crate::state::commands::{Actor, Order, SaveOrder};
 use crate::state::observer::ObservationReceiver;
 use crate::state::published::Published;
 use crate::told::events::Journal;
@@ -159,6 +159,8 @@ pub struct EventLoop {
     /// To be given once the record is stored.
     answers: Vec<Answer>,
     save_answers: Vec<SaveAnswer>,
+    /// Who has cancelled each pod's last replacement. The persisted state has no trace of a cancellation.
+    cancelled_replacements: BTreeMap<PodIndex, Actor>,
     /// Offers that came before the master's list of agents.
     early_offers: Vec<Offer>,
     inverse_offers: InverseOffers,
@@ -188,6 +190,7 @@ impl EventLoop {
             launch_errors: BTreeMap::new(),
             answers: Vec::new(),
             save_answers: Vec::new(),
+            cancelled_replacements: BTreeMap::new(),
             early_offers: Vec::new(),
             inverse_offers: InverseOffers::default(),
             refused_certificates: Refusals::default(),
@@ -406,6 +409,10 @@ impl EventLoop {
             Published::of(&self.model, waiting, service_waiting.or(early), now)
                 .expiring(&self.model, assessed_at);
         published.conditions.extend(self.inverse_offers.condition());
+        for (pod, member) in &mut published.members {
+            member.replacement_cancelled_by =
+                self.cancelled_replacements.get(pod).cloned();
+        }
         let published = Arc::new(published);
         let before = self.wiring.published.send_replace(Arc::clone(&published));
         let context = &self.wiring.backups.context;

@@ -118,6 +118,8 @@ pub struct PublishedMember {
     pub(crate) fault_since: Option<Timestamp>,
     /// When `service.replace_after` ends for it.
     pub(crate) replaced_at: Option<Timestamp>,
+    /// Who has cancelled the pod's last replacement.
+    pub(crate) replacement_cancelled_by: Option<super::commands::Actor>,
     /// Set if a running scheduler has published this state.
     pub(super) freshness: Option<Freshness>,
 }
@@ -161,6 +163,7 @@ impl Published {
                 status,
                 restarts,
                 lag: member_status::lag(model, pod),
+                replacement_cancelled_by: None,
                 freshness: None,
                 fault_since: status.fault_since().map(calendar),
                 replaced_at: replace::due_at(model, &model.record.seats[pod])

@@ -123,6 +123,9 @@ pub(crate) async fn until_so(
                 checked => checked?,
             }
         }
+        if let Some(cancelled) = wish.and_then(|wish| wish.cancellation(&status)) {
+            return Ok(Look::Failed(Failure::NotDone(cancelled)));
+        }
         // Other pods may be in that plan for much longer.
         if let Some(wish) = wish.filter(|wish| wish.is_reached(&status)) {
             return Ok(Look::Done(format!(

@@ -84,6 +84,19 @@ impl Wish {
                 && find(status, &format!("{}-leaving", self.pod)).is_none()
     }
 
+    /// The error if the scheduler reports that the replacement was cancelled.
+    pub(crate) fn cancellation(&self, status: &ServiceStatus) -> Option<String> {
+        if self.change != Change::Replaced {
+            return None;
+        }
+        let member = find(status, &self.pod)?.member.as_ref()?;
+        let by = member.replacement_cancelled_by.as_ref()?;
+        Some(format!(
+            "the replacement of {} was cancelled by {by}. The old member stays",
+            self.pod
+        ))
+    }
+
     pub(crate) fn outcome(&self) -> String {
         let what = match self.change {
             Change::Replaced => "has a new member",
@@ -119,7 +132,7 @@ impl Wish {
                         && condition.subject.to_string() == *pod
                 });
                 Err(why.map_or_else(
-                    || format!("{pod} was not replaced. See `status`"),
+                    || format!("{pod} was not replaced. If that was cancelled, `events --pod {pod}` shows by whom"),
                     ToString::to_string,
                 ))
             }

@@ -126,6 +126,16 @@ impl EventLoop {
         let is_dry_run = command.is_dry_run();
         let (event, said) = self.accept(command, by)?;
         if !is_dry_run {
+            match &event {
+                Event::ReplaceAsked { pod, .. } => {
+                    self.cancelled_replacements.remove(&pod.successor());
+                }
+                Event::ReplaceCanceled { pod } => {
+                    self.cancelled_replacements
+                        .insert(pod.successor(), by.clone());
+                }
+                _ => {}
+            }
             self.apply(event);
         }
         Ok(said)
