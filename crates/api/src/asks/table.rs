@@ -386,7 +386,7 @@ pub static ASKS: &[Ask] = {
     ask("reseed", "After permanent quorum loss: re-bootstrap the cluster from the data of one member.\n\n\
             All other members must be known to have stopped, because they could still serve clients. --dry-run \
             shows the ranking of all copies of the data.")
-        .at(Post, "/v1/plans/restore/start", Writers).risk("Writes that this member does not have are lost.")
+        .at(Post, "/v1/plans/restore/start", Writers).risk("Writes that this member does not have are lost.").follows("restore")
         .with(&[word("pod", "POD", "The pod with the newest data, for example etcd-0.").sent(Variable),
             FENCED, DRY_RUN.sent(Variable), YES]),
     ask("snapshot", "Save a snapshot of the cluster's data."),
@@ -465,11 +465,13 @@ pub static ASKS: &[Ask] = {
             word("pod", "POD", "Defragment only this pod, for example etcd-0.")
                 .required(false).sent(Variable).excludes("free-space"),
             FREE_SPACE, KEEP])
-        .said_to_all("\"maintenance\" plan has been started.").button("defragment", "Defragment {pod|all members}"),
+        .said_to_all("\"maintenance\" plan has been started.").follows("maintenance")
+        .button("defragment", "Defragment {pod|all members}"),
     ask("defragment --free-space", "Delete old revisions, defragment all members, and clear the alarm NOSPACE.")
         .at(Post, "/v1/plans/maintenance/start", Operators).with(&[FREE_SPACE, KEEP])
         .risk("Old revisions are deleted. Watches that need one of them fail.")
-        .said_to_all("\"maintenance\" plan has been started.").button("free-space", "Free space"),
+        .said_to_all("\"maintenance\" plan has been started.").follows("maintenance")
+        .button("free-space", "Free space"),
     ask("state", "Recover the scheduler's CAs and options."),
     ask("state restore", "Give a scheduler without state the CAs and options of the lost installation.\n\n\
         They come from the backup store, and need its CA encryption key. The command line shows the options first. \
@@ -493,7 +495,7 @@ pub static ASKS: &[Ask] = {
         .reads("/v1/diagnostic", &[gives::<Diagnostic>("200", "What they answer.")]),
     ask("uninstall", "Remove the service with all its members, data and reservations.\n\n\
             This cannot be cancelled. `plan status deploy` shows the progress.")
-        .at(Post, "/v1/uninstall", Writers).said_to_all("Uninstalling {service} has been started.")
+        .at(Post, "/v1/uninstall", Writers).said_to_all("Uninstalling {service} has been started.").follows("deploy")
         .with(&[word("service", "SERVICE", "The name of the service, to confirm."),
             flag("skip-lost-agents", "Do not wait for lost agents. Reservations and volumes stay there."),
             flag("yes", "Do not ask for confirmation. Without a terminal, nothing is asked.").short('y').local()])

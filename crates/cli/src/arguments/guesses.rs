@@ -10,16 +10,31 @@ pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<
     if error.kind() == ErrorKind::UnknownArgument
         && error.get(ContextKind::InvalidArg)?.to_string() == "--wait"
     {
-        return Some(
-            "this command has no --wait. To follow a plan, run `plan watch PLAN`."
-                .to_owned(),
-        );
+        let plan = plan_of(words).unwrap_or("PLAN");
+        return Some(format!(
+            "this command has no --wait. To follow its plan, run `plan watch {plan}`."
+        ));
     }
     let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
     let position = words.iter().position(|typed| typed.as_ref() == word)?;
     let advice = foreign::here(&words[..position], &word).map(str::to_owned);
     let advice = advice.or_else(|| commands_named(&word, position == 0))?;
     Some(format!("unrecognized subcommand '{word}'. {advice}"))
+}
+
+/// The plan that the typed command starts, if that is always the same one.
+fn plan_of(words: &[impl AsRef<str>]) -> Option<&'static str> {
+    let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
+    let commands = ASKS.iter().filter(|ask| ask.id().is_some());
+    // An argument can be the name of another command, as in `plan stop restore`.
+    let typed = (0..words.len()).find_map(|start| {
+        commands.clone().find(|ask| {
+            let command: Vec<&str> = ask.command().0.split(' ').collect();
+            words[start..].starts_with(&command)
+        })
+    })?;
+    let is_fixed = !typed.plan.is_empty() && !typed.plan.contains('{');
+    is_fixed.then_some(typed.plan)
 }
 
 /// After a group, the commands of other groups would mislead: `pod delete` is not `backup delete`.
@@ -59,6 +74,13 @@ mod tests {
             ("snapshot restore etcd.db", "`restore`, as the first word?"),
             ("ui", "web UI"),
             ("plan resume switch-tls --wait", "`plan watch PLAN`"),
+            ("plan stop restore --wait", "`plan watch PLAN`"),
+            (
+                "--url h defragment etcd-0 --wait",
+                "`plan watch maintenance`",
+            ),
+            ("reseed etcd-0 --wait", "`plan watch restore`"),
+            ("uninstall etcd --wait", "`plan watch deploy`"),
         ] {
             assert!(advice(line).unwrap().contains(expected), "{line}");
         }
