@@ -104,7 +104,17 @@ pub(crate) async fn carry_out(
         Id::Endpoint if given.is_set(arg::WATCH) => {
             endpoints::watch(client, given, output).await
         }
-        Id::PlanWatch => watch::plan(&client()?, given, output).await,
+        Id::PlanWatch => {
+            if common.timeout.is_some()
+                && given.optional(arg::FOR).is_none()
+                && !output.json
+            {
+                eprintln!(
+                    "note: --timeout limits only each request. To limit the watch, use --for"
+                );
+            }
+            watch::plan(&client()?, given, output).await
+        }
         Id::AgentGone => agents::gone(&client()?, given, output).await,
         Id::AgentDrain if given.is_set(arg::WAIT) => {
             agents::drain(&client()?, given, &waiting, output).await

@@ -53,6 +53,24 @@ fn a_scheduler_that_restarts_is_waited_for() {
     assert_eq!(told.count(), 1, "{}", ended.error);
 }
 
+#[test]
+fn a_timeout_gets_a_hint_at_the_flag_that_limits_the_watch() {
+    for (flags, has_hint) in [
+        ("--timeout 15s", true),
+        ("--timeout 15s --for 60", false),
+        ("", false),
+    ] {
+        let complete = plan("COMPLETE", "null");
+        let stand_in = StandIn::answering(&[&complete, &complete]);
+        let ended = run(
+            &format!("plan watch update {flags} --url {}", stand_in.url()),
+            &[],
+        );
+        assert_eq!(ended.code, 0, "{}", ended.error);
+        assert_eq!(ended.error.contains("use --for"), has_hint, "{flags}");
+    }
+}
+
 fn status(at_ms: u64, plan_status: &str, complete_steps: u8) -> String {
     let body = format!(
         r#"{{"service": "etcd", "version": "", "at_ms": {at_ms}, "mesos": {{"state": "connected"}},
