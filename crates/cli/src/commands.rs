@@ -257,7 +257,7 @@ async fn change_options(
                 .ok()
                 .map(|change: TargetChange| Operation::Update {
                     options: update::changed_options(&change),
-                    target_id: Some(change.target_id),
+                    target_id: change.target_id,
                 });
         output.answer(&answer, |change| {
             update::told(

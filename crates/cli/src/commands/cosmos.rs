@@ -164,10 +164,15 @@ pub(crate) async fn update(
         .at_cluster()
         .ask(&Request::cosmos("update", body.to_string()))
         .await?;
-    let changed = preview.map(|preview| update::changed_options(&preview.change));
-    waiting.operation = Some(Operation::Update {
-        target_id: None,
-        options: changed.unwrap_or_default(),
+    let change = preview
+        .map(|preview| preview.change)
+        .filter(|change| !change.changes.is_empty());
+    waiting.operation = Some(Operation::CosmosUpdate {
+        options: change
+            .as_ref()
+            .map(update::changed_options)
+            .unwrap_or_default(),
+        old_target_id: change.map(|change| change.previous_id),
     });
     output.prose(&if output.json { laid_out(&answer) } else { text })
 }

@@ -1,21 +1,35 @@
-//! A plan also completes if a later request has replaced the one that a command waits for.
+//! Ties a plan's result to the request of a command. A plan is also complete before that request has arrived, after it
+//! was refused, and after a later one has replaced it.
+
+use std::time::Duration;
 
 use etcd_api::configurations::ConfigurationDiff;
-use etcd_api::status::ServiceStatus;
+use etcd_api::status::{ClusterState, ServiceStatus};
+use etcd_conditions::Code;
 
 use crate::client::Client;
 use crate::client::request::Request;
+use crate::commands::wait::AWAY_FOR;
 use crate::failure::Failure;
 
 /// The request that a command has made. Schedulers before 1.2.0 do not identify theirs.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
-    /// The restore with this number.
-    Restore(u32),
+    Restore {
+        number: u32,
+        /// The cluster that was formed at the time of the request.
+        old_cluster_id: Option<String>,
+    },
+    /// The scheduler has accepted new options.
     Update {
-        /// Unknown until DC/OS has started the scheduler with the new options.
-        target_id: Option<String>,
+        target_id: String,
         /// The options that it changes.
+        options: Vec<String>,
+    },
+    /// Cosmos has accepted new options. The scheduler validates them only at its next start.
+    CosmosUpdate {
+        /// The target that has to change, if the preview has shown changes.
+        old_target_id: Option<String>,
         options: Vec<String>,
     },
 }
@@ -36,10 +50,54 @@ fn restores(status: &ServiceStatus) -> Option<u32> {
 impl Operation {
     /// The restore that is requested next.
     pub(crate) fn next_restore(status: &ServiceStatus) -> Option<Self> {
-        restores(status).map(|count| Operation::Restore(count + 1))
+        let is_formed = status.cluster.state == ClusterState::Formed;
+        Some(Operation::Restore {
+            number: restores(status)? + 1,
+            old_cluster_id: status.cluster.cluster_id.clone().filter(|_| is_formed),
+        })
     }
 
-    /// Fails if another request has replaced this one. A later update may keep its changes.
+    /// While the scheduler does not report this request: the message for that, and how long it may be normal.
+    pub(crate) fn not_received(
+        &self,
+        status: &ServiceStatus,
+    ) -> Option<(&'static str, Duration)> {
+        match self {
+            Operation::Restore { number, .. } if restores(status)? < *number => Some((
+                "the scheduler has no record of this restore. See `status`",
+                Duration::ZERO,
+            )),
+            Operation::CosmosUpdate {
+                old_target_id: Some(old),
+                ..
+            } if current(status, "update")? == old => Some((
+                "the scheduler still runs with the previous options. See `status`",
+                AWAY_FOR,
+            )),
+            _ => None,
+        }
+    }
+
+    /// Fails if this is a restore, and the cluster that it was to replace is still there.
+    pub(crate) fn check_old_cluster_is_gone(
+        &self,
+        status: &ServiceStatus,
+    ) -> Result<(), Failure> {
+        if let Operation::Restore {
+            old_cluster_id: Some(old),
+            ..
+        } = self
+            && status.cluster.state == ClusterState::Formed
+            && status.cluster.cluster_id.as_ref() == Some(old)
+        {
+            return Err(Failure::NotDone(format!(
+                "nothing was restored: the members still belong to cluster {old}. See `plan status restore`"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if the scheduler has refused this request, or another one has replaced it. A later update may keep its changes.
     pub(crate) async fn check(
         &mut self,
         client: &Client,
@@ -50,21 +108,39 @@ impl Operation {
                 "{what}. `events` shows who requested it"
             )))
         };
+        let current_target = current(status, "update");
         match self {
-            Operation::Restore(number) if restores(status) > Some(*number) => {
+            Operation::Restore { number, .. } if restores(status) > Some(*number) => {
                 replaced("a later restore has replaced this one".to_owned())
             }
-            Operation::Restore(_) => Ok(()),
+            Operation::Restore { .. } => Ok(()),
+            Operation::CosmosUpdate {
+                old_target_id,
+                options,
+            } => {
+                let conditions = status.all_conditions();
+                if let Some(refusal) = conditions
+                    .iter()
+                    .find(|condition| condition.code == Code::OptionsRefused)
+                {
+                    return Err(Failure::NotDone(refusal.to_string()));
+                }
+                if let Some(target_id) = current_target
+                    && current_target != old_target_id.as_deref()
+                {
+                    *self = Operation::Update {
+                        target_id: target_id.to_owned(),
+                        options: std::mem::take(options),
+                    };
+                }
+                Ok(())
+            }
             Operation::Update { target_id, options } => {
-                let Some(current) = current(status, "update") else {
-                    return Ok(());
-                };
-                let own = target_id.get_or_insert_with(|| current.to_owned());
-                if own == current {
+                if current_target.is_none_or(|current| current == target_id) {
                     return Ok(());
                 }
                 let request =
-                    Request::get(&["v1", "configurations", own, "diff", "target"]);
+                    Request::get(&["v1", "configurations", target_id, "diff", "target"]);
                 let diff: ConfigurationDiff = client.read(&request).await?;
                 match diff
                     .changes

@@ -301,18 +301,20 @@ async fn until_members_stop(
     output: &Output,
 ) -> Result<(), Failure> {
     let (mut heard, mut progress) = (Instant::now(), Progress::for_output(output));
-    let (mut looks, mut is_stopped) = (0, false);
-    loop {
+    let mut looks = 0;
+    let status = loop {
         let rows = match client.read::<ServiceStatus>(&status_request()).await {
             Ok(status) => {
                 heard = Instant::now();
                 if let Some(operation) = &mut operation {
                     operation.check(client, &status).await?;
                 }
-                is_stopped = wait::is_idle(&status, PLAN);
                 let prepares = preparing(&status);
                 // The request shows some milliseconds after its answer.
                 looks = if prepares { 0 } else { looks + 1 };
+                if looks >= SAME_LOOKS {
+                    break status;
+                }
                 if prepares {
                     phases::rows(&status, PLAN)
                 } else {
@@ -324,23 +326,26 @@ async fn until_members_stop(
             }
             Err(why) => return Err(why),
         };
-        if looks >= SAME_LOOKS {
-            break;
-        }
         progress.show(rows);
         tokio::time::sleep(LOOK_AGAIN).await;
-    }
-    if is_stopped {
+    };
+    if wait::is_idle(&status, PLAN) {
         return Err(Failure::NotDone(
             "plan restore was stopped before it was complete".to_owned(),
         ));
     }
     // A restore that has failed leaves nothing to be done, so its plan is complete. It has errors.
     let plan: PlanInfo = client.read(&Request::get(&["v1", "plans", PLAN])).await?;
-    if plan.errors.is_empty() {
-        return Ok(());
+    if !plan.errors.is_empty() {
+        return Err(Failure::NotRestored(plan.errors.join("; ")));
     }
-    Err(Failure::NotRestored(plan.errors.join("; ")))
+    let Some(operation) = operation else {
+        return Ok(());
+    };
+    if let Some((why, _)) = operation.not_received(&status) {
+        return Err(Failure::NotDone(why.to_owned()));
+    }
+    operation.check_old_cluster_is_gone(&status)
 }
 
 /// Whether the backup is still checked or staged.

@@ -11,6 +11,7 @@ use etcd_conditions::{Code, Pod};
 
 use self::readiness::Readiness;
 use crate::client::Client;
+use crate::client::refusal::COMPLETE;
 use crate::client::request::Request;
 use crate::client::request::status_request;
 use crate::commands::deployment::{Restart, in_one_line};
@@ -122,6 +123,13 @@ pub(crate) async fn until_so(
                 Err(replaced @ Failure::NotDone(_)) => return Ok(Look::Failed(replaced)),
                 checked => checked?,
             }
+            if let Some((why, limit)) = operation.not_received(&status) {
+                if started.elapsed() >= limit {
+                    return Ok(Look::Failed(Failure::NotDone(why.to_owned())));
+                }
+                complete = 0;
+                return Ok(Look::Waits(vec![Row::scheduler_away(why)]));
+            }
         }
         if let Some(cancelled) = wish.and_then(|wish| wish.cancellation(&status)) {
             return Ok(Look::Failed(Failure::NotDone(cancelled)));
@@ -170,10 +178,15 @@ pub(crate) async fn until_so(
         if !found.errors.is_empty() {
             return Ok(Look::Failed(Failure::PlanHasErrors(found.errors)));
         }
-        if wish.is_none()
-            && let Err(failure) = is_all_done(&found)
-        {
-            return Ok(Look::Failed(failure));
+        // For a single pod, its own state decides: a paused plan is never called complete.
+        if wish.is_none() {
+            if found.status != COMPLETE {
+                return Ok(Look::Waits(phases::rows(&status, plan)));
+            }
+            is_all_done(&found)?;
+        }
+        if let Some(operation) = &operation {
+            operation.check_old_cluster_is_gone(&status)?;
         }
         if *plan == UPDATE
             && let Some(not_ready) =
