@@ -245,13 +245,16 @@ async fn follow(client: &Client, mut backup: Backup) -> Result<Backup, Failure> 
         tokio::time::sleep(LOOK_AT_COPY_EVERY).await;
         backup = poll(client, &backup.id).await?;
     }
-    match &backup.error {
-        Some(why) => {
-            let why = format!("failed: {why}");
-            Err(Failure::NoBackup { id: backup.id, why })
-        }
-        None => Ok(backup),
-    }
+    require_complete(backup)
+}
+
+fn require_complete(backup: Backup) -> Result<Backup, Failure> {
+    let why = match (&backup.error, backup.state) {
+        (None, BackupState::Complete) => return Ok(backup),
+        (Some(cause), _) => format!("failed: {cause}"),
+        (None, state) => format!("is not complete: its state is {}", word(state)),
+    };
+    Err(Failure::NoBackup { id: backup.id, why })
 }
 
 fn is_url(text: &str) -> bool {
@@ -319,7 +322,7 @@ pub(crate) async fn upload(
     progress("sending the data");
     let imported = client.upload(&request, data).await;
     progress("");
-    imported
+    require_complete(imported?)
 }
 
 /// Waits while another backup or verification is in progress.

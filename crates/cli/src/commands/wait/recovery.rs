@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use etcd_api::ServiceStatus;
 use etcd_api::next_step::most_urgent;
 use etcd_api::status::ClusterState;
-use etcd_conditions::Condition;
+use etcd_conditions::{Code, Condition};
 
 use super::{Look, Waiting, is_complete, until};
 use crate::client::Client;
@@ -32,10 +32,18 @@ pub(crate) async fn until_healthy(
         let status: ServiceStatus = client.read(&status_request()).await?;
         let is_deployed = status.cluster.state == ClusterState::Formed
             && matches!(is_complete(&status, waiting.plan), Ok(true));
-        if is_deployed && health::judge(&status).healthy {
+        let is_serving = status.pods.iter().any(|pod| pod.healthy);
+        if is_deployed && is_serving && health::judge(&status).healthy {
             return Ok(Look::Done(status.headline()));
         }
         let conditions = status.all_conditions();
+        // Refused options stay an error of the plan until an operator corrects them.
+        if let Some(refusal) = conditions
+            .iter()
+            .find(|condition| condition.code == Code::OptionsRefused)
+        {
+            return Ok(Look::Failed(Failure::NotDone(refusal.to_string())));
+        }
         match most_urgent(&conditions).filter(|next| has_command(next)) {
             None => blocked_since = None,
             Some(next) => {
