@@ -14,6 +14,8 @@ use crate::output::progress::Row;
 use crate::output::{Output, one_line};
 
 const NOT_FOUND: u16 = 404;
+/// How release 1.6.0 begins the field `by` of a retained volume's backup. Its API has no other mark for those.
+const RETAINED_BY_1_6: &str = "the retained volume on ";
 const STILL_SAVING: &str = "the scheduler continues to save the volume. See `status`";
 
 pub(crate) async fn save(
@@ -156,7 +158,10 @@ fn describe_backup(id: &str, is_database_only: bool) -> String {
     format!("Saved as backup {id}.{limit} Compare it with `backup diff {id} now`.")
 }
 
-/// A scheduler of 1.6.0 reports no result. Only a new backup of the pod counts as a success there.
+/// A scheduler of 1.6.0 reports no result. Only a new backup of a retained volume counts as a success there.
+///
+/// It shows the same condition for an empty volume as for one that was read and then not uploaded, and accepts
+/// another request for both. So an empty volume has to fail too, or its operator might delete an unsaved one.
 async fn save_with_earlier_scheduler(
     client: &Client,
     pod: &str,
@@ -170,7 +175,7 @@ async fn save_with_earlier_scheduler(
     let polling = client.for_polling();
     // The request shows in the status some milliseconds after its answer.
     let mut idle_looks = 0;
-    let unread = wait::until(waiting, STILL_SAVING, async || {
+    let conditions = wait::until(waiting, STILL_SAVING, async || {
         let status: ServiceStatus = polling.read(&status_request()).await?;
         let conditions = status.all_conditions();
         if let Some(saving) = find(&conditions, pod, Code::SavingReplacedData) {
@@ -180,15 +185,25 @@ async fn save_with_earlier_scheduler(
         }
         idle_looks += 1;
         Ok(if idle_looks > SAME_LOOKS {
-            Look::Done(find(&conditions, pod, Code::VolumeUnread).cloned())
+            Look::Done(conditions.into_owned())
         } else {
             Look::Waits(Vec::new())
         })
     })
     .await?;
-    if let Some(unread) = unread {
+    if let Some(unread) = find(&conditions, pod, Code::VolumeUnread) {
         return Err(Failure::NotDone(format!(
             "not all data of {pod} is saved: {unread}"
+        )));
+    }
+    // This condition is about the service, so the failed upload may be that of another pod.
+    if let Some(unsaved) = conditions
+        .iter()
+        .find(|condition| condition.code == Code::UnsavedData)
+    {
+        return Err(Failure::NotDone(format!(
+            "the data of {pod} may not be saved, so keep its volume. {}",
+            unsaved.cause
         )));
     }
 
@@ -198,12 +213,17 @@ async fn save_with_earlier_scheduler(
             .content
             .as_ref()
             .is_some_and(|content| content.pod == pod);
-        is_of_pod && before.backups.iter().all(|earlier| earlier.id != backup.id)
+        // The pod's running member may have given a scheduled backup meanwhile.
+        let is_of_volume = backup.by.starts_with(RETAINED_BY_1_6);
+        is_of_pod
+            && is_of_volume
+            && before.backups.iter().all(|earlier| earlier.id != backup.id)
     });
     if added.is_empty() {
         return Err(Failure::NotDone(format!(
-            "no new backup of {pod} exists, and this scheduler does not tell an empty volume from a failed save. Keep \
-             the volume, upgrade the scheduler, and try again"
+            "no new backup of {pod} was made. Either its retained volume has no data that needs one, or the save has \
+             failed: a scheduler before 1.7.0 reports both in the same way. Do not delete the volume. Upgrade the \
+             scheduler, and run `backup create --retained {pod}` again"
         )));
     }
     output.data(&added, |added| {
