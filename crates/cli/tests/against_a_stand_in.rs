@@ -9,8 +9,12 @@ mod commands;
 mod dcos;
 #[path = "against_a_stand_in/events.rs"]
 mod events;
+#[path = "against_a_stand_in/failed_work.rs"]
+mod failed_work;
 #[path = "against_a_stand_in/logs.rs"]
 mod logs;
+#[path = "fixtures/samples.rs"]
+mod samples;
 #[path = "against_a_stand_in/snapshot_save.rs"]
 mod snapshot_save;
 mod stand_in;

@@ -43,7 +43,7 @@ impl StandIn {
                 let Some(connection) = next_connection(&listener) else {
                     break;
                 };
-                asked.push(serve(connection, &answer));
+                asked.push(serve(connection, |_| answer));
             }
             asked
         });
@@ -76,7 +76,33 @@ fn next_connection(listener: &TcpListener) -> Option<TcpStream> {
     None
 }
 
-fn serve(mut connection: TcpStream, answer: &[u8]) -> String {
+/// Answers each request by its text while `client` runs against the URL that it is given.
+pub(crate) fn with_handler<T: Send>(
+    mut handler: impl FnMut(&str) -> Vec<u8>,
+    client: impl FnOnce(String) -> T + Send,
+) -> T {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| client(url));
+        let started = Instant::now();
+        while !client.is_finished() && started.elapsed() < PATIENCE {
+            let Ok((connection, _)) = listener.accept() else {
+                std::thread::sleep(LOOK_AGAIN);
+                continue;
+            };
+            connection.set_nonblocking(false).unwrap();
+            connection.set_read_timeout(Some(PATIENCE)).unwrap();
+            serve(connection, &mut handler);
+        }
+        // A client that still waits gives up when nothing listens any more.
+        drop(listener);
+        client.join().unwrap()
+    })
+}
+
+fn serve(mut connection: TcpStream, answer: impl FnOnce(&str) -> Vec<u8>) -> String {
     let mut reader = BufReader::new(connection.try_clone().unwrap());
     let mut shown = String::new();
     let mut length = 0;
@@ -104,7 +130,7 @@ fn serve(mut connection: TcpStream, answer: &[u8]) -> String {
         shown.push_str(&String::from_utf8(body).unwrap());
     }
     // A reader that went away is part of some tests.
-    let _ = connection.write_all(answer);
+    let _ = connection.write_all(&answer(&shown));
     shown
 }
 

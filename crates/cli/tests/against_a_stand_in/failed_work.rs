@@ -1,0 +1,132 @@
+//! Each command that waits exits with an error and its cause when its work fails, or is not reported as done.
+
+#[path = "failed_work/replies.rs"]
+mod replies;
+#[path = "failed_work/rows.rs"]
+mod rows;
+
+use etcd_api::asks::{ASKS, CommandId};
+
+use crate::stand_in::{response, run, with_handler};
+
+/// A command, what the scheduler answers, and what the error has to say.
+struct Row {
+    id: CommandId,
+    /// What follows the command's name. `FILE` is a new file, and `SNAPSHOT` one that exists.
+    arguments: String,
+    cause: &'static str,
+    is_on_dcos: bool,
+    /// The method and path of a request, with its replies in order. The last one is repeated.
+    routes: Vec<(String, Vec<String>)>,
+}
+
+impl Row {
+    fn new(id: CommandId, arguments: &str, cause: &'static str) -> Self {
+        Row {
+            id,
+            arguments: arguments.to_owned(),
+            cause,
+            is_on_dcos: false,
+            routes: Vec::new(),
+        }
+    }
+
+    /// Sets the replies of a route, in place of earlier ones.
+    fn on(mut self, route: &str, replies: impl Into<Vec<String>>) -> Self {
+        self.routes.insert(0, (route.to_owned(), replies.into()));
+        self
+    }
+
+    fn reply(&mut self, request: &str) -> Option<String> {
+        let request = request.replace("/service/etcd/", "/");
+        let (_, replies) = self.routes.iter_mut().find(|(route, _)| {
+            let rest = request.strip_prefix(route.as_str());
+            rest.is_some_and(|rest| rest.starts_with([' ', '?']))
+        })?;
+        Some(if replies.len() > 1 {
+            replies.remove(0)
+        } else {
+            replies[0].clone()
+        })
+    }
+
+    /// Runs the command, and describes how it has ended if that is wrong.
+    fn mismatch(mut self) -> Option<String> {
+        let directory = tempfile::tempdir().unwrap();
+        let [file, snapshot] =
+            ["new.db", "old.db"].map(|name| directory.path().join(name));
+        std::fs::write(&snapshot, "data").unwrap();
+        let command = format!("{} {}", self.id.ask().command().0, self.arguments);
+        let words = command
+            .replace("FILE", file.to_str().unwrap())
+            .replace("SNAPSHOT", snapshot.to_str().unwrap());
+        let url_variable = if self.is_on_dcos {
+            "DCOS_URL"
+        } else {
+            "ETCDFW_URL"
+        };
+        let mut unexpected = Vec::new();
+        let ended = with_handler(
+            |request| {
+                let reply = self.reply(request).unwrap_or_else(|| {
+                    unexpected.push(request.to_owned());
+                    response("400 Bad Request", crate::TEXT, "the row has no reply")
+                });
+                reply.into_bytes()
+            },
+            |url| run(&words, &[(url_variable, &url), ("DCOS_ACS_TOKEN", "jwt")]),
+        );
+        let is_right =
+            ended.code != 0 && ended.error.contains(self.cause) && unexpected.is_empty();
+        (!is_right).then(|| {
+            format!(
+                "`{command}` has to fail with {:?}. Exit code {}, unexpected requests {unexpected:?}, stderr:\n{}",
+                self.cause, ended.code, ended.error
+            )
+        })
+    }
+}
+
+#[test]
+fn each_waiting_command_fails_with_the_cause() {
+    // The commands mostly sleep between their requests.
+    let runs: Vec<_> = rows::all()
+        .into_iter()
+        .map(|row| std::thread::spawn(|| row.mismatch()))
+        .collect();
+    let mismatches: Vec<String> = runs
+        .into_iter()
+        .filter_map(|run| run.join().unwrap())
+        .collect();
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+}
+
+/// The commands that end with the answers to their requests, or follow a stream until they are interrupted.
+const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan start, plan stop, plan pause, plan resume, \
+    plan force-restart, plan force-complete, pod list, pod status, pod status <pod>, pod info, agent list, agent gone, \
+    agent may-delete, member list, endpoints, endpoints <name>, tls status, tls authority, tls issue, tls export-ca, events, \
+    logs, backup list, backup show, backup accept, backup delete, backup discard-kept-data, partial-restore status, \
+    partial-restore stop, reseed, config list, config show, config target, config target_id, config diff, describe, \
+    update package-versions, update status, update pause, update resume, update force-complete, update force-restart, \
+    defragment, defragment --free-space, state ignore, state kept, diagnostic, uninstall, debug pod pause, debug pod resume, \
+    debug state framework_id, debug state properties, debug state property, debug state refresh_cache, \
+    debug dismiss-migration, debug offers, debug plans, debug reservations, debug task_statuses, version, completion, manual";
+
+#[test]
+fn each_waiting_command_has_a_row() {
+    let rows = rows::all();
+    for (ask, id) in ASKS.iter().filter_map(|ask| Some((ask, ask.id()?))) {
+        let mut own = rows.iter().filter(|row| row.id == id);
+        let is_covered = if ask.argument("wait").is_some() {
+            own.any(|row| row.arguments.contains("--wait"))
+        } else {
+            own.next().is_some()
+                || NOT_WAITING.split(", ").any(|words| words == ask.words)
+        };
+        assert!(
+            is_covered,
+            "`{}` needs a row if it waits, and otherwise belongs in NOT_WAITING",
+            ask.words
+        );
+    }
+}

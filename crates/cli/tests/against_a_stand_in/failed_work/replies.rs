@@ -1,0 +1,142 @@
+//! The scheduler's replies, made of the API's types.
+
+use etcd_api::backups::{Backup, BackupContent, BackupList, BackupState};
+use etcd_api::configurations::{OptionChange, TargetChange};
+use etcd_api::keys::KeyLine;
+use etcd_api::retained_volumes::{RetainedVolume, RetainedVolumes, VolumeState};
+use etcd_api::status::{PlanSummary, Waiting};
+use etcd_api::{Message, PlanInfo, Problem, ServiceStatus};
+use etcd_conditions::Condition;
+use serde::Serialize;
+
+use crate::stand_in::response;
+use crate::{JSON, samples};
+
+pub(super) fn ok(body: &impl Serialize) -> String {
+    response("200 OK", JSON, &serde_json::to_string(body).unwrap())
+}
+
+pub(super) fn accepted() -> String {
+    ok(&Message {
+        message: "accepted".to_owned(),
+    })
+}
+
+pub(super) fn refused(status: &str, code: &str, message: &str) -> String {
+    let problem = Problem {
+        code: code.to_owned(),
+        message: message.to_owned(),
+    };
+    response(status, JSON, &serde_json::to_string(&problem).unwrap())
+}
+
+/// Three healthy members of cluster `c0` without any work, after this change.
+pub(super) fn status(change: impl FnOnce(&mut ServiceStatus)) -> String {
+    let mut status = samples::status();
+    status.conditions = Some(Vec::new());
+    change(&mut status);
+    ok(&status)
+}
+
+pub(super) fn status_with_condition(condition: Condition) -> String {
+    status(|status| status.conditions = Some(vec![condition]))
+}
+
+/// A plan whose steps are all complete.
+pub(super) fn summary(name: &str, state: &str, operation: &str) -> PlanSummary {
+    PlanSummary {
+        name: name.to_owned(),
+        status: state.to_owned(),
+        complete_steps: 3,
+        total_steps: 3,
+        complete_rounds: None,
+        operation: Some(operation.to_owned()),
+        waiting: None,
+    }
+}
+
+pub(super) fn waiting(mut plan: PlanSummary, code: &str, text: &str) -> PlanSummary {
+    plan.complete_steps = 0;
+    plan.waiting = Some(Waiting {
+        code: code.to_owned(),
+        text: text.to_owned(),
+    });
+    plan
+}
+
+pub(super) fn status_with_plan(plan: PlanSummary) -> String {
+    status(|status| status.plans.push(plan))
+}
+
+pub(super) fn plan(state: &str, errors: &[&str], left_undone: &[&str]) -> String {
+    let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect();
+    ok(&PlanInfo {
+        phases: Vec::new(),
+        errors: owned(errors),
+        left_undone: owned(left_undone),
+        strategy: "serial".to_owned(),
+        status: state.to_owned(),
+        waiting: None,
+    })
+}
+
+/// From target `old` to target `new`.
+pub(super) fn target_change() -> String {
+    ok(&TargetChange {
+        target_id: "new".to_owned(),
+        previous_id: "old".to_owned(),
+        dry_run: false,
+        changes: vec![OptionChange {
+            option: "node.count".to_owned(),
+            from: 3.into(),
+            to: 5.into(),
+            class: "scale".to_owned(),
+            meaning: "more members".to_owned(),
+        }],
+        restarts_members: false,
+        order: Vec::new(),
+        warnings: Vec::new(),
+        client_impact: Vec::new(),
+    })
+}
+
+pub(super) fn backup(state: BackupState, error: Option<&str>) -> Backup {
+    Backup {
+        id: "b1".to_owned(),
+        state,
+        error: error.map(str::to_owned),
+        ..Backup::default()
+    }
+}
+
+/// A complete backup of `etcd-0` for each of these requesters.
+pub(super) fn backup_list(requesters: &[&str]) -> String {
+    let content = BackupContent {
+        pod: "etcd-0".to_owned(),
+        ..BackupContent::default()
+    };
+    let backups = requesters.iter().map(|by| Backup {
+        by: (*by).to_owned(),
+        content: Some(content.clone()),
+        ..backup(BackupState::Complete, None)
+    });
+    ok(&BackupList {
+        backups: backups.collect(),
+        ..BackupList::default()
+    })
+}
+
+pub(super) fn retained_volume(state: VolumeState, detail: &str) -> String {
+    let mut volume = RetainedVolume::default();
+    (volume.state, volume.detail) = (state, Some(detail.to_owned()));
+    let mut list = RetainedVolumes::default();
+    list.volumes.push(volume);
+    ok(&list)
+}
+
+pub(super) fn key_lines(lines: &[KeyLine]) -> String {
+    let lines = lines
+        .iter()
+        .map(|line| serde_json::to_string(line).unwrap() + "\n");
+    response("200 OK", "application/x-ndjson", &lines.collect::<String>())
+}
