@@ -89,15 +89,16 @@ impl Row {
 
 #[test]
 fn each_waiting_command_fails_with_the_cause() {
-    // The commands mostly sleep between their requests.
-    let runs: Vec<_> = rows::all()
-        .into_iter()
-        .map(|row| std::thread::spawn(|| row.mismatch()))
-        .collect();
-    let mismatches: Vec<String> = runs
-        .into_iter()
-        .filter_map(|run| run.join().unwrap())
-        .collect();
+    // The commands mostly sleep between their requests. Starting all at once would starve the other tests.
+    const AT_ONCE: usize = 8;
+    let (mut rows, mut mismatches) = (rows::all().into_iter(), Vec::new());
+    while rows.len() > 0 {
+        let batch = rows.by_ref().take(AT_ONCE);
+        let runs: Vec<_> = batch
+            .map(|row| std::thread::spawn(|| row.mismatch()))
+            .collect();
+        mismatches.extend(runs.into_iter().filter_map(|run| run.join().unwrap()));
+    }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
