@@ -142,8 +142,8 @@ pub(crate) fn choose_recipe(draft: &mut Draft<'_>, index: PodIndex) {
     };
     let recipe = match own {
         Some(own) if has_run => own,
-        Some(own) if target_fails => not_older_than_others(draft, index, own),
-        _ => not_older_than_others(draft, index, wanted),
+        Some(own) if target_fails => not_older_than_others(&draft.record, index, own),
+        _ => not_older_than_others(&draft.record, index, wanted),
     };
     let url = seat.membership.enrolled().map(|it| it.peer_url.as_str());
     let url = url.filter(|_| !has_run);
@@ -197,7 +197,7 @@ pub(crate) fn with_recipes(record: &Record) -> impl Iterator<Item = (PodIndex, &
 /// its last older member left. If it is older, the member gets the recipe of another
 /// voter.
 pub(crate) fn not_older_than_others(
-    draft: &Draft<'_>,
+    record: &Record,
     index: PodIndex,
     recipe: Recipe,
 ) -> Recipe {
@@ -205,12 +205,12 @@ pub(crate) fn not_older_than_others(
         let version = recipe.program.version;
         version.map(|version| (version.major, version.minor))
     };
-    let others = with_recipes(&draft.record).filter(|(other, _)| *other != index);
+    let others = with_recipes(record).filter(|(other, _)| *other != index);
     let oldest = others
         .map(|(_, recipe)| recipe)
         .filter(|recipe| minor(recipe).is_some())
         .min_by_key(|recipe| recipe.program.version);
-    let is_formed = draft.record.cluster.is_formed();
+    let is_formed = record.cluster.is_formed();
     match oldest {
         Some(oldest) if is_formed && minor(&recipe) < minor(oldest) => oldest.clone(),
         _ => recipe,

@@ -20,7 +20,7 @@ use crate::floor::plan_order;
 use crate::floor::priority::Priority;
 use crate::health::quorum_loss;
 use crate::model::effect::Operation;
-use crate::model::offer::{Disk, Offer, ReservationId, VolumeId};
+use crate::model::offer::{AgentFacts, Disk, Offer, ReservationId, VolumeId};
 use crate::model::record::{Cluster, Membership, NewPlace, Placement, PlacementStage};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
@@ -303,39 +303,39 @@ pub(crate) fn why_no_place(draft: &Draft<'_>, index: PodIndex) -> WaitingReason 
 /// The most members that agents, constraints and fixed ports allow, whatever the agents' resources.
 /// `None` if the agents are not known.
 pub fn room_for_members(model: &Model) -> Option<usize> {
+    Some(room_on(model, model.observed.agents.as_ref()?.values()))
+}
+
+fn room_on<'a>(model: &Model, agents: impl Iterator<Item = &'a AgentFacts>) -> usize {
     let target = &model.target;
-    let agents = model.observed.agents.as_ref()?.values();
     let spots = agents.map(Spot::from);
     let spots = spots.filter(|spot| refusing::is_in_region(model, *spot));
     let spots: Vec<Spot<'_>> = spots.collect();
     let constraints = target.placement.constraints();
-    Some(constraints::room(
-        constraints,
-        &spots,
-        target.reserves_ports(),
-    ))
+    constraints::room(constraints, &spots, target.reserves_ports())
 }
 
 /// Why the master's agents can never hold all wanted members, whatever they offer. `None`
 /// if they can, or if the agents are not known.
 pub fn impossible(model: &Model) -> Option<String> {
     let (target, room) = (&model.target, room_for_members(model)?);
-    let agents = model.observed.agents.as_ref()?;
-    let wanted = usize::from(target.members);
-    (room < wanted).then(|| {
-        let members = if room == 1 { "member" } else { "members" };
-        let noun = if agents.len() == 1 { "agent" } else { "agents" };
-        format!(
-            "{wanted} members are wanted, and {} allows {room} {members} on the {} \
-             {noun} of this cluster",
-            if target.placement.constraints().is_empty() {
-                "one member per agent".to_owned()
-            } else {
-                target.placement.to_string()
-            },
-            agents.len(),
-        )
-    })
+    let agents = model.observed.agents.as_ref()?.len();
+    (room < usize::from(target.members)).then(|| describe_room(target, room, agents))
+}
+
+fn describe_room(target: &Target, room: usize, agents: usize) -> String {
+    let wanted = target.members;
+    let members = if room == 1 { "member" } else { "members" };
+    let noun = if agents == 1 { "agent" } else { "agents" };
+    let limit = if target.placement.constraints().is_empty() {
+        "one member per agent".to_owned()
+    } else {
+        target.placement.to_string()
+    };
+    format!(
+        "{wanted} members are wanted, and {limit} allows {room} {members} on the {agents} \
+         {noun} of this cluster"
+    )
 }
 
 fn next_agent_to_be_tried(draft: &Draft<'_>) -> Option<Timestamp> {

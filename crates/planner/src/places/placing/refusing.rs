@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use crate::model::offer::{AgentId, Disk, Offer};
+use crate::model::offer::{AgentId, Bundle, Disk, Offer};
 use crate::model::record::{Duty, Record};
 use crate::model::refusal::OfferRefusal;
 use crate::model::target::{DiskWish, Target};
@@ -190,26 +190,16 @@ impl<'a> Rules<'a> {
             (self.target.reserves_ports() && !free.has_port(port))
                 .then_some(OfferRefusal::Port { port })
         };
-        let wanted_on_root = match self.target.disk {
-            DiskWish::Root => needs.total_disk(),
-            DiskWish::Path | DiskWish::Mount { .. } => needs.executor_disk,
-        };
-        let lacks_root = free.disk < wanted_on_root;
+        let [cpus, mem, root_disk] = lacking_amounts(self.target, free);
         let lacks_disk =
             self.target.disk != DiskWish::Root && disk_for(self.target, offer).is_none();
         [
             port(needs.client_port),
             port(needs.peer_port),
             needs.metrics_port.and_then(port),
-            (free.cpus < needs.total_cpus()).then(|| OfferRefusal::Cpus {
-                wanted: needs.total_cpus(),
-            }),
-            (free.mem < needs.total_mem()).then(|| OfferRefusal::Mem {
-                wanted: needs.total_mem(),
-            }),
-            lacks_root.then_some(OfferRefusal::Disk {
-                wanted: wanted_on_root,
-            }),
+            cpus,
+            mem,
+            root_disk,
             lacks_disk.then(|| OfferRefusal::NoSuchDisk {
                 kind: self.target.disk.to_string(),
                 wanted: needs.volume,
@@ -256,6 +246,24 @@ impl<'a> Rules<'a> {
             OfferRefusal::Taken => None,
         }
     }
+}
+
+/// The refusals for CPUs, memory and the ROOT disk, if an agent has only these resources for a member.
+pub(super) fn lacking_amounts(
+    target: &Target,
+    available: &Bundle,
+) -> [Option<OfferRefusal>; 3] {
+    let needs = &target.needs;
+    let (cpus, mem) = (needs.total_cpus(), needs.total_mem());
+    let disk = match target.disk {
+        DiskWish::Root => needs.total_disk(),
+        DiskWish::Path | DiskWish::Mount { .. } => needs.executor_disk,
+    };
+    [
+        (available.cpus < cpus).then_some(OfferRefusal::Cpus { wanted: cpus }),
+        (available.mem < mem).then_some(OfferRefusal::Mem { wanted: mem }),
+        (available.disk < disk).then_some(OfferRefusal::Disk { wanted: disk }),
+    ]
 }
 
 /// Whether an agent is in the wanted region. That is the masters' region, unless the
