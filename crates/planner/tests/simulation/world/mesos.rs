@@ -58,8 +58,15 @@ impl World {
         self.inbox.extend(again.into_iter().map(Event::TaskStatus));
     }
 
-    /// What the master knows of its agents.
     pub(super) fn list_agents(&mut self) {
+        self.inbox.push(Event::Agents(self.agent_facts()));
+        if self.stored.adopted.is_some() {
+            self.observe(Observation::Reservations(self.places_on_agents()));
+        }
+    }
+
+    /// What the master knows of its agents.
+    pub(super) fn agent_facts(&self) -> Vec<AgentFacts> {
         let agents = self.agents.iter();
         let agents = agents.filter(|agent| !agent.gone && !agent.is_dead);
         let agents = agents.map(|agent| AgentFacts {
@@ -78,10 +85,7 @@ impl World {
             is_drained: false,
             is_deactivated: false,
         });
-        self.inbox.push(Event::Agents(agents.collect()));
-        if self.stored.adopted.is_some() {
-            self.observe(Observation::Reservations(self.places_on_agents()));
-        }
+        agents.collect()
     }
 
     pub(super) fn offer(&mut self) {
@@ -105,11 +109,10 @@ impl World {
         }
     }
 
-    /// What nobody has reserved on an agent.
-    fn free_on(&self, number: usize) -> Bundle {
-        let agent = &self.agents[number];
-        let is_full = agent.poor_until > self.tick;
-        let all = Bundle {
+    /// What an agent has for this service, reserved or not.
+    pub(super) fn total_on(&self, number: usize) -> Bundle {
+        let is_full = self.agents[number].poor_until > self.tick;
+        Bundle {
             cpus: MilliCpus(if is_full { 100 } else { 4000 }),
             mem: Megabytes(if is_full { 0 } else { 8192 }),
             disk: Megabytes(20_000),
@@ -118,7 +121,12 @@ impl World {
                 begin: 2379,
                 end: 2389,
             }],
-        };
+        }
+    }
+
+    /// What nobody has reserved on an agent.
+    fn free_on(&self, number: usize) -> Bundle {
+        let (agent, all) = (&self.agents[number], self.total_on(number));
         agent.reserved.values().fold(all, |free, held| {
             let volume = Bundle {
                 disk: held.volume_size,

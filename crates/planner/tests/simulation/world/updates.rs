@@ -16,10 +16,10 @@ use super::{Task, TaskPhase, World};
 /// Three failed launches and a rollback take less, also if each start is slow.
 const ENDS_WITHIN: u64 = 900;
 
-type Change = fn(&mut Target);
+pub(super) type Change = fn(&mut Target);
 
 /// The options that an executor tries beside its member.
-const TRIED: [(&str, Change); 15] = [
+pub(super) const TRIED: [(&str, Change); 15] = [
     ("service.user", |target| target.user = "etcd".into()),
     ("etcd.heartbeat_interval", |target| {
         target.tuning.heartbeat_interval_ms += 50
@@ -64,7 +64,7 @@ const TRIED: [(&str, Change); 15] = [
     }),
 ];
 
-const UNTRIED: [(&str, Change); 4] = [
+pub(super) const UNTRIED: [(&str, Change); 4] = [
     ("service.virtual_network", |target| {
         target.network = Network::Virtual(VirtualNetwork {
             name: "overlay".into(),
@@ -83,11 +83,11 @@ const UNTRIED: [(&str, Change); 4] = [
 ];
 
 /// Changes a resource by so many steps. Every agent has enough for one step, and none for [`TOO_MANY_STEPS`].
-type Resize = fn(&mut Target, u16);
+pub(super) type Resize = fn(&mut Target, u16);
 
-const TOO_MANY_STEPS: u16 = 400;
+pub(super) const TOO_MANY_STEPS: u16 = 400;
 
-const RESOURCES: [(&str, Resize); 11] = [
+pub(super) const RESOURCES: [(&str, Resize); 11] = [
     ("etcd.peer_port", |target, steps| {
         target.needs.peer_port += steps
     }),
