@@ -292,6 +292,20 @@ pub struct ChangePreview {
     /// and has to get it before Cosmos does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_unreadable: bool,
+    /// The pods that join the cluster before a healthy member restarts. Absent if there are none, and before 1.7.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added: Vec<String>,
+    /// The pods that leave the cluster. Absent if there are none, and before 1.7.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<String>,
+    /// The pods whose member is about to be removed, so that they may or may not get a new one. Absent if there are
+    /// none, and before 1.7.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undecided: Vec<String>,
+    /// How the next member is chosen, if the order depends on what happens meanwhile. `order` and `replaced` then only
+    /// say which members change. Absent otherwise, and before 1.7.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order_rule: Option<String>,
 }
 
 impl From<TargetChange> for ChangePreview {
@@ -303,6 +317,10 @@ impl From<TargetChange> for ChangePreview {
             waits_for: Vec::new(),
             restarts_scheduler: false,
             replaces_unreadable: false,
+            added: Vec::new(),
+            removed: Vec::new(),
+            undecided: Vec::new(),
+            order_rule: None,
         }
     }
 }
@@ -316,30 +334,57 @@ impl ChangePreview {
         scheduler.into_iter().chain(self.member_changes()).collect()
     }
 
-    /// Which members are replaced and which restart, a sentence for each.
+    /// Which members join, leave, are replaced and restart, a sentence for each.
     #[must_use]
     pub fn member_changes(&self) -> Vec<String> {
+        let in_order = match self.order_rule {
+            Some(_) => "one at a time",
+            None => "in this order",
+        };
+        let lists = [
+            ("Members join first".to_owned(), &self.added),
+            ("Members leave".to_owned(), &self.removed),
+            (format!("Members are replaced {in_order}"), &self.replaced),
+        ];
         let mut sentences = Vec::new();
-        let mut order = self.change.order.clone();
-        if !self.replaced.is_empty() {
+        for (title, pods) in lists {
+            if !pods.is_empty() {
+                sentences.push(format!("{title}: {}", pods.join(", ")));
+            }
+        }
+        sentences.extend(self.restarts_in_place());
+        if let Some(rule) = &self.order_rule {
+            sentences.push(format!("The order is decided at each step: {rule}"));
+        }
+        for pod in &self.undecided {
             sentences.push(format!(
-                "Members are replaced in this order: {}",
-                self.replaced.join(", ")
+                "The member of {pod} is about to be removed. If it is too late to keep it, {pod} gets a new one"
             ));
         }
-        match self.restart_rounds {
-            0 | 1 if self.replaced.is_empty() => sentences.extend(self.change.restarts()),
-            0 => {}
-            1 => {
-                order.retain(|pod| !self.replaced.contains(pod));
-                sentences.push(format!("These restart in place: {}", order.join(", ")));
-            }
-            rounds => sentences.push(format!(
-                "Members restart in {rounds} rounds, the first in this order: {}",
-                order.join(", ")
-            )),
-        }
         sentences
+    }
+
+    fn restarts_in_place(&self) -> Option<String> {
+        let all = self.change.order.join(", ");
+        let mut kept = self.change.order.clone();
+        kept.retain(|pod| !self.replaced.contains(pod));
+        let (replaces, is_ordered) =
+            (!self.replaced.is_empty(), self.order_rule.is_none());
+        Some(match self.restart_rounds {
+            0 if replaces => return None,
+            1 if replaces && kept.is_empty() => {
+                "A new member that joins with the old settings restarts once".to_owned()
+            }
+            1 if replaces => format!("These restart in place: {}", kept.join(", ")),
+            0 | 1 if is_ordered => return self.change.restarts(),
+            0 | 1 => format!("Members restart one at a time: {all}"),
+            rounds if is_ordered => {
+                format!(
+                    "Members restart in {rounds} rounds, the first in this order: {all}"
+                )
+            }
+            rounds => format!("Members restart in {rounds} rounds: {all}"),
+        })
     }
 }
 

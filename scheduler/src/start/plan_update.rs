@@ -195,7 +195,10 @@ fn told_live(preview: &ChangePreview) -> String {
     if change.changes.is_empty() {
         text.push_str("Nothing would change.\n");
     }
-    if preview.restart_rounds > 1 || !preview.replaced.is_empty() {
+    if preview.restart_rounds > 1
+        || !preview.replaced.is_empty()
+        || preview.order_rule.is_some()
+    {
         let _ = writeln!(text, "{}", preview.member_changes().join("\n"));
     } else if change.restarts_members {
         let order = change.order.join(", ");

@@ -318,6 +318,23 @@ mod tests {
     }
 
     #[test]
+    fn an_order_that_is_not_known_is_shown_as_its_rule() {
+        let mut preview = ChangePreview::from(change(true, &[("node.count", 1, 3)]));
+        preview.added = vec!["etcd-1".into(), "etcd-2".into()];
+        preview.restart_rounds = 3;
+        preview.order_rule = Some("the leader last".into());
+        let text = told(&preview, "", Paint::Plain);
+        for expected in [
+            "Members join first: etcd-1, etcd-2\n",
+            "Members restart in 3 rounds: etcd-",
+            "decided at each step: the leader last\n",
+        ] {
+            assert!(text.contains(expected), "{text}");
+        }
+        assert!(!text.contains("in this order"), "{text}");
+    }
+
+    #[test]
     fn previous_options_are_sent_as_a_file() {
         let mut changes =
             change(true, &[("node.mem", 2, 1), ("etcd.quota", 4, 3)]).changes;

@@ -4,6 +4,7 @@ use etcd_launch::PodIndex;
 
 use crate::changes::update;
 use crate::model::Model;
+pub use crate::places::placing::fit::{AgentTotals, Misfit};
 
 /// What happens to one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,20 +57,99 @@ impl Prerequisite {
     }
 }
 
+/// Whether clients go unserved during a rollout in which nothing fails.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outage {
+    /// A quorum serves throughout.
+    #[default]
+    None,
+    /// The member that stays may restart before or after the others have left.
+    Possible,
+    /// The only member restarts.
+    Certain,
+}
+
 /// The work that a model's target leaves to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rollout {
-    /// The members that restart or are replaced, by pod.
+    /// The members that restart or are replaced, including added ones. They are sorted by
+    /// [`Circumstances::restart_order`], and then by pod.
     pub members: Vec<MemberChange>,
     /// In the order in which they arise.
     pub prerequisites: Vec<Prerequisite>,
     /// The ports of the target that are missing in the resources of every known agent.
     pub missing_ports: Vec<u16>,
+    /// The pods that have no voter yet. They get one before a healthy member restarts.
+    pub added: Vec<PodIndex>,
+    /// The pods that leave the cluster, the highest first.
+    pub removed: Vec<PodIndex>,
+    /// The pods whose member is about to be removed. Whether the change comes in time to keep it is not known, so each
+    /// may or may not get a new member.
+    pub undecided: Vec<PodIndex>,
+    /// Whether the first round takes the order of `members`, as long as their health and the leader stay. Otherwise only
+    /// [`ORDER_RULE`] is known.
+    pub is_order_known: bool,
+    /// Whether clients go unserved.
+    pub outage: Outage,
+    /// Why the agents cannot hold the members. The other fields say what happens once they can.
+    pub misfits: Vec<Misfit>,
 }
 
-/// Needs only the target, the persisted state and the members' agents, so it also works without a running scheduler.
+impl Rollout {
+    /// The most restarts in place of one member.
+    #[must_use]
+    pub fn restart_rounds(&self) -> usize {
+        let restarts = self.members.iter().map(|member| member.restarts);
+        restarts.max().unwrap_or(0)
+    }
+}
+
+/// How the next member is chosen, for operators.
+pub const ORDER_RULE: &str =
+    "members that are down first, then followers, and the leader last";
+
+/// What a running scheduler knows besides the target, the persisted state and the list of agents.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Circumstances {
+    /// The number of members in the target that is being replaced.
+    pub previous_members: u16,
+    /// The result of [`restart_order`](crate::restart_order) for the model that has the members' probes.
+    pub restart_order: Vec<PodIndex>,
+    /// The total resources of the agents.
+    pub totals: AgentTotals,
+}
+
+impl Circumstances {
+    /// Those of the running scheduler's model, before it gets the new target.
+    #[must_use]
+    pub fn new(
+        previous_members: u16,
+        restart_order: Vec<PodIndex>,
+        totals: AgentTotals,
+    ) -> Self {
+        Circumstances {
+            previous_members,
+            restart_order,
+            totals,
+        }
+    }
+}
+
+/// What the rollout of the model's target will do if nothing fails.
+#[must_use]
+pub fn preview(model: &Model, circumstances: &Circumstances) -> Rollout {
+    update::preview::dry_run(model, circumstances)
+}
+
+/// A [`preview`] without a running scheduler. It needs only the target and the persisted state, and has the members by pod.
 #[must_use]
 pub fn predict(model: &Model) -> Rollout {
-    update::preview::dry_run(model)
+    let unknown = Circumstances::new(u16::MAX, Vec::new(), AgentTotals::new());
+    Rollout {
+        is_order_known: false,
+        ..preview(model, &unknown)
+    }
 }

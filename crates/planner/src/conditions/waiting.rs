@@ -10,6 +10,7 @@ use crate::changes::{pause, rotate_ca, switch_tls, update};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::record::{NewPlace, Seat};
+use crate::places::placing::fit;
 use crate::places::{earlier_service, lent_memory};
 use crate::view::plans::PlanView;
 use crate::words::WaitingReason;
@@ -196,7 +197,12 @@ pub(super) fn with_remedies(
             let cancel =
                 is_updating.then(|| cancel.only_if(Precondition::NothingElseHelps));
             let add = (condition.code == Code::CannotBePlaced).then(|| {
-                Remedy::new("Add an agent, or bring one back", [Action::AddAgent])
+                let text = if fit::has_agent_for_each_member(model) {
+                    fit::WIDEN_CONSTRAINT
+                } else {
+                    "Add an agent, or bring one back"
+                };
+                Remedy::new(text, [Action::AddAgent])
             });
             [offers()].into_iter().chain(add).chain(cancel).collect()
         }

@@ -7,6 +7,7 @@
 
 mod choice;
 mod elsewhere;
+pub(crate) mod fit;
 mod old_place;
 
 mod refusing;

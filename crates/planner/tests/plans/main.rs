@@ -51,6 +51,7 @@ mod told_wrongly;
 mod trying;
 mod unfinished_updates;
 mod uninstalling;
+mod update_previews;
 mod verdict;
 mod verifying;
 mod witnesses;

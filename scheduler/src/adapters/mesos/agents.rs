@@ -6,8 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_planner::changes::rollout::AgentTotals;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::MesosLink;
+use etcd_planner::offer::AgentFacts;
 use etcd_planner::{Event, WaitingReason};
 use mesos_v1::master::response::GetAgents;
 use mesos_v1::{OperatorClient, OperatorError};
@@ -49,8 +51,17 @@ const RENEWED_WITHIN: Duration = Duration::from_secs(2);
 
 /// How old the event loop's list of agents is. An operator may add or deactivate an agent, and at
 /// once type a command that must know of it.
+///
+/// It also has the list itself, which is too long to be copied into the published state at every turn.
 #[derive(Clone, Debug, Default)]
-pub struct ListAge(watch::Sender<Age>);
+pub struct ListAge(watch::Sender<Age>, watch::Sender<Option<Arc<AgentList>>>);
+
+/// All agents in an answer of the master.
+#[derive(Debug)]
+pub(crate) struct AgentList {
+    pub(crate) agents: Vec<AgentFacts>,
+    pub(crate) totals: AgentTotals,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Age {
@@ -64,6 +75,15 @@ enum Age {
 }
 
 impl ListAge {
+    /// The last list. `None` until the master has answered.
+    pub(crate) fn latest(&self) -> Option<Arc<AgentList>> {
+        self.1.borrow().clone()
+    }
+
+    pub(crate) fn set_latest(&self, list: AgentList) {
+        self.1.send_replace(Some(Arc::new(list)));
+    }
+
     /// Has the master asked if the list is old, and waits until the event loop has the answer.
     pub async fn renew(&self) {
         let mut age = self.0.subscribe();
@@ -121,6 +141,10 @@ pub(crate) async fn watch_agents(
                 if std::mem::take(&mut silent) {
                     info!("the Mesos master lists its agents again");
                 }
+                age.set_latest(AgentList {
+                    agents: agents.clone(),
+                    totals: agents::totals(&answer),
+                });
                 let due = Due::after(agents.len());
                 let sent = clock::now();
                 if results.send(Event::Agents(agents)).await.is_err() {
@@ -291,7 +315,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_one_command_waits_for_a_master_that_hangs() {
-        let age = ListAge(watch::Sender::new(Age::Old));
+        let age = ListAge(watch::Sender::new(Age::Old), watch::Sender::default());
         timeout(LONG, age.renew())
             .await
             .expect("it waits without end");

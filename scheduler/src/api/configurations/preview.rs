@@ -2,10 +2,14 @@
 
 use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
 use etcd_config::{Change, ChangeClass, Options};
-use etcd_planner::changes::rollout::{self, MemberChange, Prerequisite, Rollout};
+use etcd_launch::PodIndex;
+use etcd_planner::changes::rollout::{
+    self, AgentTotals, Circumstances, MemberChange, Prerequisite, Rollout,
+};
 use etcd_planner::{Model, Target};
 
 use super::changing::option_change;
+use crate::adapters::mesos::agents::AgentList;
 use crate::api::ApiState;
 use crate::api::conditions::{STORE_NOT_IN_FILE, role};
 use crate::controllers::options::client_impact;
@@ -21,20 +25,16 @@ pub(super) async fn build(
 ) -> ChangePreview {
     let (changes, target) = (&proposal.changes, &proposal.wanted.target);
     let is_on_dcos = state.started.marathon.app.is_some();
-    let rollout = predict(published, proposal, is_on_dcos);
+    let agents = state.agent_list.latest();
+    let rollout = predict(published, agents.as_deref(), proposal, is_on_dcos);
     let pods = |is_listed: fn(&MemberChange) -> bool| {
         let members = rollout.members.iter().filter(|member| is_listed(member));
         members.map(|member| member.pod.to_string()).collect()
     };
     let mut warnings: Vec<String> =
         proposal.warnings.iter().map(ToString::to_string).collect();
-    warnings.extend(without_place(published, target));
+    warnings.extend(rollout.misfits.iter().map(|misfit| misfit.describe(target)));
     warnings.extend(repeated_update(published, &rollout));
-    for port in &rollout.missing_ports {
-        warnings.push(format!(
-            "port {port} is missing in the `--resources` of the members' agents. The update stops unless an agent offers it"
-        ));
-    }
     warnings.extend(backup_warnings(state, options, target).await);
     if is_on_dcos {
         warnings.extend(store_owner_warning(changes, options));
@@ -60,12 +60,14 @@ pub(super) async fn build(
     });
     preview.restarts_scheduler = is_on_dcos && !changes.is_empty();
     preview.replaced = pods(|member| member.is_replaced);
-    preview.restart_rounds = rollout
-        .members
-        .iter()
-        .map(|member| member.restarts)
-        .max()
-        .unwrap_or(0);
+    preview.restart_rounds = rollout.restart_rounds();
+    let names = |pods: &[PodIndex]| pods.iter().map(ToString::to_string).collect();
+    preview.added = names(&rollout.added);
+    preview.removed = names(&rollout.removed);
+    preview.undecided = names(&rollout.undecided);
+    if !rollout.is_order_known && rollout.members.len() > 1 {
+        preview.order_rule = Some(rollout::ORDER_RULE.to_owned());
+    }
     preview.waits_for = waits(published, &rollout);
     preview
         .waits_for
@@ -73,9 +75,10 @@ pub(super) async fn build(
     preview
 }
 
-/// The planner's prediction, with the members in the order of their restarts.
+/// Asks the planner, with a model that has the proposed target.
 fn predict(
     published: &Published,
+    agents: Option<&AgentList>,
     proposal: &Proposal,
     restarts_scheduler: bool,
 ) -> Rollout {
@@ -90,13 +93,20 @@ fn predict(
         }
     }
     let mut model = Model::new(proposal.wanted.id(), target.clone(), record);
-    model.observed.agents.clone_from(&published.agents);
-    let mut rollout = rollout::predict(&model);
-    let order = &published.restart_order;
-    rollout
-        .members
-        .sort_by_key(|member| order.iter().position(|pod| *pod == member.pod));
-    rollout
+    // The session has the masters' region.
+    model.observed.mesos = published.mesos.clone();
+    let mut totals = AgentTotals::new();
+    if let Some(list) = agents {
+        let by_id = list
+            .agents
+            .iter()
+            .map(|agent| (agent.id.clone(), agent.clone()));
+        model.observed.agents = Some(by_id.collect());
+        totals.clone_from(&list.totals);
+    }
+    let order = published.restart_order.clone();
+    let circumstances = Circumstances::new(published.target.members, order, totals);
+    rollout::preview(&model, &circumstances)
 }
 
 /// The option table has the usual effect of an option. The members decide the actual one.
@@ -113,7 +123,8 @@ fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
 }
 
 fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
-    let changes_members = *rollout != Rollout::default();
+    let changes_members =
+        !rollout.members.is_empty() || !rollout.prerequisites.is_empty();
     let seats = published.record.seats.iter();
     let unhealthy =
         seats.filter(|(pod, _)| changes_members && !published.healthy.contains(pod));
@@ -200,38 +211,10 @@ fn store_owner_warning(changes: &[Change], options: &Options) -> Option<String> 
     })
 }
 
-/// Tells of new pods that no agent can have. With other constraints, that is seen only later.
-fn without_place(published: &Published, wanted: &Target) -> Option<String> {
-    let present = &published.target;
-    let is_as_before = wanted.placement == present.placement;
-    let room = published.room.filter(|_| is_as_before)?;
-    let count = usize::from(wanted.members);
-    (wanted.members > present.members && count > room).then(|| {
-        format!(
-            "node.count: {} of {count} pods cannot be placed. The agents have capacity for {room} \
-             members. Add agents, or change node.placement_constraint",
-            count - room
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::samples;
-
-    #[test]
-    fn growth_without_agents_is_told() {
-        let mut published = samples::published(&samples::healthy_model());
-        let mut wanted = published.target.clone();
-        wanted.members = 5;
-        assert_eq!(without_place(&published, &wanted), None, "nothing is known");
-        published.room = Some(3);
-        let said = without_place(&published, &wanted).unwrap();
-        assert!(said.contains("2 of 5 pods cannot be placed"), "{said}");
-        published.room = Some(5);
-        assert_eq!(without_place(&published, &wanted), None);
-    }
 
     #[test]
     fn another_user_must_be_able_to_write_a_directory_store() {

@@ -2,7 +2,7 @@
 
 use etcd_config::{Change, Value};
 use etcd_launch::PodIndex;
-use etcd_planner::changes::rollout::Rollout;
+use etcd_planner::changes::rollout::{Outage, Rollout};
 
 use crate::adapters::members::client::Client;
 use crate::state::published::Published;
@@ -42,11 +42,11 @@ pub(crate) async fn of(
             "These addresses may go away: {retired}. {UPDATE_LISTS}"
         ));
     }
-    impact.extend(of_stops(rollout, published.target.members));
+    impact.extend(of_stops(rollout));
     impact
 }
 
-fn of_stops(rollout: &Rollout, members: u16) -> Option<String> {
+fn of_stops(rollout: &Rollout) -> Option<String> {
     let stops = rollout
         .members
         .iter()
@@ -55,9 +55,12 @@ fn of_stops(rollout: &Rollout, members: u16) -> Option<String> {
         1 => "once".to_owned(),
         count => format!("up to {count} times"),
     };
-    Some(match rollout.members[..] {
-        [only] if members == 1 && only.restarts > 0 => format!(
+    Some(match rollout.outage {
+        Outage::Certain => format!(
             "The only member restarts {times}, so clients are not served for some seconds."
+        ),
+        Outage::Possible => format!(
+            "The member that stays restarts {times}. If it is alone by then, clients are not served for some seconds."
         ),
         _ => format!(
             "Connections to each member close {times}. Clients must retry on another member."
@@ -86,7 +89,12 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
     Some(match (change.option, &change.from, &change.to) {
         ("etcd.tls_enabled", _, Switch(true)) => "Clients need https and the output of `tls authority`; most need a restart for it. http works \
             until you run `plan resume switch-tls`.".to_owned(),
-        ("etcd.tls_enabled", ..) => "Clients need http. https works until you run `plan resume switch-tls`.".to_owned(),
+        ("etcd.tls_enabled", ..) => "Access opens: traffic is no longer encrypted. Clients need http. https works until you run \
+            `plan resume switch-tls`.".to_owned(),
+        ("etcd.auth_enabled", _, Switch(false)) => "Access opens: users and roles are no longer checked, so every client that connects can read \
+            and write all keys.".to_owned(),
+        ("etcd.client_cert_auth", _, Switch(false)) => "Access opens: clients no longer need a certificate, so everyone who reaches the client \
+            port can connect.".to_owned(),
         ("etcd.client_cert_auth", _, Switch(true)) => "Clients without a certificate are rejected. Run `tls issue` for each, and restart it with \
             the certificate first.".to_owned(),
         ("etcd.tls_certificate" | "etcd.tls_ca_certificate", ..) => "Clients must trust the CA of the new certificate. Most read their CA file only at their \
@@ -183,6 +191,34 @@ mod tests {
             .concat();
             assert!(impact.contains(expected), "{impact}");
             assert_eq!(impact.matches(":2379").count(), addresses, "{impact}");
+        }
+    }
+
+    #[test]
+    fn a_change_that_opens_access_says_so() {
+        let published = samples::published(&samples::healthy_model());
+        let open = samples::options();
+        for (option, expected) in [
+            ("auth_enabled", "can read and write all keys"),
+            ("client_cert_auth", "no longer need a certificate"),
+            ("tls_enabled", "no longer encrypted"),
+        ] {
+            let options = |is_on: bool| {
+                let file = serde_json::json!({"etcd": {option: is_on}}).to_string();
+                let given = GivenOptions::parse(file.as_bytes(), &Origin::Request);
+                given.unwrap().applied_to(&open)
+            };
+            let impact = |from, to| -> String {
+                let changes = etcd_config::changes(&options(from), &options(to));
+                let texts = changes.iter().map(|change| of_change(change, &published));
+                texts.flatten().collect()
+            };
+            let opening = impact(true, false);
+            assert!(
+                opening.starts_with("Access opens") && opening.contains(expected),
+                "{opening}"
+            );
+            assert!(!impact(false, true).contains("Access opens"), "{option}");
         }
     }
 

@@ -1,70 +1,54 @@
 //! A dry run of the plans `update` and `switch-tls` on a copy of the persisted state, in which every step succeeds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::PodIndex;
+use etcd_launch::{MemberId, PodIndex};
 
 use super::state::{self, Input};
 use super::{Method, method};
-use crate::changes;
 use crate::changes::lifecycle::transition;
-use crate::changes::rollout::{MemberChange, Prerequisite, Rollout};
+use crate::changes::rollout::{
+    Circumstances, MemberChange, Misfit, Outage, Prerequisite, Rollout,
+};
+use crate::changes::{self, decommission};
 use crate::health::assess;
 use crate::members::recipe;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::record::Seat;
-use crate::places::offers_refused;
-use crate::words::PortCause;
+use crate::model::record::{Enrolled, Membership, Seat, Wish};
+use crate::model::target::Recipe;
+use crate::places::placing::fit;
 
 /// No member needs more steps in one plan.
 const MAX_STEPS_PER_MEMBER: usize = 8;
 
-struct DryRun {
+struct DryRun<'a> {
     model: Model,
+    circumstances: &'a Circumstances,
     members: BTreeMap<PodIndex, MemberChange>,
+    added: Vec<PodIndex>,
     prerequisites: Vec<Prerequisite>,
+    misfits: Vec<Misfit>,
+    /// How many pods were due at the first step.
+    first_round: Option<usize>,
 }
 
-pub(crate) fn dry_run(model: &Model) -> Rollout {
-    let mut run = DryRun::new(model);
+pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
+    let mut run = DryRun::new(model, circumstances);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     // TLS is switched only in a cluster that has formed.
     if transition::apply(&mut run.model.record, transition::Input::Quorum) {
         run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     }
     run.complete(PlanName::SwitchTls, Prerequisite::ClientApproval);
-    run.prerequisites
-        .sort_by_key(|prerequisite| *prerequisite as u8);
-    run.prerequisites.dedup();
-    Rollout {
-        members: run.members.into_values().collect(),
-        prerequisites: run.prerequisites,
-        missing_ports: missing_ports(model),
-    }
+    run.finish(model)
 }
 
-fn missing_ports(model: &Model) -> Vec<u16> {
-    let Some(agents) = &model.observed.agents else {
-        return Vec::new();
-    };
-    if agents.is_empty() || !model.target.reserves_ports() {
-        return Vec::new();
-    }
-    let is_missing = |port, agent| {
-        offers_refused::why_no_port(model, &model.record, agent, port)
-            == Some(PortCause::NotThere)
-    };
-    let mut ports = model.target.needs.ports();
-    ports.retain(|port| agents.keys().all(|agent| is_missing(*port, agent)));
-    ports
-}
-
-/// A successor that the target does not accept gives way to its old member.
+/// A successor that the target does not accept gives way to its old member, unless that has left.
 fn staying_slot(model: &Model, pod: PodIndex) -> Option<&Seat> {
     let seat = model.record.seats.get(pod)?;
     match model.record.seats.get(pod.leaving()) {
-        Some(old) if !has_suitable_placement(model, seat) => Some(old),
+        Some(old) if old.votes() && !has_suitable_placement(model, seat) => Some(old),
         _ => Some(seat),
     }
 }
@@ -75,34 +59,111 @@ fn has_suitable_placement(model: &Model, seat: &Seat) -> bool {
         .is_some_and(|placement| model.suits_place(placement))
 }
 
-impl DryRun {
-    /// Keeps the voters that stay, and takes their steps in progress as finished.
-    fn new(original: &Model) -> Self {
+/// The wanted pods whose voter may be removed at any moment, for a replacement or for the scale-in of the last target.
+fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<PodIndex> {
+    let mut pods = BTreeSet::new();
+    let voters = || model.record.seats.values().filter(|seat| seat.votes());
+    let replaced =
+        voters().filter(|seat| seat.is_to_be_replaced() || seat.duty.has_successor());
+    pods.extend(replaced.map(|seat| seat.pod));
+    // A scale-in removes the highest pod first.
+    let highest = voters().map(|seat| seat.pod).max();
+    pods.extend(highest.filter(|pod| pod.0 >= circumstances.previous_members));
+    pods.into_iter()
+        .filter(|pod| model.target.wants(*pod))
+        .collect()
+}
+
+impl<'a> DryRun<'a> {
+    /// Begins where the rollout does: the steps in progress have finished, and every wanted pod has a voter.
+    fn new(original: &Model, circumstances: &'a Circumstances) -> Self {
         let (record, target) = (&original.record, &original.target);
         let mut run = DryRun {
             model: original.clone(),
+            circumstances,
             members: BTreeMap::new(),
+            added: Vec::new(),
             prerequisites: Vec::new(),
+            misfits: fit::misfits(original, &circumstances.totals),
+            first_round: None,
         };
         run.model.record.seats = Default::default();
+        let mut joining = Vec::new();
         for pod in (0..target.members).map(PodIndex) {
             match staying_slot(original, pod).filter(|seat| seat.launch.is_some()) {
-                Some(seat) if seat.votes() => {
-                    let mut seat = seat.clone();
-                    state::apply(&mut seat, &original.target_id, Input::Finish);
-                    run.model.record.seats.insert(pod, seat);
-                }
+                Some(seat) if seat.votes() => run.keep(seat),
                 Some(seat) if !has_suitable_placement(original, seat) => {
-                    run.count(pod, Method::Move)
+                    run.count(pod, Method::Move);
+                    joining.push((pod, None));
                 }
-                Some(_) => {}
-                None => run.prerequisites.push(Prerequisite::NewMembers),
+                Some(seat) => {
+                    run.added.push(pod);
+                    joining.push((
+                        pod,
+                        Some(seat).filter(|seat| seat.membership.is_learner()),
+                    ));
+                }
+                None => {
+                    run.prerequisites.push(Prerequisite::NewMembers);
+                    run.added.push(pod);
+                    joining.push((pod, None));
+                }
             }
         }
-        if record.cluster.is_formed() && !recipe::has_begun(record, &target.program) {
-            run.prerequisites.push(Prerequisite::Backup);
+        if record.cluster.is_formed() {
+            for (pod, learner) in joining {
+                run.join(pod, learner);
+            }
+            if !recipe::has_begun(record, &target.program) {
+                run.prerequisites.push(Prerequisite::Backup);
+            }
+        } else {
+            // Initial members do not join.
+            run.added.clear();
         }
         run
+    }
+
+    /// Copies what the plans read of a voter. A replacement that has begun is not part of that.
+    fn keep(&mut self, seat: &Seat) {
+        let mut copy = Seat {
+            wish: seat.wish.clone(),
+            placement: seat.placement.clone(),
+            membership: seat.membership.clone(),
+            launch: seat.launch.clone(),
+            ..Seat::default()
+        };
+        state::apply(&mut copy, &self.model.target_id, Input::Finish);
+        self.model.record.seats.insert(seat.pod, copy);
+    }
+
+    /// Gives a pod a voter: its `learner`, or a new member.
+    fn join(&mut self, pod: PodIndex, learner: Option<&Seat>) {
+        // The plans only ask whether a member votes and has been launched, and never for its identity.
+        let mut seats = self.model.record.seats.values();
+        let mut seat = learner.cloned().unwrap_or_else(|| Seat {
+            pod,
+            wish: Wish {
+                recipe: Some(self.recipe_of_new_member(pod)),
+                ..Wish::default()
+            },
+            launch: seats.find_map(|seat| seat.launch.clone()),
+            ..Seat::default()
+        });
+        seat.membership = Membership::Voter(Enrolled {
+            member_id: MemberId(0),
+            peer_url: String::new(),
+            launched: true,
+            started: true,
+        });
+        self.keep(&seat);
+    }
+
+    /// It can lack the target's etcd and TLS, so that the new member restarts too.
+    fn recipe_of_new_member(&self, pod: PodIndex) -> Recipe {
+        let record = &self.model.record;
+        let wanted = recipe::recipe_of_new_members(&self.model, record);
+        recipe::not_older_than_others(record, pod, wanted)
     }
 
     /// Takes steps until the plan has none left, and gives it the `approval` that it may ask for.
@@ -117,12 +178,20 @@ impl DryRun {
                 procedure.approve(&mut self.model);
             }
             let (model, record) = (&self.model, &self.model.record);
-            let is_due = |seat: &&Seat| procedure.is_due(model, record, seat);
-            let Some(mut seat) = record.seats.values().find(is_due).cloned() else {
+            let mut due: Vec<&Seat> = record.seats.values().collect();
+            due.retain(|seat| procedure.is_due(model, record, seat));
+            let Some(next) = due.iter().min_by_key(|seat| self.rank(seat.pod)) else {
                 return;
             };
-            let method = method(model, &seat).unwrap_or(Method::Restart);
-            seat.wish.recipe = procedure.recipe(model, record, &seat);
+            let mut seat = Seat::clone(next);
+            self.first_round.get_or_insert(due.len());
+
+            let method = self.choose_method(&seat);
+            let (model, record) = (&self.model, &self.model.record);
+            seat.wish.recipe = match method {
+                Method::Move => Some(self.recipe_of_new_member(seat.pod)),
+                Method::Restart | Method::Grow => procedure.recipe(model, record, &seat),
+            };
             if record.cluster.is_formed() {
                 // The reservation is as the target needs it from now on, so nothing is left to compare.
                 seat.placement = None;
@@ -130,6 +199,35 @@ impl DryRun {
             self.count(seat.pod, method);
             self.model.record.seats.insert(seat.pod, seat);
         }
+    }
+
+    /// Pods without a member come last.
+    fn rank(&self, pod: PodIndex) -> usize {
+        let order = &self.circumstances.restart_order;
+        let position = order.iter().position(|other| *other == pod);
+        position.unwrap_or(order.len())
+    }
+
+    /// A member that cannot grow on its agent moves if the target allows it. Otherwise it is a misfit.
+    fn choose_method(&mut self, seat: &Seat) -> Method {
+        let method = method(&self.model, seat).unwrap_or(Method::Restart);
+        let (Method::Grow, Some(placement)) = (method, &seat.placement) else {
+            return method;
+        };
+        let totals = &self.circumstances.totals;
+        let Some(misfit) = fit::on_own_agent(&self.model, totals, seat.pod, placement)
+        else {
+            return method;
+        };
+        if self.model.target.move_on_resize {
+            return Method::Move;
+        }
+        let is_about_all =
+            |known: &Misfit| matches!(known, Misfit::AgentsTooSmall { .. });
+        if !self.misfits.iter().any(is_about_all) {
+            self.misfits.push(misfit);
+        }
+        method
     }
 
     fn count(&mut self, pod: PodIndex, method: Method) {
@@ -149,6 +247,53 @@ impl DryRun {
                 member.is_replaced = true;
                 self.prerequisites.push(Prerequisite::Volumes);
             }
+        }
+    }
+
+    fn finish(mut self, original: &Model) -> Rollout {
+        let (record, target) = (&original.record, &original.target);
+        self.prerequisites
+            .sort_by_key(|prerequisite| *prerequisite as u8);
+        self.prerequisites.dedup();
+        let mut members: Vec<MemberChange> = self.members.values().copied().collect();
+        members.sort_by_key(|member| self.rank(member.pod));
+        let mut removed = decommission::surplus(record, target);
+        removed.retain(|pod| record.seats[*pod].votes());
+        let mut removed: Vec<PodIndex> =
+            removed.iter().map(|pod| pod.successor()).collect();
+        removed.sort_by(|one, other| other.cmp(one));
+        removed.dedup();
+        let undecided = undecided_pods(original, self.circumstances);
+
+        let changes_membership =
+            !self.added.is_empty() || !removed.is_empty() || !undecided.is_empty();
+        let has_step_in_progress = record
+            .seats
+            .values()
+            .any(|seat| seat.wish.updating.is_some());
+        let depends_on_offers = self.prerequisites.contains(&Prerequisite::Resources);
+        // If some members are ahead of others, the last update may be moving the leadership.
+        let begins_with_all = self.first_round == Some(usize::from(target.members));
+        let is_order_known = begins_with_all
+            && !(changes_membership || has_step_in_progress || depends_on_offers);
+
+        let restarts_sole_member =
+            target.members == 1 && members.iter().any(|member| member.restarts > 0);
+        let outage = match (restarts_sole_member, changes_membership) {
+            (false, _) => Outage::None,
+            (true, true) => Outage::Possible,
+            (true, false) => Outage::Certain,
+        };
+        Rollout {
+            members,
+            prerequisites: self.prerequisites,
+            missing_ports: fit::missing_ports(original),
+            added: self.added,
+            removed,
+            undecided,
+            is_order_known,
+            outage,
+            misfits: self.misfits,
         }
     }
 }

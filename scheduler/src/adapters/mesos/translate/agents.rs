@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use etcd_planner::Timestamp;
+use etcd_planner::changes::rollout::AgentTotals;
 use etcd_planner::offer::{
     AgentFacts, AgentId, Attributes, Domain, Hostname, ReservedFor, ReservedPorts,
 };
@@ -29,6 +30,20 @@ pub fn agents(answer: &master::response::GetAgents, service: &str) -> Vec<AgentF
     let expected = answer.recovered_agents.iter();
     let expected = expected.filter_map(facts);
     present.chain(expected).collect()
+}
+
+/// The total resources of the agents for which the answer has amounts. The master's page `/slaves` has none.
+pub(crate) fn totals(answer: &master::response::GetAgents) -> AgentTotals {
+    let mut totals = AgentTotals::new();
+    for agent in &answer.agents {
+        let total = offers::total(&agent.total_resources);
+        if let Some(id) = &agent.agent_info.id
+            && total.mem.0 > 0
+        {
+            totals.insert(AgentId(id.value.clone()), total);
+        }
+    }
+    totals
 }
 
 /// `10.0.0.3:5051` of `slave(1)@10.0.0.3:5051`.
@@ -211,6 +226,50 @@ mod tests {
         check(&[set], &["x", "y"]);
         let twice = ["2", "1"].map(|value| resources::text_attribute("a", value));
         check(&twice, &["1", "2"]);
+    }
+
+    #[test]
+    fn totals_include_reserved_resources_and_volumes() {
+        let scalar = |name: &str, value: f64| v1::Resource {
+            name: name.into(),
+            scalar: Some(v1::value::Scalar { value }),
+            ..Default::default()
+        };
+        let reserved = v1::Resource {
+            reservations: vec![v1::resource::ReservationInfo::default()],
+            ..scalar("mem", 1024.0)
+        };
+        let volume = v1::Resource {
+            disk: Some(v1::resource::DiskInfo {
+                persistence: Some(v1::resource::disk_info::Persistence::default()),
+                ..Default::default()
+            }),
+            ..scalar("disk", 500.0)
+        };
+        let agent = |id: &str, total_resources| master::response::get_agents::Agent {
+            agent_info: v1::AgentInfo {
+                id: Some(v1::AgentId { value: id.into() }),
+                ..Default::default()
+            },
+            total_resources,
+            ..Default::default()
+        };
+        let resources = vec![
+            scalar("cpus", 2.0),
+            scalar("mem", 3072.0),
+            reserved,
+            scalar("disk", 100.0),
+            volume,
+        ];
+        let answer = master::response::GetAgents {
+            agents: vec![agent("known", resources), agent("unknown", Vec::new())],
+            recovered_agents: Vec::new(),
+        };
+        let found: Vec<String> = totals(&answer)
+            .iter()
+            .map(|(id, total)| format!("{id}: {total}"))
+            .collect();
+        assert_eq!(found, ["known: 2 cpus, 4096 MB of memory, 600 MB of disk"]);
     }
 
     #[test]

@@ -255,6 +255,18 @@ pub(super) fn persistent_volume(
     Some((VolumeId(persistence.id.clone()), megabytes(resource)))
 }
 
+/// The CPUs, memory and ROOT disk among an agent's resources, whoever has reserved them.
+pub(super) fn total(resources: &[v1::Resource]) -> Bundle {
+    let mut total = Bundle::default();
+    for resource in resources.iter().filter(|resource| is_usable(resource)) {
+        match persistent_volume(resource) {
+            Some((_, size)) if !has_source(resource) => total.disk.0 += size.0,
+            _ => add(&mut total, resource),
+        }
+    }
+    total
+}
+
 fn add(bundle: &mut Bundle, resource: &v1::Resource) {
     match resource.name.as_str() {
         "cpus" => bundle.cpus.0 += milli_cpus(resource).0,

@@ -4,7 +4,7 @@ use etcd_config::{Change, ChangeClass, OptionRow, find_option};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::rollout;
 use etcd_planner::programs::Programs;
-use etcd_planner::record::TargetId;
+use etcd_planner::record::{Seat, TargetId};
 use etcd_planner::{Model, Record, Target, restart_order};
 
 use super::{Found, NotProposed, Started, options_of};
@@ -78,9 +78,15 @@ pub fn affected(
     // Under another ID, since a new target is tried again where the last one has failed.
     let model = Model::new(TargetId(String::new()), target, record);
     let members = rollout::predict(&model).members;
-    let order = restart_order(&model).into_iter();
-    order
-        .filter(|pod| members.iter().any(|member| member.pod == *pod))
-        .map(|pod| (pod, model.record.seats[pod].runs()))
-        .collect()
+    let mut pods: Vec<PodIndex> = members.iter().map(|member| member.pod).collect();
+    let order = restart_order(&model);
+    // Added pods have no slot yet, and come last.
+    pods.sort_by_key(|pod| {
+        order
+            .iter()
+            .position(|other| other == pod)
+            .unwrap_or(order.len())
+    });
+    let runs = |pod| model.record.seats.get(pod).is_some_and(Seat::runs);
+    pods.into_iter().map(|pod| (pod, runs(pod))).collect()
 }
