@@ -738,6 +738,21 @@ fn each_option_is_rolled_out_or_back() {
 }
 
 #[test]
+fn each_update_does_what_its_preview_says() {
+    check_seeds(
+        "each_update_does_what_its_preview_says",
+        seeds(100),
+        |seed| {
+            let case = world::update_previews::Case::of(seed);
+            let service = service(case.members, case.spare_agents);
+            explained(seed, World::new(seed, service, Faults::NONE), |world| {
+                world.compare_previews(&case).map(|()| Ending::Well)
+            })
+        },
+    );
+}
+
+#[test]
 fn each_pair_of_changes_ends() {
     check_seeds("each_pair_of_changes_ends", seeds(300), |seed| {
         let changes = [by_seed(seed, &Change::ALL), by_seed(seed / 5, &Change::ALL)];

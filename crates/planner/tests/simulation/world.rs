@@ -73,6 +73,8 @@ mod sources;
 mod status;
 mod symptoms;
 mod task_list;
+pub(crate) mod update_previews;
+mod update_table;
 mod updates;
 mod wishes;
 mod year;

@@ -158,6 +158,56 @@ async fn another_etcd() {
 }
 
 #[tokio::test]
+async fn options_that_fit_no_agent_get_a_warning() {
+    let mut installation = Installation::deploy(Platform::Mesos, "").await;
+    for (line, expected) in [
+        ("node.mem=1500", None),
+        ("node.mem=100000", Some("no agent has the resources")),
+        ("etcd.client_port=4000", Some("port 4000 not offered")),
+        ("node.count=7", Some("1 of 7 pods cannot be placed")),
+        (
+            "node.placement_constraint=hostname:LIKE:nosuchhost.*",
+            Some("allows 0 members on the 6 agents"),
+        ),
+    ] {
+        let mut warnings = installation.preview(line).await.unwrap().change.warnings;
+        warnings.retain(|warning| warning.contains("agent"));
+        assert_eq!(
+            warnings.len(),
+            usize::from(expected.is_some()),
+            "{line}: {warnings:?}"
+        );
+        assert!(
+            warnings.concat().contains(expected.unwrap_or_default()),
+            "{line}: {warnings:?}"
+        );
+    }
+    let applied = installation.put("node.mem=100000", false).await;
+    assert!(
+        applied.body.contains("no agent has the resources"),
+        "{}",
+        applied.body
+    );
+}
+
+#[tokio::test]
+async fn added_members_restart_for_tls_too() {
+    let mut installation = Installation::deploy(Platform::Mesos, "node.count=1").await;
+    let line = "node.count=3 etcd.tls_enabled=true";
+    let preview = installation.preview(line).await.unwrap();
+    assert_eq!(
+        preview.member_changes(),
+        [
+            "Members join first: etcd-1, etcd-2",
+            "Members restart in 3 rounds: etcd-0, etcd-1, etcd-2",
+            "The order is decided at each step: members that are down first, then followers, and the leader last"
+        ]
+    );
+    let impact = preview.change.client_impact.concat();
+    assert!(!impact.contains("not served"), "{impact}");
+}
+
+#[tokio::test]
 async fn the_advice_of_a_refusal_works() {
     for platform in Platform::ALL {
         let mut installation = Installation::deploy(platform, "").await;

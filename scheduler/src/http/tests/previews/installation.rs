@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use crate::adapters::artifacts::Artifacts;
+use crate::adapters::mesos::agents::AgentList;
 use crate::controllers::options::binaries;
 use crate::controllers::options::etcd_choice::Served;
 use crate::controllers::options::marathon::Marathon;
@@ -174,7 +175,7 @@ impl Installation {
         document
     }
 
-    async fn put(&mut self, line: &str, dry_run: bool) -> Answer {
+    pub(super) async fn put(&mut self, line: &str, dry_run: bool) -> Answer {
         let path = format!(
             "/v1/configurations/target?dry_run={dry_run}&replace={}",
             line.contains("--replace")
@@ -183,6 +184,9 @@ impl Installation {
         let (world, (sender, mut orders)) = (&mut self.world, mpsc::channel(1));
         self.service.state.commands = sender;
         let published = Published::of(&world.model, BTreeMap::new(), None, world.now);
+        let (agents, totals) = world.agents_with_totals();
+        let list = AgentList { agents, totals };
+        self.service.state.agent_list.set_latest(list);
         self.service._published.send_replace(Arc::new(published));
         let event_loop = async {
             while let Some(order) = orders.recv().await {

@@ -1,0 +1,361 @@
+//! Precedes an update or its cancel by a dry run, and compares each claim of that with what Mesos and etcd then see.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{Debug, Write};
+use std::mem::discriminant;
+
+use etcd_conditions::Code;
+use etcd_launch::{EtcdVersion, MemberId, PodIndex};
+use etcd_planner::changes::rollout::{
+    self, AgentTotals, Circumstances, Misfit, Outage, Prerequisite, Rollout,
+};
+use etcd_planner::offer::{AgentFacts, ReservedFor, TaskId};
+use etcd_planner::record::TargetId;
+use etcd_planner::{Event, Model, Target, restart_order};
+
+pub(crate) use super::update_table::Case;
+use super::update_table::STAGE_STRIDE;
+use super::{TaskPhase, World};
+
+const ENDS_WITHIN: u64 = 1_500;
+
+/// An update that fits on no agent has said so within this time.
+const STUCK_AFTER: u64 = 300;
+
+/// Longer than any pause between the steps of a rollout in a world that looks well.
+const QUIET_TICKS: u64 = 8;
+
+/// What has happened since a preview.
+#[derive(Debug, Default)]
+struct History {
+    has_ended: bool,
+    voters_before: BTreeMap<PodIndex, MemberId>,
+    voters_after: BTreeMap<PodIndex, MemberId>,
+    /// The pods of the new tasks, in the order of their first.
+    order: Vec<PodIndex>,
+    /// The members that got another task.
+    relaunched: BTreeSet<MemberId>,
+    /// The tasks of each member that were not stopping at the time of the preview.
+    tasks: BTreeMap<MemberId, BTreeSet<TaskId>>,
+    has_lacked_quorum: bool,
+    has_taken_backup: bool,
+}
+
+fn expect_equal<T: PartialEq + Debug>(
+    claim: &str,
+    previewed: T,
+    seen: T,
+) -> Result<(), String> {
+    if previewed == seen {
+        return Ok(());
+    }
+    Err(format!(
+        "{claim}: the preview had {previewed:?}, and it was {seen:?}"
+    ))
+}
+
+impl World {
+    /// The master's list as a preview gets it, which also has the ports that nobody has reserved.
+    pub(crate) fn agents_with_totals(&self) -> (Vec<AgentFacts>, AgentTotals) {
+        let (mut agents, mut totals) = (self.agent_facts(), AgentTotals::new());
+        for agent in &mut agents {
+            let total = self.total_on(self.agent_number(&agent.id).unwrap());
+            let unreserved = ReservedFor {
+                role: ReservedFor::EVERY_ROLE.to_owned(),
+                service: None,
+                id: None,
+            };
+            let ports = agent.reservations.entry(unreserved).or_default();
+            ports.all.clone_from(&total.ports);
+            totals.insert(agent.id.clone(), total);
+        }
+        (agents, totals)
+    }
+
+    pub(crate) fn compare_previews(&mut self, case: &Case) -> Result<(), String> {
+        // Earlier patch releases cannot be upgraded to 3.6.
+        self.model.target.program.version = Some(EtcdVersion::new(3, 5, 32));
+        self.roll_out()?;
+        let previous = self.model.target.clone();
+        let mut target = previous.clone();
+        case.apply_to(&mut target);
+        let Some(first_stage) = case.cancel_at else {
+            let result = self.compare_update(target, true);
+            return result.map_err(|error| format!("{}: {error}", case.name()));
+        };
+        for stage in (first_stage..).step_by(STAGE_STRIDE) {
+            self.submit(target.clone());
+            let has_ended = self.run_to_stage(stage)?;
+            self.compare_update(previous.clone(), has_ended)
+                .map_err(|error| {
+                    format!("cancel of {} at stage {stage}: {error}", case.name())
+                })?;
+            if has_ended {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// With a new scheduler as on DC/OS, or to the running one.
+    fn submit(&mut self, target: Target) {
+        if self.chance.once_in(2) {
+            return self.start_with(target);
+        }
+        let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
+        let target = Box::new(target);
+        self.model
+            .apply(Event::TargetChanged { id, target }, self.now);
+    }
+
+    /// Runs until the member slots have changed so many times. Returns whether the update has ended before.
+    fn run_to_stage(&mut self, stage: usize) -> Result<bool, String> {
+        let (mut reached, mut last) = (0, self.stage());
+        for _ in 0..ENDS_WITHIN {
+            self.step()?;
+            let current = self.stage();
+            reached += usize::from(current != last);
+            last = current;
+            if self.is_well() || reached >= stage {
+                return Ok(self.is_well());
+            }
+        }
+        Err(format!("the update does not end:\n{}", self.decide()))
+    }
+
+    /// The persisted progress of each member slot, without its times.
+    fn stage(&self) -> String {
+        let mut text = String::new();
+        for (name, seat) in self.stored.seats.iter() {
+            let placement = seat.placement.as_ref();
+            let launch = seat.launch.as_ref();
+            let progress = (
+                discriminant(&seat.duty),
+                discriminant(&seat.membership),
+                seat.generation,
+                seat.wish.updating.is_some(),
+                placement.map(|placement| discriminant(&placement.stage)),
+                placement.and_then(|placement| {
+                    Some(discriminant(&placement.resize.as_ref()?.stage))
+                }),
+                launch.map(|launch| (launch.stop_asked, launch.end.is_some())),
+            );
+            write!(text, "{name} {progress:?}").unwrap();
+        }
+        text
+    }
+
+    /// As the scheduler's API does it: on a model without the members' probes.
+    fn preview_of(&self, target: &Target) -> Rollout {
+        let id = TargetId("previewed".into());
+        let mut model = Model::new(id, target.clone(), self.model.record.clone());
+        let (agents, totals) = self.agents_with_totals();
+        let by_id = agents.into_iter().map(|agent| (agent.id.clone(), agent));
+        model.observed.agents = Some(by_id.collect());
+        let order = restart_order(&self.model);
+        let circumstances = Circumstances::new(self.model.target.members, order, totals);
+        rollout::preview(&model, &circumstances)
+    }
+
+    fn compare_update(&mut self, target: Target, is_at_rest: bool) -> Result<(), String> {
+        let preview = self.preview_of(&target);
+        self.note(|| format!("preview: {preview:?}"));
+        let has_misfit = !preview.misfits.is_empty();
+        self.submit(target);
+        let history =
+            self.record_history(if has_misfit { STUCK_AFTER } else { ENDS_WITHIN })?;
+        let mut result = self.compare_misfits(&preview, &history);
+        if history.has_ended {
+            result = result
+                .and_then(|()| compare_members(&preview, &history, is_at_rest))
+                .and_then(|()| self.compare_effects(&preview, &history, is_at_rest));
+        }
+        result.map_err(|error| format!("{error}\n{preview:?}\n{history:?}"))
+    }
+
+    /// While a pod has two voters, its old one counts.
+    fn voters_by_pod(&self) -> BTreeMap<PodIndex, MemberId> {
+        let seats = self.model.record.seats.values();
+        let voters = seats.filter(|seat| {
+            seat.membership.has_vote() && seat.membership.enrolled().is_some()
+        });
+        voters
+            .filter_map(|seat| Some((seat.pod, seat.membership.member_id()?)))
+            .collect()
+    }
+
+    fn has_serving_quorum(&self) -> bool {
+        let members = self.current_cluster().unwrap().members.values();
+        let voters = members.filter(|member| !member.is_learner).count();
+        self.serving_voters() > voters / 2
+    }
+
+    fn record_history(&mut self, ticks: u64) -> Result<History, String> {
+        let mut history = History {
+            voters_before: self.voters_by_pod(),
+            ..History::default()
+        };
+        let snapshot = self.stored.snapshot.clone();
+        let mut known_tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
+        let mut launched: BTreeSet<MemberId> =
+            history.voters_before.values().copied().collect();
+        for (id, task) in &self.tasks {
+            let member = task.spec.identity.member_id;
+            launched.insert(member);
+            if !matches!(task.phase, TaskPhase::Stopping(_)) {
+                history.tasks.entry(member).or_default().insert(id.clone());
+            }
+        }
+        // An outage that the last update has begun is not one of this update.
+        let mut has_served = false;
+        let mut quiet_ticks = 0;
+        for _ in 0..ticks {
+            self.step()?;
+            for (id, task) in &self.tasks {
+                let (pod, member) = (task.spec.pod, task.spec.identity.member_id);
+                if !known_tasks.insert(id.clone()) {
+                    continue;
+                }
+                history.tasks.entry(member).or_default().insert(id.clone());
+                if !launched.insert(member) {
+                    history.relaunched.insert(member);
+                }
+                if !history.order.contains(&pod) {
+                    history.order.push(pod);
+                }
+            }
+            history.has_lacked_quorum |= has_served && !self.has_serving_quorum();
+            has_served |= self.has_serving_quorum();
+            quiet_ticks = if self.is_well() { quiet_ticks + 1 } else { 0 };
+            if quiet_ticks > QUIET_TICKS {
+                history.has_ended = true;
+                break;
+            }
+        }
+        history.voters_after = self.voters_by_pod();
+        history.has_taken_backup = self.stored.snapshot != snapshot;
+        Ok(history)
+    }
+
+    /// An update ends unless the preview has warned, and `status` then confirms a warning about the constraint.
+    fn compare_misfits(
+        &mut self,
+        preview: &Rollout,
+        history: &History,
+    ) -> Result<(), String> {
+        let is_about_count =
+            |misfit: &Misfit| matches!(misfit, Misfit::TooFewAgents { .. });
+        let lacks_agents = preview.misfits.iter().any(is_about_count);
+        let lacks_resources = !preview.misfits.iter().all(is_about_count);
+        let conditions = self.conditions();
+        let is_reported = conditions
+            .iter()
+            .any(|condition| condition.code == Code::NoSpareAgent);
+        expect_equal("too few agents", lacks_agents, is_reported)?;
+        let is_stuck = lacks_resources || (lacks_agents && !preview.added.is_empty());
+        expect_equal("the update is stuck", is_stuck, !history.has_ended)
+    }
+
+    fn compare_effects(
+        &self,
+        preview: &Rollout,
+        history: &History,
+        is_at_rest: bool,
+    ) -> Result<(), String> {
+        // A member that is restarting already needs no second outage.
+        let may_be_spared = !is_at_rest && preview.outage == Outage::Certain;
+        if preview.outage != Outage::Possible && !may_be_spared {
+            expect_equal(
+                "outage",
+                preview.outage == Outage::Certain,
+                history.has_lacked_quorum,
+            )?;
+        }
+        let (overrides, target) = (&self.stored.overrides, Some(&self.model.target_id));
+        for (wait, has_happened) in [
+            (Prerequisite::Backup, history.has_taken_backup),
+            (
+                Prerequisite::CanaryApproval,
+                overrides.update_approved.as_ref() == target,
+            ),
+            (
+                Prerequisite::ClientApproval,
+                overrides.tls_approved.as_ref() == target,
+            ),
+        ] {
+            expect_equal(
+                wait.describe(),
+                preview.prerequisites.contains(&wait),
+                has_happened,
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn compare_members(
+    preview: &Rollout,
+    history: &History,
+    is_at_rest: bool,
+) -> Result<(), String> {
+    let (before, after) = (&history.voters_before, &history.voters_after);
+    let mut removed: Vec<PodIndex> = before.keys().rev().copied().collect();
+    removed.retain(|pod| !after.contains_key(pod));
+    expect_equal("removed", &preview.removed, &removed)?;
+    if is_at_rest {
+        expect_equal("undecided", preview.undecided.as_slice(), &[])?;
+    }
+
+    let mut rounds = 0;
+    for (pod, member) in after {
+        let change = preview.members.iter().find(|change| change.pod == *pod);
+        let is_replaced = change.is_some_and(|change| change.is_replaced);
+        let is_added = preview.added.contains(pod);
+        let is_new = before.get(pod) != Some(member);
+        let stops = history.tasks[member].len() - 1;
+        rounds = rounds.max(stops);
+        if is_new && preview.undecided.contains(pod) {
+            continue;
+        }
+        let is_undecided_move = is_replaced && preview.undecided.contains(pod);
+        if !is_undecided_move {
+            expect_equal(
+                &format!("{pod} gets a new member"),
+                is_added || is_replaced,
+                is_new,
+            )?;
+        }
+        if is_added {
+            expect_equal(
+                &format!("the voter of the added {pod}"),
+                None,
+                before.get(pod),
+            )?;
+        }
+        // Which successor has to restart for another etcd depends on the order, so only the rounds are claimed.
+        if !is_replaced {
+            // A member that the last update has stopped starts again in any case.
+            let completes_restart =
+                change.is_some() && history.relaunched.contains(member);
+            let restarts = stops > 0 || completes_restart;
+            expect_equal(&format!("{pod} restarts"), change.is_some(), restarts)?;
+        }
+    }
+
+    // A sole member is the last of each round, and may pass several with one restart.
+    let most = preview.restart_rounds();
+    let fewest = if after.len() == 1 { most.min(2) } else { most };
+    // A restart that has begun can take the member back at once.
+    let fewest = fewest.saturating_sub(usize::from(!is_at_rest));
+    if !(fewest..=most).contains(&rounds) {
+        return Err(format!(
+            "the preview had {most} rounds, and there were {rounds}"
+        ));
+    }
+    if preview.is_order_known {
+        let order: Vec<PodIndex> =
+            preview.members.iter().map(|change| change.pod).collect();
+        expect_equal("order", &order, &history.order)?;
+    }
+    Ok(())
+}
