@@ -33,3 +33,8 @@ impl Chance {
         (u128::from(self.next()) << 64) | u128::from(self.next())
     }
 }
+
+/// One of several, by the seed.
+pub(crate) fn by_seed<T: Copy>(seed: u64, of: &[T]) -> T {
+    of[usize::try_from(seed).unwrap() % of.len()]
+}

@@ -9,6 +9,7 @@ mod etcd;
 mod stored_states;
 mod world;
 
+use chance::by_seed;
 use etcd_config::DeployStrategy;
 use etcd_config::DeployStrategy::Serial;
 use etcd_launch::TlsStage;
@@ -218,11 +219,6 @@ const STRATEGIES: [DeployStrategy; 4] = [
     DeployStrategy::SerialCanary,
     DeployStrategy::ParallelCanary,
 ];
-
-/// One of several, by the seed.
-fn by_seed<T: Copy>(seed: u64, of: &[T]) -> T {
-    of[usize::try_from(seed).unwrap() % of.len()]
-}
 
 /// As many agents as members, and so many more.
 fn service(members: u16, spare_agents: usize) -> Service {

@@ -8,7 +8,7 @@ use etcd_planner::offer::VolumeId;
 use etcd_planner::record::{HowToReplace, NewPlace};
 
 use super::World;
-use crate::by_seed;
+use crate::chance::by_seed;
 
 /// The search for an agent, and a whole replacement after it, take less.
 const ENDS_WITHIN_TICKS: u64 = 260;
