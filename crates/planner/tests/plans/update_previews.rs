@@ -43,17 +43,17 @@ fn what_cannot_fit_gets_one_warning() {
         (
             |target| target.needs.mem.0 = 100_000,
             &[
-                "no agent has",
+                "no allowed agent has",
                 "less than 100032 MB of memory (5 agents refused)",
             ],
         ),
         (
             |target| target.needs.cpus.0 = 4000,
-            &["no agent has", "fewer than 4.1 cpus"],
+            &["no allowed agent has", "fewer than 4.1 cpus"],
         ),
         (
             |target| target.needs.volume.0 = 20_000,
-            &["no agent has", "of disk"],
+            &["no allowed agent has", "of disk"],
         ),
         (
             |target| (target.members, target.needs.mem.0) = (5, 3000),

@@ -162,7 +162,10 @@ async fn options_that_fit_no_agent_get_a_warning() {
     let mut installation = Installation::deploy(Platform::Mesos, "").await;
     for (line, expected) in [
         ("node.mem=1500", None),
-        ("node.mem=100000", Some("no agent has the resources")),
+        (
+            "node.mem=100000",
+            Some("no allowed agent has the resources"),
+        ),
         ("etcd.client_port=4000", Some("port 4000 not offered")),
         ("node.count=7", Some("1 of 7 pods cannot be placed")),
         (
@@ -184,7 +187,7 @@ async fn options_that_fit_no_agent_get_a_warning() {
     }
     let applied = installation.put("node.mem=100000", false).await;
     assert!(
-        applied.body.contains("no agent has the resources"),
+        applied.body.contains("no allowed agent has the resources"),
         "{}",
         applied.body
     );

@@ -84,13 +84,13 @@ impl Misfit {
             }
             Self::AgentsTooSmall { allowed, refusals } => {
                 let finding = match allowed {
-                    0 => "no agent has the resources for a member".to_owned(),
+                    0 => "no allowed agent has the resources for a member".to_owned(),
                     _ => format!(
-                        "the agents have the resources for {allowed} of {wanted} members"
+                        "the allowed agents have the resources for {allowed} of {wanted} members"
                     ),
                 };
                 format!(
-                    "{finding}, even without other tasks{}. The update cannot finish until you change the \
+                    "{finding}, even without other tasks{}. An update that needs them cannot finish until you change the \
                      options or the agents' `--resources`",
                     refusal::after(": ", refusals)
                 )
