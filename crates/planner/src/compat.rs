@@ -1,14 +1,17 @@
 //! Released items that others have superseded. They keep their paths and their behaviour, and are deprecated so that
 //! the compiler stops our own code from using them.
 
+use std::time::Duration;
+
 use etcd_launch::PodIndex;
 
 use crate::changes::restore::retained;
 use crate::health::assess;
+use crate::health::expiry::AnswerAge;
 use crate::health::quorum::count_without;
 use crate::model::Model;
 use crate::model::inventory::{StoredBackup, StoredBackups};
-use crate::model::observed::NewestBackup;
+use crate::model::observed::{MemberAnswer, NewestBackup};
 use crate::model::record::Record;
 use crate::model::retained::VolumeBackup;
 
@@ -19,6 +22,26 @@ use crate::model::retained::VolumeBackup;
 pub fn health_without(model: &Model, record: &Record, index: PodIndex) -> (usize, usize) {
     let count = count_without(&assess(model), record, index);
     (count.serving, count.voters)
+}
+
+/// The newest answer of a pod's etcd, if it is fresh.
+#[deprecated(
+    note = "one answer does not say whether a member serves; use `member_status::of`"
+)]
+#[expect(
+    clippy::disallowed_fields,
+    reason = "this is the released way to the raw answer"
+)]
+pub fn fresh_answer(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
+    model.readings(index)?;
+    model.seen(index).probe.as_ref()?.answer.as_ref().ok()
+}
+
+/// For how much longer the member's newest answer counts. `None` without one that does.
+#[deprecated(note = "use `expiry::AnswerAge`")]
+#[must_use]
+pub fn answer_expires_in(model: &Model, pod: PodIndex) -> Option<Duration> {
+    AnswerAge::of(model, pod).map(AnswerAge::remaining)
 }
 
 /// Applies [`Event::NewestBackup`](crate::Event::NewestBackup), which the scheduler no longer sends.

@@ -3,10 +3,11 @@
 pub mod alarms;
 pub(crate) mod answers;
 mod assessment;
-pub(crate) mod availability;
 pub(crate) mod certificates;
 pub(crate) mod clocks;
 pub(crate) mod defragmenting;
+pub mod expiry;
+mod finding;
 pub(crate) mod history;
 pub(crate) mod links;
 pub(crate) mod member_list;
@@ -15,8 +16,9 @@ pub(crate) mod other_clusters;
 pub mod planned;
 pub mod quorum;
 pub(crate) mod quorum_loss;
+pub(crate) mod readings;
 pub mod serving;
 pub mod tolerance;
-pub(crate) mod witnesses;
+mod witness_table;
 
 pub(crate) use assessment::{KILL_AGAIN_AFTER, assess};

@@ -38,6 +38,7 @@ mod calendar;
 pub mod effect;
 pub mod event;
 pub mod evidence;
+pub(crate) mod finding;
 pub(crate) mod interruptions;
 pub mod inventory;
 pub mod member_status;

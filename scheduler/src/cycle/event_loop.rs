@@ -9,6 +9,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::effect::Outcome;
+use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::offer::Offer;
@@ -480,8 +481,9 @@ impl EventLoop {
             members.retain(|(member, _)| member == pod);
         }
         members.sort_by_key(|(pod, _)| {
-            let answer = quorum::fresh_answer(&self.model, *pod);
-            let leads = answer.is_some_and(|answer| Some(answer.member_id) == leader);
+            let ids = self.model.record.identity_of(*pod);
+            let leads = AnswerAge::of(&self.model, *pod).is_some()
+                && ids.is_some_and(|ids| Some(ids.member_id) == leader);
             let healthy = member_status::of(&self.model, *pod).is_serving();
             if matches!(effect, Effect::Compact { .. }) {
                 (!healthy, leads, *pod)

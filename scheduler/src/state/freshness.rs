@@ -9,6 +9,7 @@ use std::time::Duration;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::PodIndex;
 use etcd_planner::Model;
+use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
 use etcd_planner::health::serving::Serving;
 use etcd_planner::model::member_status::{Gap, MemberStatus};
@@ -24,15 +25,15 @@ const PASS_OVERDUE_AFTER: Duration = Duration::from_secs(6);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Freshness {
     assessed_at: MonotonicTime,
-    /// Counted from the assessment. `None` if the member had not answered.
-    expires_in: Option<Duration>,
+    /// At the assessment. `None` if the member had not answered.
+    answer_age: Option<AnswerAge>,
     awaits_first_probe: bool,
 }
 
 impl Freshness {
     fn has_expired(self, now: MonotonicTime) -> bool {
-        self.expires_in
-            .is_some_and(|limit| now.since(self.assessed_at) > limit)
+        self.answer_age
+            .is_some_and(|age| age.has_expired_after(now.since(self.assessed_at)))
     }
 }
 
@@ -42,7 +43,7 @@ impl Published {
         for (pod, member) in &mut self.members {
             member.freshness = Some(Freshness {
                 assessed_at: at,
-                expires_in: member_status::answer_expires_in(model, *pod),
+                answer_age: AnswerAge::of(model, *pod),
                 awaits_first_probe: member_status::awaits_first_probe(model, *pod),
             });
         }

@@ -7,7 +7,7 @@ use etcd_launch::PodIndex;
 use etcd_launch::volume_jobs::JobState;
 
 use crate::changes;
-use crate::health::{member_status, planned, quorum};
+use crate::health::{member_status, planned};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::record::RestoreSource;
@@ -163,11 +163,11 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
     if let Subject::Pod(pod) = subject {
         let pod = pod.0;
         mark.served_in = model.history(pod).served_in;
-        mark.copied = match quorum::fresh_answer(model, pod) {
+        mark.copied = match model.readings(pod) {
             // One that keeps up applies entries too, which brings no wait nearer to its end.
             _ if model.history(pod).unavailable_since.is_none() => 0,
             Some(answer) if member_status::lag(model, pod) > Some(BEHIND_BY) => {
-                answer.raft_applied_index
+                answer.applied_index()
             }
             Some(_) => 0,
             None => model

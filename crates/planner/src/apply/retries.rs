@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use crate::health::{member_status, quorum};
+use crate::health::member_status;
 use crate::model::Model;
 use crate::model::effect::{Effect, Operation, Outcome};
 use crate::model::event::{OperationStatus, OperationVerdict};
@@ -213,8 +213,8 @@ pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outco
 
 /// etcd promotes a learner that has 90% of the leader's log.
 fn is_early_promotion(model: &Model, pod: PodIndex) -> bool {
-    let learner = quorum::fresh_answer(model, pod).zip(member_status::lag(model, pod));
-    learner.is_none_or(|(answer, lag)| lag * 9 > answer.raft_applied_index)
+    let learner = model.readings(pod).zip(member_status::lag(model, pod));
+    learner.is_none_or(|(answer, lag)| lag * 9 > answer.applied_index())
 }
 
 /// After each pass, before its effects are issued.

@@ -106,7 +106,7 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, Agent
     let mut answering = pods.iter();
     let is_there = |pod: &&PodIndex| {
         let serves = model.is_seen_serving(**pod);
-        serves || quorum::fresh_answer(model, **pod).is_some()
+        serves || model.responds(**pod)
     };
     match answering.find(is_there) {
         Some(pod) => Err(AgentRefusal::Answers(*pod)),

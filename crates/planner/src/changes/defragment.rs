@@ -264,13 +264,12 @@ fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
         draft.wake_in(DEFRAGMENT_AGAIN_AFTER);
         return;
     }
-    let (Some(answer), Some(member_id)) = (
-        quorum::fresh_answer(draft.model, index),
-        member_id(draft, index),
-    ) else {
+    let (Some(answer), Some(member_id)) =
+        (draft.model.readings(index), member_id(draft, index))
+    else {
         return;
     };
-    let size_before = answer.db_size_bytes;
+    let size_before = answer.db_size_bytes();
     let Some(round) = draft.record.maintenance.open_mut() else {
         return;
     };

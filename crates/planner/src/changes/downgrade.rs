@@ -12,9 +12,9 @@
 use etcd_launch::PodIndex;
 
 use crate::health::quorum;
+use crate::health::readings::Readings;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::observed::MemberAnswer;
 use crate::model::programs::EtcdVersion;
 use crate::model::retries::Call;
 use crate::model::time::Timestamp;
@@ -53,8 +53,8 @@ pub(crate) fn not_ready(
     index: PodIndex,
     to: EtcdVersion,
 ) -> Option<Cause> {
-    let answer = quorum::fresh_answer(model, index)?;
-    let data = answer.storage_version?;
+    let answer = model.readings(index)?;
+    let data = answer.storage_version()?;
     let is_newer = (data.major, data.minor) > (to.major, to.minor);
     is_newer.then(|| {
         cause!(
@@ -89,7 +89,7 @@ fn downgrade_target(draft: &Draft<'_>) -> Option<EtcdVersion> {
     }
     let voters = quorum::voters(&draft.record).into_iter();
     let mut answers = voters.filter_map(|it| answer_to_last_question(draft.model, it));
-    answers.find_map(|answer| answer.downgrade_to)
+    answers.find_map(|answer| answer.downgrade_target())
 }
 
 /// Sends a request to etcd, unless one is in flight or was just refused. Returns which of
@@ -113,18 +113,20 @@ fn ask(draft: &mut Draft<'_>, question: Effect) -> Cause {
 }
 
 /// A member's answer from after the last request to etcd.
-fn answer_to_last_question(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
+fn answer_to_last_question(model: &Model, index: PodIndex) -> Option<Readings<'_>> {
     let asked: Option<Timestamp> = model.observed.membership_asked;
-    let at = model.seen(index).probe.as_ref()?.at;
-    quorum::fresh_answer(model, index).filter(|_| asked.is_none_or(|asked| at > asked))
+    let readings = model.readings(index)?;
+    asked
+        .is_none_or(|asked| readings.at > asked)
+        .then_some(readings)
 }
 
-fn goes_back_to(answer: &MemberAnswer, to: EtcdVersion) -> bool {
-    let on_its_way = answer.downgrade_to;
+fn goes_back_to(answer: Readings<'_>, to: EtcdVersion) -> bool {
+    let on_its_way = answer.downgrade_target();
     on_its_way.is_some_and(|on_its_way| on_its_way.has_same_minor(to))
 }
 
-fn is_ready(answer: &MemberAnswer, to: EtcdVersion) -> bool {
-    let data = answer.storage_version;
+fn is_ready(answer: Readings<'_>, to: EtcdVersion) -> bool {
+    let data = answer.storage_version();
     data.is_some_and(|data| data.has_same_minor(to))
 }

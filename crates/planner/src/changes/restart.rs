@@ -5,7 +5,7 @@ use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::PodIndex;
 
 use crate::floor::{guard, plan_order, relaunch, stopping};
-use crate::health::{assess, availability, certificates, planned, quorum};
+use crate::health::{assess, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::record::{Cluster, Failures, HowToReplace, ReplaceCause, StopCause};
@@ -62,7 +62,7 @@ pub(crate) fn validate(
             || stopping::runs_no_etcd(model, &model.record, pod)
             // The fault is cleared when etcd starts or answers, so this task only checks the volume again.
             || model.record.volume_fault(pod).is_some()
-            || availability::possible_quorum(model, &[]).is_empty());
+            || quorum::possible_quorum(model, &[]).is_empty());
     match stopping::judge(model, pod) {
         Err(_) if costs_nothing => Ok(()),
         Err(cost) if cost.left + cost.unheard.len() >= quorum::majority(cost.voters) => {
@@ -96,7 +96,7 @@ fn obstacle(model: &Assessment<'_>, pod: PodIndex) -> Option<(String, String)> {
             format!("End its processes on agent {host}"),
         ));
     }
-    let is_silent = model.availability(pod).is_inactive();
+    let is_silent = model.finding(pod).is_inactive();
     let reason = relaunch::obstacle(model, pod, StopCause::Restart, is_silent)?;
     Some((
         reason.to_string(),

@@ -161,8 +161,8 @@ fn running_versions(draft: &Draft<'_>) -> Vec<EtcdVersion> {
 /// The version that a member reports. If it does not answer, the version of its last
 /// launch.
 fn running_version(draft: &Draft<'_>, voter: PodIndex) -> Option<EtcdVersion> {
-    let answer = quorum::fresh_answer(draft.model, voter);
-    let said = answer.and_then(|answer| EtcdVersion::parse(&answer.version));
+    let answer = draft.model.readings(voter);
+    let said = answer.and_then(|answer| EtcdVersion::parse(answer.version()));
     said.or_else(|| draft.seat(voter).launched_recipe()?.program.version)
 }
 
@@ -241,8 +241,8 @@ fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
     }
     let voters = quorum::voters(&draft.record).into_iter();
     let versions: BTreeSet<&str> = voters
-        .filter_map(|voter| quorum::fresh_answer(draft.model, voter))
-        .map(|answer| answer.version.as_str())
+        .filter_map(|voter| draft.model.readings(voter))
+        .map(|answer| answer.version())
         .collect();
     let versions: Vec<&str> = versions.into_iter().collect();
     (versions.len() > 1).then(|| {

@@ -5,7 +5,7 @@ use etcd_launch::PodIndex;
 
 use crate::health::{alarms, links, planned};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Downtime};
+use crate::model::assessment::Assessment;
 
 pub(super) fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
     let Some(pod) = faulty_member(model, condition) else {
@@ -36,8 +36,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodInd
     match condition.code {
         // A new member would not help if only the scheduler's view of this one is disturbed.
         Code::Degraded
-            if model.status(pod).gap().is_some()
-                && model.health(pod).downtime == Downtime::Refuted =>
+            if model.status(pod).gap().is_some() && model.finding(pod).is_up() =>
         {
             None
         }

@@ -10,6 +10,7 @@ use etcd_conditions::{
 use etcd_launch::PodIndex;
 
 use crate::changes::rotate_ca;
+use crate::health::expiry::Source;
 use crate::health::{answers, links, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -161,7 +162,7 @@ fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
         .max(launch.issued)
         .max(model.history(pod).unreachable_at.unwrap_or_default())
         .max(model.evidence.host.resumed_at());
-    if is_within(model, expected_since, links::REPORT_EXPIRES_AFTER) {
+    if is_within(model, expected_since, Source::HealthReport.lifetime()) {
         return Some(not_checked_yet(pod));
     }
     let host = model.record.seats[pod].hostname()?;

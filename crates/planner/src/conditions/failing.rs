@@ -9,7 +9,8 @@ use etcd_launch::{Phase, PodIndex};
 use super::members;
 use crate::health::{history, links, planned, quorum};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Availability, Downtime};
+use crate::model::assessment::Assessment;
+use crate::model::finding::{Reason, Standing};
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::record::{EndKind, Seat};
 
@@ -27,7 +28,7 @@ pub(super) fn condition(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     let status = model.status(pod);
     let mut condition = Condition::new(Code::Degraded, pod, describe(model, pod));
     if model.target.replace_after_ms.is_some()
-        && model.health(pod).downtime == Downtime::Unconfirmed
+        && matches!(model.finding(pod).standing, Standing::Unconfirmed(_))
     {
         condition.cause += ". Only the scheduler misses it, so service.replace_after does not count this time";
     }
@@ -64,7 +65,7 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<Str
     if has_not_served_since_crash(model, pod) {
         return Some(last_crash(model, pod));
     }
-    if model.availability(pod) == Availability::ServesExecutor {
+    if model.finding(pod).reason == Reason::ServesExecutor {
         return Some("its executor sees it serve".to_owned());
     }
     // A new member logs errors until its peers know it. If it gets stuck, it has another symptom.
@@ -211,7 +212,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
     let phase = model.phase(pod);
     if matches!(phase, None | Some(Phase::Answering { .. })) {
         // It would not be reached after a restart either.
-        if model.availability(pod) != Availability::ServesExecutor {
+        if model.finding(pod).reason != Reason::ServesExecutor {
             remedies.push(links::restart_if_hanging(pod));
         }
         return remedies;
@@ -257,9 +258,9 @@ fn correct_extra_flags(model: &Model, pod: PodIndex) -> Option<Remedy> {
 /// A member cannot have a leader while most voters are away, so the advice is theirs.
 fn waits_for_majority(model: &Assessment<'_>, pod: PodIndex) -> bool {
     let voters = quorum::voters(&model.record);
-    let present = voters.iter().filter(|voter| {
-        quorum::fresh_answer(model, **voter).is_some() || model.is_seen_serving(**voter)
-    });
+    let present = voters
+        .iter()
+        .filter(|voter| model.responds(**voter) || model.is_seen_serving(**voter));
     model.status(pod).symptom() == Some(Symptom::NoLeader)
         && present.count() < quorum::majority(voters.len())
 }

@@ -9,7 +9,7 @@ use crate::changes::agents;
 use crate::changes::lifecycle::rollback;
 use crate::health::{certificates, defragmenting, quorum, quorum_loss};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Downtime};
+use crate::model::assessment::Assessment;
 use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::record::{Cluster, Seat, VolumeFault};
 
@@ -197,7 +197,7 @@ pub(super) fn bring_back_host(
     let Some(host) = seat.hostname().filter(|_| !seat.notes().host_gone) else {
         return Vec::new();
     };
-    if model.health(pod).downtime == Downtime::Refuted {
+    if model.finding(pod).is_up() {
         let check = format!(
             "Bring back agent {host}, or its connection to the Mesos master. Its member still serves"
         );

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Condition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
-use crate::health::{quorum, witnesses};
+use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::interruptions::{MIN_DOWNTIME, QUIET_PERIOD};
@@ -60,7 +60,7 @@ pub(super) fn replace_symptoms(model: &Assessment<'_>, conditions: &mut Vec<Cond
 /// Whether the member's executor saw it serve throughout the gaps that the scheduler saw.
 pub(super) fn has_gaps_only_for_scheduler(model: &Model, pod: PodIndex) -> bool {
     let interruptions = &model.history(pod).interruptions;
-    witnesses::served_executor_during(model, pod)
+    links::served_executor_during(model, pod)
         .is_some_and(|period| interruptions.are_gaps_within(&period, model.clock))
 }
 

@@ -7,7 +7,7 @@ use etcd_launch::{LogPosition, Phase, PodIndex};
 
 use super::idle::{self, IdleVolume};
 use super::{Access, KnownCopy, Location, Volume};
-use crate::health::{links, quorum, quorum_loss};
+use crate::health::{links, quorum_loss};
 use crate::model::Model;
 use crate::model::inventory::{Reader, StoredBackup, StoredBackups};
 use crate::model::offer::ReservationId;
@@ -51,10 +51,7 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
 /// How far a member's data goes, as its executor or its etcd has reported.
 pub(crate) fn last_entry(model: &Model, pod: PodIndex) -> Option<LogPosition> {
     let end_of_wal = model.seen(pod).disk_room.and_then(|report| report.log_end);
-    let committed = quorum::fresh_answer(model, pod).map(|answer| LogPosition {
-        term: answer.raft_term,
-        index: answer.raft_index,
-    });
+    let committed = model.readings(pod).map(|readings| readings.committed());
     end_of_wal.or(committed)
 }
 
@@ -148,8 +145,8 @@ fn of_adopted_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
         Some(Phase::Holds { member_id, .. }) => Some(*member_id),
         _ => None,
     };
-    let answer = quorum::fresh_answer(model, pod);
-    let member = reported.or(answer.map(|answer| answer.member_id));
+    let answer = model.readings(pod);
+    let member = reported.or(answer.map(|answer| answer.member_id()));
 
     let is_away = answer.is_none() && quorum_loss::is_host_away(model, pod);
     let access = match model.record.volume_fault(pod) {

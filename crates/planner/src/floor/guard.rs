@@ -7,8 +7,7 @@ use super::relaunch;
 use super::stopping::runs_no_etcd;
 use crate::health::quorum::VoterCount;
 use crate::health::{
-    availability, defragmenting, links, member_list, member_status, other_clusters,
-    planned, quorum,
+    defragmenting, links, member_list, member_status, other_clusters, planned, quorum,
 };
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -157,7 +156,7 @@ impl Witnesses {
     fn see_serving(self, model: &Assessment<'_>, pod: PodIndex) -> bool {
         model.status(pod).is_serving()
             || self == Witnesses::AlsoExecutors
-                && quorum::fresh_answer(model, pod).is_none()
+                && !model.responds(pod)
                 && model.is_seen_serving(pod)
                 // Its last word may be from before its host died.
                 && links::is_reporting(model, pod)
@@ -358,7 +357,7 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
     let is_silent = draft
         .status(pod)
         .has_failed_for(member_status::DOWN_AFTER, draft.now())
-        && model.availability(pod).is_inactive();
+        && model.finding(pod).is_inactive();
     // These serve without it, whatever their links report.
     let serving = draft.record.seats.iter().filter(|(other, seat)| {
         !seat.is_told_to_stop() && draft.status(*other).is_serving()
@@ -375,7 +374,7 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
 /// Whether nobody is served, and no other member is about to start. With that one, this one may make a quorum.
 fn is_idle_without_quorum(draft: &Draft<'_>, pod: PodIndex) -> bool {
     let mut others = draft.record.seats.iter().filter(|(other, _)| *other != pod);
-    availability::possible_quorum(draft.model, &[]).is_empty()
+    quorum::possible_quorum(draft.model, &[]).is_empty()
         && others.all(|(other, seat)| {
             let is_stopping = seat.runs()
                 && seat.is_told_to_stop()

@@ -5,10 +5,12 @@ use std::time::Duration;
 use etcd_launch::{MemberId, Phase, PodIndex};
 
 use super::guard::{self, StopPermit};
+use crate::health::readings::Readings;
 use crate::health::{KILL_AGAIN_AFTER, quorum};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Availability};
+use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
+use crate::model::finding::Reason;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::offer::{Hostname, TaskId};
 use crate::model::record::{Record, Seat, StopCause};
@@ -70,8 +72,8 @@ pub(crate) fn judge(
     }
     let (unheard, down) = down.into_iter().partition(|pod| {
         matches!(
-            model.availability(*pod),
-            Availability::ServesExecutor | Availability::RejectsScheduler
+            model.finding(*pod).reason,
+            Reason::ServesExecutor | Reason::RejectsScheduler
         )
     });
     Err(WouldLoseQuorum {
@@ -218,9 +220,9 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
         .into_iter()
         .filter(|voter| *voter != index && !quorum::is_going_down(&draft.record, *voter))
         .filter(|voter| draft.status(*voter).is_serving())
-        .filter_map(|voter| quorum::fresh_answer(draft.model, voter))
-        .max_by_key(|answer| (answer.raft_applied_index, answer.member_id))
-        .map(|answer| answer.member_id)
+        .filter_map(|voter| draft.model.readings(voter))
+        .max_by_key(|answer| (answer.applied_index(), answer.member_id()))
+        .map(Readings::member_id)
 }
 
 fn move_leader(draft: &mut Draft<'_>, from: PodIndex, to: MemberId) {

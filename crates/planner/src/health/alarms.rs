@@ -3,7 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{member_list, quorum};
+use crate::health::{answers, member_list, quorum};
 use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::assessment::Assessment;
@@ -45,7 +45,7 @@ fn reported_by(model: &Model, asked_at: impl Fn(Timestamp) -> bool) -> Vec<Alarm
         probe.is_some_and(|probe| asked_at(probe.at))
     });
     let answers =
-        answers.filter_map(|index| crate::health::quorum::fresh_answer(model, index));
+        answers.filter_map(|index| crate::health::answers::current(model, index));
     let mut alarms: Vec<Alarm> = answers
         .flat_map(|answer| &answer.errors)
         .filter_map(|error| Alarm::parse(error))
@@ -109,7 +109,7 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     let has_room = |index: PodIndex| {
         let recipe = draft.seat(index).launched_recipe();
         let probe = draft.model.seen(index).probe.as_ref();
-        let answer = quorum::fresh_answer(draft.model, index);
+        let answer = answers::current(draft.model, index);
         let is_new = probe.is_some_and(|probe| probe.at > asked);
         answer.zip(recipe).is_some_and(|(answer, recipe)| {
             let quota = recipe.tuning.quota_backend_bytes;
@@ -124,7 +124,7 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
 
 /// Otherwise the size that is known of that member is from before the alarm.
 fn is_told_by_its_member(model: &Model, alarm: &Alarm) -> bool {
-    let answer = pod_of(model, alarm).and_then(|it| quorum::fresh_answer(model, it));
+    let answer = pod_of(model, alarm).and_then(|it| answers::current(model, it));
     let mut errors = answer.into_iter().flat_map(|answer| &answer.errors);
     errors.any(|error| Alarm::parse(error).as_ref() == Some(alarm))
 }
@@ -247,7 +247,7 @@ pub(crate) fn full_databases(
 
 fn said_of(model: &Model, record: &Record, index: PodIndex) -> String {
     let quota = record.seats.get(index).and_then(quota).unwrap_or_default();
-    quorum::fresh_answer(model, index).map_or_else(
+    answers::current(model, index).map_or_else(
         || index.to_string(),
         |answer| fullness(index, answer, quota),
     )

@@ -2,10 +2,37 @@
 
 use etcd_launch::{MemberId, PodIndex};
 
+use crate::health::expiry::Source;
 use crate::health::{planned, quorum};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Serves};
+use crate::model::assessment::Assessment;
 use crate::model::observed::{MemberAnswer, Probe};
+use crate::model::time::Timestamp;
+
+/// The newest answer of a pod's etcd, unless it has expired. Outside `health`, there are only `Readings`.
+pub(super) fn current(model: &Model, pod: PodIndex) -> Option<&MemberAnswer> {
+    current_with_time(model, pod).map(|(_, answer)| answer)
+}
+
+pub(super) fn current_with_time(
+    model: &Model,
+    pod: PodIndex,
+) -> Option<(Timestamp, &MemberAnswer)> {
+    let probe = model.seen(pod).probe.as_ref()?;
+    if Source::Probe.has_expired(model.clock.since(probe.at)) {
+        return None;
+    }
+    Some((probe.at, probe.answer.as_ref().ok()?))
+}
+
+/// The current answers of all members.
+pub(super) fn all(
+    model: &Model,
+) -> impl Iterator<Item = (PodIndex, &MemberAnswer)> + Clone {
+    model
+        .pods()
+        .filter_map(|pod| Some((pod, current(model, pod)?)))
+}
 
 /// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
 /// leader, alarms, version and size must not count, and the member itself may well serve.
@@ -59,7 +86,7 @@ fn lists(answer: &MemberAnswer, member_id: MemberId) -> bool {
 /// Whether a second answer has the same member list: another member's, or this member's previous one.
 pub(super) fn is_repeated(model: &Model, pod: PodIndex, answer: &MemberAnswer) -> bool {
     !model.history(pod).has_new_list
-        || quorum::answers(model)
+        || all(model)
             .any(|(other, second)| other != pod && have_same_members(answer, second))
 }
 
@@ -85,10 +112,9 @@ fn is_majority(model: &Model, pods: &[PodIndex]) -> bool {
 fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<PodIndex> {
     let mut pods = unlisted(model, answer);
     let needs_proof = !pods.is_empty() && is_majority(model, &pods);
-    pods.retain(|pod| match model.availability(*pod).serves() {
-        Serves::Yes => true,
-        Serves::No => false,
-        Serves::Unknown => needs_proof,
+    pods.retain(|pod| {
+        let finding = model.finding(*pod);
+        finding.serves() || finding.is_unknown() && needs_proof
     });
     pods
 }
@@ -106,7 +132,7 @@ pub(crate) fn disputed_majority(
     model: &Assessment<'_>,
 ) -> Option<(PodIndex, Vec<PodIndex>)> {
     model.pods().find_map(|source| {
-        let answer = quorum::fresh_answer(model, source).filter(|answer| {
+        let answer = current(model, source).filter(|answer| {
             answer.linearizable
                 && !answer.members.is_empty()
                 && !model.record.is_cluster_unknown()

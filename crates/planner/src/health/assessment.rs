@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use super::{availability, member_status, planned, quorum, witnesses};
+use super::witness_table::WitnessTable;
+use super::{answers, finding, member_status, planned};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::member_status::Symptom;
@@ -24,8 +25,10 @@ pub(crate) fn assess(model: &Model) -> Assessment<'_> {
 }
 
 fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
-    let status = member_status::of(model, pod);
-    let is_unprobed = member_status::awaits_first_probe(model, pod);
+    let table = WitnessTable::of(model, pod);
+    let finding = finding::derive(&table);
+    let status = member_status::of_finding(model, pod, finding);
+    let is_unprobed = finding::awaits_first_probe(&table, finding);
     // An etcd may well serve although Mesos does not reach its agent.
     let is_unreachable = model.is_unreachable(pod) && !is_unprobed;
     // A member that has failed has no clients to drain.
@@ -42,11 +45,9 @@ fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
         || !seat.runs()
         || !seat.membership.has_vote()
         || status.symptom() == Some(Symptom::Corrupt);
-    let availability = availability::of(model, pod);
     MemberHealth {
         status,
-        availability,
-        downtime: witnesses::downtime(model, pod, availability),
+        finding,
         // The quorum guard has counted a member as down since its kill.
         is_down: ignores_kill
             || seat.is_told_to_stop() && is_unreachable
@@ -63,6 +64,5 @@ fn has_waited(model: &Model, pod: PodIndex) -> bool {
 
 /// Without a quorum, a member that answers may only be waiting for the others.
 fn awaits_quorum(model: &Model, pod: PodIndex) -> bool {
-    quorum::fresh_answer(model, pod).is_some()
-        && !quorum::answers(model).any(|(_, answer)| answer.linearizable)
+    model.responds(pod) && !answers::all(model).any(|(_, answer)| answer.linearizable)
 }

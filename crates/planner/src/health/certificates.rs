@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Code, Condition, Remedy, Subject, Verdict};
 use etcd_launch::PodIndex;
 use etcd_launch::health::CertificateError;
 
-use crate::health::{clocks, links, quorum};
+use crate::health::{answers, clocks, links, quorum};
 use crate::model::Model;
 
 /// Whether clients cannot connect to a member because its certificate has expired.
@@ -16,7 +16,7 @@ pub(crate) fn has_expired(model: &Model, pod: PodIndex) -> bool {
         certificate.expires < model.to_calendar(model.clock)
             && !clocks::is_in_future_there(model, pod, certificate.expires)
     }) && model.record.seats.get(pod).is_some_and(|seat| seat.runs())
-        && quorum::fresh_answer(model, pod).is_none()
+        && answers::current(model, pod).is_none()
 }
 
 /// What the executor has found in the pre-issued files.
@@ -28,7 +28,7 @@ pub(crate) fn file_error(model: &Model, pod: PodIndex) -> Option<&CertificateErr
 pub(crate) fn fault(model: &Model, pod: PodIndex, place: &str) -> Option<Condition> {
     // An answer refutes the executor's finding.
     let (code, cause, remedy) = if let Some(error) = file_error(model, pod)
-        && quorum::fresh_answer(model, pod).is_none()
+        && answers::current(model, pod).is_none()
     {
         let (host, [file, key]) = (&model.placement(pod)?.hostname, error.files.clone());
         let cause = format!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 
-use crate::health::quorum;
+use crate::health::answers;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
@@ -60,6 +60,5 @@ pub(crate) fn seen_after(
     at: Timestamp,
 ) -> Option<&MemberAnswer> {
     let probe = model.seen(index).probe.as_ref()?;
-    quorum::fresh_answer(model, index)
-        .filter(|answer| probe.at > at && answer.linearizable)
+    answers::current(model, index).filter(|answer| probe.at > at && answer.linearizable)
 }

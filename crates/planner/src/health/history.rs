@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, Phase, PodIndex};
 
-use crate::health::{assess, defragmenting, member_status, planned, quorum};
-use crate::model::assessment::{Assessment, Downtime, MemberHealth};
+use crate::health::{answers, assess, defragmenting, member_status, planned, quorum};
+use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::evidence::ClientCheckError;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::Probe;
@@ -64,7 +64,7 @@ fn forget_answers(seen: &mut Seen) {
 fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>) {
     let now = model.clock;
     let is_behind = member_status::lag(model, pod).is_some_and(|lag| lag > 0);
-    let answer = quorum::fresh_answer(model, pod);
+    let answer = answers::current(model, pod);
     let has_applied = answer.map(|answer| answer.raft_applied_index) != applied_before;
     let term = answer.and_then(|answer| answer.leader.and(Some(answer.raft_term)));
     let moved_at = model.evidence.leader_moved_at;
@@ -338,7 +338,7 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
             && seat.votes()
             && seat.wish.paused.is_none()
             && !is_stopped
-            && model.health(pod).downtime != Downtime::Refuted
+            && !model.finding(pod).is_up()
             && defragmenting::busy(model, &draft.record, now) != Some(pod);
         let is_down = model.health(pod).is_down && model.is_witnessed_down(pod);
         if !counts || is_down && !planned::was_never_sent(seat) {

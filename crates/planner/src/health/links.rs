@@ -3,19 +3,18 @@
 //! Raft gets by with one direction between two members, so both can serve while the other one fails.
 
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
+use std::ops::Range;
 use std::time::Duration;
 
-use etcd_launch::health::{HealthReport, LinkState, REPORT_INTERVAL};
+use etcd_launch::health::{HealthReport, LinkState};
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{planned, quorum};
+use crate::health::expiry::Source;
+use crate::health::planned;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::time::Timestamp;
 use crate::words::Cause;
-
-/// Two reports in a row may be lost.
-pub(crate) const REPORT_EXPIRES_AFTER: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// etcd dials a missing peer continuously, but one attempt can take some seconds.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
@@ -26,7 +25,7 @@ const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
 /// The current report of a pod's executor, and when it came.
 pub(crate) fn report(model: &Model, pod: PodIndex) -> Option<(Timestamp, &HealthReport)> {
     let (at, report) = model.seen(pod).health.as_ref()?;
-    (model.clock.since(*at) <= REPORT_EXPIRES_AFTER).then_some((*at, report))
+    (!Source::HealthReport.has_expired(model.clock.since(*at))).then_some((*at, report))
 }
 
 /// Notes the links that this report shows as down, and the one before as up.
@@ -43,7 +42,7 @@ pub(crate) fn note_losses(model: &mut Model, from: PodIndex, new: &HealthReport)
     let now = model.clock;
     model
         .links_lost
-        .retain(|_, at| now.since(*at) <= REPORT_EXPIRES_AFTER);
+        .retain(|_, at| !Source::HealthReport.has_expired(now.since(*at)));
     model
         .links_lost
         .extend(lost.into_iter().map(|to| ((from, to), now)));
@@ -127,8 +126,20 @@ pub(crate) struct FailedLink {
 
 /// Whether the executor has sent its last periodic report.
 pub(crate) fn is_reporting(model: &Model, pod: PodIndex) -> bool {
-    let interval = etcd_launch::health::REPORT_INTERVAL + Duration::from_secs(2);
-    report(model, pod).is_some_and(|(at, _)| model.clock.since(at) <= interval)
+    report(model, pod).is_some_and(|(at, _)| {
+        !Source::ExecutorHeartbeat.has_expired(model.clock.since(at))
+    })
+}
+
+/// The period in which the member has served its executor without a gap, by a current report.
+pub(crate) fn served_executor_during(
+    model: &Model,
+    pod: PodIndex,
+) -> Option<Range<Timestamp>> {
+    let (reported_at, report) =
+        report(model, pod).filter(|_| is_reporting(model, pod))?;
+    let duration = Duration::from_millis(report.diagnostics.serving_for_ms?);
+    Some(reported_at.minus(duration)..reported_at)
 }
 
 fn failed_link(
@@ -151,7 +162,7 @@ fn failed_link(
             .membership
             .member_id()
             .is_some_and(|id| is_up(model, to, id));
-    if quorum::fresh_answer(model, to).is_none()
+    if !model.responds(to)
         && self::error(model, to, from).is_none()
         && !awaits_data
         && !(model.is_seen_serving(to) && is_reporting(model, to))
@@ -261,7 +272,8 @@ pub(crate) fn unconfirmed(model: &Assessment<'_>, to: PodIndex) -> Option<Cause>
         .filter(|from| *from != to && model.status(*from).is_serving());
     let from = others.find(|from| {
         let seen = model.seen(*from);
-        let is_overdue = |since| model.clock.since(since) > REPORT_EXPIRES_AFTER;
+        let is_overdue =
+            |since| Source::HealthReport.has_expired(model.clock.since(since));
         let is_old_executor =
             seen.health.is_none() && seen.answering_since.is_some_and(is_overdue);
         !is_old_executor && state(model, *from, to, launched) != Some(&LinkState::Up)

@@ -39,7 +39,7 @@ pub(crate) fn member_list<'m>(model: &'m Assessment<'_>) -> Option<MemberList<'m
     let asked = model.observed.membership_asked;
     let answers = model.pods().filter_map(|index| {
         let at = model.seen(index).probe.as_ref()?.at;
-        Some((index, at, quorum::fresh_answer(model, index)?))
+        Some((index, at, answers::current(model, index)?))
     });
     let (index, at, answer) = answers
         .filter(|(_, _, answer)| {
@@ -64,7 +64,7 @@ pub(crate) fn members_now<'m>(model: &'m Assessment<'_>) -> Option<&'m [MemberSe
 
 /// The newest member list that any member has. Members know it without a quorum, too.
 pub(crate) fn unconfirmed<'m>(draft: &Draft<'m>) -> Option<&'m [MemberSeen]> {
-    let (_, newest) = quorum::answers(draft.model)
+    let (_, newest) = answers::all(draft.model)
         .filter(|(_, answer)| answers::has_credible_list(draft.model, answer))
         .max_by_key(|(_, answer)| answer.raft_applied_index)?;
     Some(&newest.members)
@@ -168,7 +168,7 @@ pub(crate) fn is_settled(draft: &Draft<'_>, index: PodIndex) -> bool {
 
 /// The voter that is furthest behind, if it is too far behind the others.
 pub(crate) fn lagging(model: &Model) -> Option<Cause> {
-    let answers = quorum::answers(model)
+    let answers = answers::all(model)
         .filter(|(pod, _)| model.record.seats[*pod].membership.has_vote())
         .map(|(pod, answer)| (pod, answer.raft_applied_index));
     let newest = answers.clone().map(|(_, applied)| applied).max()?;

@@ -1,4 +1,4 @@
-//! Derives each member's status from the model.
+//! Each member's status: its finding, with regard to planned work.
 //!
 //! A member serves only on fresh proof. Without that it has a fault, unless planned work on this very member
 //! explains it, or it has lasted only a moment. So a fault needs no check of its own to be noticed.
@@ -7,13 +7,17 @@ use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex};
 
-use crate::health::{alarms, availability, member_list, planned, quorum};
+use crate::health::witness_table::WitnessTable;
+use crate::health::{alarms, answers, finding, member_list, planned, quorum};
 use crate::model::Model;
-use crate::model::assessment::{Availability, Serves};
+use crate::model::finding::{Finding, ProbeResult, Reason};
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberAnswer;
 use crate::model::record::Seat;
 use crate::model::time::Timestamp;
+
+#[expect(deprecated, reason = "its released path")]
+pub use crate::compat::answer_expires_in;
 
 /// One lost answer means nothing.
 const MISSED_PROBE: Duration = Duration::from_secs(5);
@@ -30,15 +34,17 @@ pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
 /// The status of a pod's member.
 #[must_use]
 pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
+    of_finding(model, pod, finding::derive(&WitnessTable::of(model, pod)))
+}
+
+pub(super) fn of_finding(model: &Model, pod: PodIndex, finding: Finding) -> MemberStatus {
     let Some(seat) = model.record.seats.get(pod) else {
         return MemberStatus::ABSENT;
     };
-    let answer = quorum::fresh_answer(model, pod);
-    let symptom = answer.map(|answer| symptom_of_answer(model, pod, answer));
-    if symptom == Some(None) {
+    if finding.probe == ProbeResult::Healthy {
         return MemberStatus::Serving;
     }
-    let since = unavailable_since(model, pod);
+    let since = finding.since;
     let since = seat.down_since.map_or(since, |down| down.min(since));
     match planned::operation(model, pod, seat) {
         Some(operation @ (Operation::Bootstrap | Operation::Pause)) => {
@@ -51,7 +57,7 @@ pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
             }
         }
         Some(operation) => MemberStatus::OutOfService { operation },
-        None => unplanned(model, pod, symptom.flatten(), since),
+        None => unplanned(model, pod, finding, since),
     }
 }
 
@@ -59,31 +65,12 @@ pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
 /// waits meanwhile. A probe that fails ends the wait too.
 #[must_use]
 pub fn awaits_first_probe(model: &Model, pod: PodIndex) -> bool {
-    let Some(launch) = model.running(pod) else {
-        return false;
-    };
-    if model.seen(pod).probe.is_some()
-        || availability::of(model, pod).serves() == Serves::No
-    {
-        return false;
-    }
-    let Some(started) = model.started else {
-        return true;
-    };
-    let observing_since = started.max(model.evidence.host.resumed_at());
-    launch.issued <= observing_since && model.clock.since(observing_since) < FIRST_PROBE
-}
-
-/// For how much longer the member's newest answer counts. `None` without one that does.
-#[must_use]
-pub fn answer_expires_in(model: &Model, pod: PodIndex) -> Option<Duration> {
-    quorum::fresh_answer(model, pod)?;
-    let age = model.clock.since(model.seen(pod).probe.as_ref()?.at);
-    Some(quorum::ANSWER_IS_FRESH.saturating_sub(age))
+    let table = WitnessTable::of(model, pod);
+    finding::awaits_first_probe(&table, finding::derive(&table))
 }
 
 /// `None` if the answer proves that the pod's member is a voter that takes part in Raft.
-pub(crate) fn symptom_of_answer(
+pub(super) fn symptom_of_answer(
     model: &Model,
     pod: PodIndex,
     answer: &MemberAnswer,
@@ -117,21 +104,12 @@ pub(crate) fn symptom_of_answer(
 /// How many entries that are known to be committed a member has not applied. `None` if it does not answer.
 #[must_use]
 pub fn lag(model: &Model, pod: PodIndex) -> Option<u64> {
-    let own = quorum::fresh_answer(model, pod)?;
-    let committed = quorum::answers(model)
+    let own = answers::current(model, pod)?;
+    let committed = answers::all(model)
         .filter(|(_, answer)| answer.cluster_id == own.cluster_id)
         .map(|(_, answer)| answer.raft_index)
         .max()?;
     Some(committed.saturating_sub(own.raft_applied_index))
-}
-
-/// Since when this scheduler has not seen the member serve.
-pub(super) fn unavailable_since(model: &Model, pod: PodIndex) -> Timestamp {
-    let known = [
-        model.history(pod).unavailable_since,
-        model.seen(pod).silent_since,
-    ];
-    known.into_iter().flatten().min().unwrap_or(model.clock)
 }
 
 /// Work on a member that has a fault does not end the fault.
@@ -152,14 +130,19 @@ fn has_failed_before(
     is_relaunch || model.evidence.failed_pods.contains(&pod)
 }
 
-/// What is known of a member that should serve. `answered` is the symptom of its answer, if there is one.
+/// What is known of a member that should serve.
 fn unplanned(
     model: &Model,
     pod: PodIndex,
-    answered: Option<Symptom>,
+    finding: Finding,
     since: Timestamp,
 ) -> MemberStatus {
-    let (seen, evidence, phase) = (model.seen(pod), model.history(pod), model.phase(pod));
+    let (evidence, phase) = (model.history(pod), model.phase(pod));
+    let answered = match finding.probe {
+        ProbeResult::Faulty(symptom) => Some(symptom),
+        ProbeResult::Healthy | ProbeResult::NoAnswer | ProbeResult::NotProbed => None,
+    };
+    let is_probed = finding.probe != ProbeResult::NotProbed;
     let seat = &model.record.seats[pod];
     let failing = |symptom| MemberStatus::Failing { symptom, since };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since };
@@ -168,7 +151,7 @@ fn unplanned(
             .excused_at
             .max(evidence.progress_at)
             .unwrap_or_default();
-        let since = unavailable_since(model, pod).max(last_excuse);
+        let since = finding.since.max(last_excuse);
         model.clock.since(since) < grace && !model.evidence.failed_pods.contains(&pod)
     };
     if seat.membership.is_lost() {
@@ -192,22 +175,22 @@ fn unplanned(
         Some(symptom) => return failing(symptom),
         None => {}
     }
-    if evidence.other_cluster_answers && seen.probe.is_some() {
+    if evidence.other_cluster_answers && is_probed {
         return failing(Symptom::WrongIdentity);
     }
     if matches!(phase, Some(Phase::Crashed { .. } | Phase::Refused(_))) {
         return failing(Symptom::Crashed);
     }
-    if seen.probe.is_none() && is_within(FIRST_PROBE) {
+    if !is_probed && is_within(FIRST_PROBE) {
         return unobserved(Gap::NotProbedYet);
     }
     // A start that is overdue has had its time.
     let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
         || evidence.served_in == Some(seat.generation);
-    match availability::of(model, pod) {
-        Availability::RejectsScheduler => unobserved(Gap::NoAnswer),
+    match finding.reason {
+        Reason::RejectsScheduler => unobserved(Gap::NoAnswer),
         _ if has_answered && is_within(MISSED_PROBE) => unobserved(Gap::MissedProbe),
-        known if known.serves() != Serves::No => unobserved(Gap::NoAnswer),
+        _ if !finding.is_ruled_out() => unobserved(Gap::NoAnswer),
         _ => failing(match phase {
             None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,
             Some(Phase::EtcdStarted)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use etcd_launch::{ClusterId, SupersededIdentity};
 
-use super::quorum;
+use super::answers;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::TaskId;
@@ -46,7 +46,7 @@ pub fn needs_task_list(model: &Model) -> bool {
     let is_due = model.clock.since(labels.listed_at) >= REFRESH_INTERVAL
         && of_unknown_clusters(model)
             .any(|task| task.is_reachable || may_be_later(model, task));
-    let serves = || quorum::answers(model).any(|(_, answer)| answer.linearizable);
+    let serves = || answers::all(model).any(|(_, answer)| answer.linearizable);
     model.session().is_some()
         && (awaits_list(model) || (is_outdated || is_due) && !serves())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex};
 
-use crate::health::{alarms, defragmenting, member_status, quorum};
+use crate::health::{alarms, answers, defragmenting, witness_table};
 use crate::model::Model;
 use crate::model::member_status::Operation;
 use crate::model::observed::{MesosLink, TaskState};
@@ -100,7 +100,7 @@ pub(super) fn operation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Ope
         return Some(Operation::Defragmentation);
     }
     let has_just_left =
-        |limit| is_recent(model, member_status::unavailable_since(model, pod), limit);
+        |limit| is_recent(model, witness_table::unavailable_since(model, pod), limit);
     if seat.membership.is_lost() {
         // An initial member whose reservation was never made had no data to lose.
         let is_planned =
@@ -175,7 +175,7 @@ fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
         .max(launch.issued);
     let is_within =
         |limit: Duration| is_recent(model, progress, limit + load_time(model));
-    if let Some(answer) = quorum::fresh_answer(model, pod) {
+    if let Some(answer) = answers::current(model, pod) {
         return !alarms::is_corrupt(answer) && is_within(PROGRESSES_WITHIN);
     }
     let task = model.task(pod);

@@ -4,20 +4,15 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{assess, member_status, tolerance};
+use crate::health::{answers, assess, member_status, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::observed::MemberAnswer;
 use crate::model::record::Record;
 use crate::turn::draft::Draft;
 use crate::words::StopWouldCostQuorum;
 
 #[expect(deprecated, reason = "its released path")]
-pub use crate::compat::health_without;
-
-/// An older answer is outdated. Members are asked every second or two, so at least five
-/// attempts have failed by then.
-pub(super) const ANSWER_IS_FRESH: Duration = Duration::from_secs(10);
+pub use crate::compat::{fresh_answer, health_without};
 
 /// Whether a member's etcd has answered without a break for at least this long.
 pub(crate) fn has_answered_for(
@@ -32,22 +27,6 @@ pub(crate) fn has_answered_for(
 /// How many healthy voters the cluster needs to accept writes.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
-}
-
-/// The newest answer of a pod's etcd, if it is fresh.
-pub fn fresh_answer(model: &Model, index: PodIndex) -> Option<&MemberAnswer> {
-    let probe = model.seen(index).probe.as_ref()?;
-    let fresh = model.clock.since(probe.at) <= ANSWER_IS_FRESH;
-    probe.answer.as_ref().ok().filter(|_| fresh)
-}
-
-/// All fresh answers.
-pub(crate) fn answers(
-    model: &Model,
-) -> impl Iterator<Item = (PodIndex, &MemberAnswer)> + Clone {
-    model
-        .pods()
-        .filter_map(|pod| Some((pod, fresh_answer(model, pod)?)))
 }
 
 /// Whether a pod's member is a healthy voter by its newest answer. It has the recorded
@@ -151,10 +130,28 @@ pub(crate) fn leads(model: &Model, record: &Record, index: PodIndex) -> bool {
 
 /// The leader, according to the fresh answer with the newest raft term.
 pub fn leader(model: &Model) -> Option<MemberId> {
-    answers(model)
+    answers::all(model)
         .map(|(_, answer)| answer)
         .filter(|answer| answer.leader.is_some())
         // A member that was cut off still names the leader of an old term.
         .max_by_key(|answer| answer.raft_term)
         .and_then(|answer| answer.leader)
+}
+
+/// The voters that may serve clients. Empty only if so many were seen not to, or are `fenced`, that the others
+/// have no majority: then no write is acknowledged that is not on the disks.
+pub(crate) fn possible_quorum(
+    model: &Assessment<'_>,
+    fenced: &[PodIndex],
+) -> Vec<PodIndex> {
+    // A lost member may have been a learner.
+    let voting = model.record.seats.values().filter(|seat| seat.votes());
+    let mut voters = voters(&model.record);
+    voters.retain(|pod| !fenced.contains(pod) && !model.finding(*pod).is_ruled_out());
+    if voters.len() < majority(voting.count())
+        && !voters.iter().any(|pod| model.is_seen_serving(*pod))
+    {
+        voters.clear();
+    }
+    voters
 }

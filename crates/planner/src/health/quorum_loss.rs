@@ -8,9 +8,11 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
-use crate::health::{availability, certificates, links, member_status, quorum};
+use crate::health::witness_table::{ExecutorAnswer, WitnessTable};
+use crate::health::{answers, certificates, links, member_status, quorum, serving};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Availability};
+use crate::model::assessment::Assessment;
+use crate::model::finding::{ProbeResult, Reason};
 use crate::model::member_status::{Gap, Symptom};
 use crate::model::offer::Hostname;
 use crate::model::record::{Record, Seat, VolumeFault};
@@ -126,9 +128,9 @@ pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<O
 /// nothing about any member.
 pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
     let record = &model.record;
-    let has = |availability| move |pod| model.availability(pod) == availability;
+    let has = |reason| move |pod| model.finding(pod).reason == reason;
     if !record.cluster.is_formed()
-        || record.seats.names().any(has(Availability::ServesScheduler))
+        || record.seats.names().any(has(Reason::ServesScheduler))
     {
         return None;
     }
@@ -138,38 +140,34 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
     let voters = quorum::voters(record);
     let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for pod in voters.iter().copied() {
-        let (status, why) = (model.status(pod), availability::describe(model, pod));
-        match model.availability(pod) {
+        let (status, why) = (
+            model.status(pod),
+            serving::describe(model, pod, model.finding(pod)),
+        );
+        match model.finding(pod).reason {
             _ if let Some(fault) = record.volume_fault(pod) => {
                 down.push((pod, fault.as_str().to_owned()))
             }
-            Availability::RejectsScheduler => {
+            Reason::RejectsScheduler => {
                 return Some(Outage::Rejected(authentication_rejects()));
             }
-            Availability::AnswersWithoutQuorum => left.push(pod),
-            Availability::Stopped | Availability::AgentUnreachable => {
-                down.push((pod, why))
-            }
+            Reason::AnswersWithoutQuorum => left.push(pod),
+            Reason::Stopped(_) | Reason::AgentUnreachable => down.push((pod, why)),
             // The advice must not vanish at each attempt.
-            Availability::Silent
+            Reason::Silent
                 if status.symptom().is_some() || model.is_retrying_launch(pod) =>
             {
                 down.push((pod, "starts again after a failure".to_owned()))
             }
             _ if status.gap().is_some_and(Gap::is_transient) => left.push(pod),
-            Availability::NotStarted | Availability::Unresponsive => {
-                down.push((pod, why))
-            }
+            Reason::NotStarted | Reason::Unresponsive => down.push((pod, why)),
             _ if status.is_fault() => silent.push((pod, why)),
             _ => left.push(pod),
         }
     }
     let count = quorum::voter_count(record);
     let needed = quorum::majority(count);
-    let is_served = voters
-        .iter()
-        .copied()
-        .any(has(Availability::ServesExecutor));
+    let is_served = voters.iter().copied().any(has(Reason::ServesExecutor));
     if is_served || left.len() < needed && left.len() + silent.len() >= needed {
         // Without a silent member, the scheduler has only not asked yet.
         return (!silent.is_empty()).then(|| Outage::ShutOut {
@@ -262,14 +260,18 @@ fn if_port_is_blocked(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
 
 /// What the first voter that is heard of, or its executor, says against a quorum.
 fn seen_failing(model: &Assessment<'_>, voters: &[PodIndex]) -> Option<String> {
-    let answering = voters.iter().find_map(|pod| {
-        let answer = quorum::fresh_answer(model, *pod)?;
-        Some((pod, member_status::symptom_of_answer(model, *pod, answer)?))
-    });
+    let answering = voters
+        .iter()
+        .find_map(|pod| match model.finding(*pod).probe {
+            ProbeResult::Faulty(symptom) => Some((pod, symptom)),
+            _ => None,
+        });
     let witnessed = || {
-        let pod = voters
-            .iter()
-            .find(|pod| availability::fails_for_executor(model, **pod))?;
+        let pod = voters.iter().find(|pod| {
+            WitnessTable::of(model, **pod)
+                .executor()
+                .is_some_and(|answer| answer != ExecutorAnswer::Served)
+        })?;
         Some(format!("{pod} does not serve its own executor"))
     };
     answering
@@ -421,7 +423,7 @@ fn do_not_meet(model: &Assessment<'_>, voters: &[PodIndex]) -> bool {
             && model
                 .status(*only)
                 .has_failed_for(member_status::DOWN_AFTER, model.clock)
-            && quorum::fresh_answer(model, *only).is_none();
+            && answers::current(model, *only).is_none();
     }
     running.len() >= quorum::majority(voters.len())
         && are_scattered(&model.record, &running)
@@ -474,7 +476,7 @@ pub(crate) fn is_host_away(model: &Model, pod: PodIndex) -> bool {
 /// Applies if Mesos does not reach the agent of a pod.
 pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
     let placement = model.placement(pod)?;
-    let answers = quorum::fresh_answer(model, pod).is_some();
+    let answers = answers::current(model, pod).is_some();
     (is_host_away(model, pod) && !answers && !placement.notes.host_gone)
         .then(|| declare_gone(&placement.hostname))
 }
@@ -511,7 +513,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
         // One that has been silent since before may hang.
         is_reachable
             && launch.is_some_and(|launch| {
-                launch.issued > since || quorum::fresh_answer(model, pod).is_some()
+                launch.issued > since || answers::current(model, pod).is_some()
             })
     };
     let mut with_data = quorum::voters(&model.record)
@@ -519,7 +521,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
         .filter(|pod| model.record.may_have_data(*pod));
     with_data.all(takes_part)
         && links::failed(model).next().is_none()
-        && availability::possible_quorum(model, &[]).is_empty()
+        && quorum::possible_quorum(model, &[]).is_empty()
 }
 
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one

@@ -2,9 +2,11 @@
 
 use etcd_launch::PodIndex;
 
-use super::{assess, availability};
+use super::witness_table::WitnessTable;
+use super::{assess, finding, quorum};
 use crate::model::Model;
-use crate::model::assessment::{Availability, Serves};
+use crate::model::finding::{Finding, Reason};
+use crate::model::observed::TaskState;
 
 /// Whether a member serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,15 +32,40 @@ pub enum Witness {
 
 /// Whether a pod's member serves clients.
 pub fn of_member(model: &Model, index: PodIndex) -> Serving {
-    match availability::of(model, index) {
-        Availability::ServesScheduler => Serving::Seen(Witness::Scheduler),
-        Availability::RejectsScheduler => Serving::Seen(Witness::Refused),
-        Availability::ServesExecutor => Serving::Seen(Witness::Executor),
-        other if other.serves() == Serves::No => {
-            Serving::Absent(availability::describe(model, index))
-        }
-        _ => Serving::NotKnown(availability::describe(model, index)),
+    let finding = finding::derive(&WitnessTable::of(model, index));
+    match finding.reason {
+        Reason::ServesScheduler => Serving::Seen(Witness::Scheduler),
+        Reason::RejectsScheduler => Serving::Seen(Witness::Refused),
+        Reason::ServesExecutor => Serving::Seen(Witness::Executor),
+        _ if finding.is_ruled_out() => Serving::Absent(describe(model, index, finding)),
+        _ => Serving::NotKnown(describe(model, index, finding)),
     }
+}
+
+/// Why the scheduler does not see the member serve, for operators.
+pub(crate) fn describe(model: &Model, pod: PodIndex, finding: Finding) -> String {
+    let state = model.task(pod).map(|task| task.state);
+    match finding.reason {
+        Reason::Stopped(why) => why.as_str().to_owned(),
+        Reason::NotStarted if let Some(phase) = model.phase(pod) => phase.to_string(),
+        Reason::AnswersWithoutQuorum => "etcd has no quorum".to_owned(),
+        Reason::Unresponsive => "etcd does not answer".to_owned(),
+        Reason::AgentUnreachable if let Some(placement) = model.placement(pod) => {
+            format!("agent {} unreachable", placement.hostname)
+        }
+        _ if let Some(error) = probe_error(model, pod) => error.to_owned(),
+        _ if state == Some(TaskState::Staging) => {
+            "the agent prepares the container".to_owned()
+        }
+        Reason::ServesExecutor => "no recent probe".to_owned(),
+        _ => "not asked yet".to_owned(),
+    }
+}
+
+/// How the last probe has failed, for operators.
+pub(crate) fn probe_error(model: &Model, pod: PodIndex) -> Option<&str> {
+    let error = model.seen(pod).probe.as_ref()?.answer.as_ref().err()?;
+    Some(&error.why)
 }
 
 /// Proof that the cluster serves no client, so no write is acknowledged that is not on the members'
@@ -57,7 +84,7 @@ impl NobodyIsServed {
         model: &Model,
         fenced: &[PodIndex],
     ) -> Result<Self, Vec<(PodIndex, Serving)>> {
-        let pods = availability::possible_quorum(&assess(model), fenced);
+        let pods = quorum::possible_quorum(&assess(model), fenced);
         if pods.is_empty() {
             return Ok(NobodyIsServed(()));
         }

@@ -7,7 +7,7 @@
 use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
-use crate::health::{member_list, quorum};
+use crate::health::member_list;
 use crate::members::joining;
 use crate::model::observed::MemberSeen;
 use crate::model::record::{
@@ -49,8 +49,8 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
 pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
     let (model, seats) = (draft.model, &draft.record.seats);
     // Adding a voter can cost the quorum at once, so an unconfirmed list counts unless it is outdated.
-    let answers = quorum::answers(model);
-    let applied = answers.map(|(_, answer)| answer.raft_applied_index).max();
+    let answers = model.all_readings();
+    let applied = answers.map(|(_, answer)| answer.applied_index()).max();
     let reached = seats
         .values()
         .filter_map(|seat| Some(seat.reached()?.index))

@@ -391,18 +391,20 @@ fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
         pod: index,
         member_id: enrolled.member_id,
     };
-    let Some(answer) = quorum::fresh_answer(draft.model, index) else {
+    let Some(answer) = draft.model.readings(index) else {
         return;
     };
-    if answer.member_id != enrolled.member_id {
+    if answer.member_id() != enrolled.member_id {
         return;
     }
-    let leader_index = quorum::answers(draft.model)
-        .filter(|(_, answer)| !answer.is_learner)
-        .map(|(_, answer)| answer.raft_index)
+    let leader_index = draft
+        .model
+        .all_readings()
+        .filter(|(_, answer)| !answer.is_learner())
+        .map(|(_, answer)| answer.committed().index)
         .max()
         .unwrap_or(u64::MAX);
-    let behind = leader_index.saturating_sub(answer.raft_applied_index);
+    let behind = leader_index.saturating_sub(answer.applied_index());
     draft.wait(
         index,
         waits!(

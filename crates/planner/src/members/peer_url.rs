@@ -13,6 +13,7 @@ use etcd_launch::PodIndex;
 use crate::health::{member_list, quorum};
 use crate::members::recipe;
 use crate::model::effect::Effect;
+use crate::model::finding::ProbeResult;
 use crate::model::record::Enrolled;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -98,7 +99,7 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     }
     let was_asked = |voter: &PodIndex| {
         let runs = *voter != index && draft.model.runs(*voter);
-        !runs || draft.model.seen(*voter).probe.is_some()
+        !runs || draft.model.finding(*voter).probe != ProbeResult::NotProbed
     };
     let is_known = quorum::voters(&draft.record).iter().all(was_asked);
     let has_quorum = others.is_majority();

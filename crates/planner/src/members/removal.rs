@@ -59,5 +59,5 @@ pub(super) fn remove(
 
 /// Whether the member leaves first, without waiting for the others. A missing probe is not enough for that.
 pub(super) fn is_out(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    draft.model.health(pod).is_down || draft.model.availability(pod).is_inactive()
+    draft.model.health(pod).is_down || draft.model.finding(pod).is_inactive()
 }

@@ -139,6 +139,7 @@ impl Observed {
     }
 
     /// The newest probes of all members.
+    #[expect(clippy::disallowed_fields, reason = "for outside callers")]
     pub fn probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
         self.seats
             .values_mut()

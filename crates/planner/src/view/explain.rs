@@ -7,8 +7,10 @@ use etcd_launch::{OpenFiles, Phase, PodIndex};
 use crate::changes::lifecycle::advice;
 use crate::changes::pause;
 use crate::floor::plan_order;
-use crate::health::{member_list, member_status, planned};
+use crate::health::readings::Readings;
+use crate::health::{member_list, planned, serving};
 use crate::members::recipe;
+use crate::model::finding::{ProbeResult, Reason};
 use crate::model::member_status::{MemberStatus, Operation, Symptom};
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
@@ -237,23 +239,29 @@ fn not_healthy(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
         .into();
         return WaitingReason::NotHealthy { why };
     }
-    let probe = draft.model.seen(index).probe.as_ref();
-    let cause = match probe.map(|probe| &probe.answer) {
-        None => Cause::NotAsked(index),
-        Some(Err(silent)) if silent.wants_user => cause!(
+    let finding = draft.model.finding(index);
+    let is_learner = draft
+        .model
+        .readings(index)
+        .is_some_and(Readings::is_learner);
+    let cause = match finding.probe {
+        ProbeResult::NotProbed => Cause::NotAsked(index),
+        _ if finding.reason == Reason::RejectsScheduler => cause!(
             "etcd serves clients, and refuses the scheduler, because authentication is \
              enabled"
         ),
-        Some(Err(silent)) => Cause::Silent(silent.why.clone()),
-        Some(Ok(answer)) if answer.is_learner && answer.leader.is_some() => {
+        _ if let Some(error) = serving::probe_error(draft.model, index) => {
+            Cause::Silent(error.to_owned())
+        }
+        ProbeResult::Faulty(symptom) if is_learner && symptom != Symptom::NoLeader => {
             return waits!(
                 NotHealthy,
                 "the member is joining, and still answers as a learner"
             );
         }
-        Some(Ok(answer)) => {
-            let symptom = member_status::symptom_of_answer(draft.model, index, answer);
-            cause!("the member {}", symptom.unwrap_or(Symptom::NoAnswer))
+        ProbeResult::Faulty(symptom) => cause!("the member {symptom}"),
+        ProbeResult::Healthy | ProbeResult::NoAnswer => {
+            cause!("the member {}", Symptom::NoAnswer)
         }
     };
     WaitingReason::NotHealthy { why: cause.into() }

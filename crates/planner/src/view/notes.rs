@@ -66,9 +66,7 @@ fn lost_zone(model: &Model, seat: &Seat) -> Option<Condition> {
         .domain
         .as_ref()?;
     let mut agents = model.observed.agents.as_ref()?.values();
-    if quorum::fresh_answer(model, name).is_some()
-        || agents.any(|agent| agent.domain.as_ref() == Some(domain))
-    {
+    if model.responds(name) || agents.any(|agent| agent.domain.as_ref() == Some(domain)) {
         return None;
     }
     let (held, remedy) = if quorum::may_stop(model, record, name).is_err() {

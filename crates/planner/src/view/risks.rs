@@ -70,7 +70,7 @@ fn deleted_data(model: &Assessment<'_>, pod: PodIndex) -> Condition {
         format!("{pod} runs on deleted data files, and would not survive a restart");
     let condition = Condition::new(Code::DataDeleted, pod, cause);
     // The data has gone with a process that has ended.
-    let answers = quorum::fresh_answer(model, pod).is_some();
+    let answers = model.responds(pod);
     if !answers || pod.is_leaving() || model.record.seats[pod].is_to_be_replaced() {
         return condition;
     }

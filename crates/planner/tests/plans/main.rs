@@ -1,6 +1,10 @@
 //! What plan commands do, as a table: a service that deploys, what is told to its
 //! plans, and what the plans show then.
 
+#![expect(
+    clippy::disallowed_fields,
+    reason = "tests arrange the answers of probes"
+)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod adopting;

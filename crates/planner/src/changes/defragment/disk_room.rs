@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use etcd_launch::{LogPosition, PodIndex, RoomReport};
 
-use crate::health::{alarms, quorum};
+use crate::health::alarms;
 use crate::model::Model;
 use crate::model::observed::DiskRoom;
 use crate::model::time::Timestamp;
@@ -30,7 +30,7 @@ pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
     let room = draft.model.seen(index).disk_room?;
     let is_known = draft.now().since(room.at) <= COUNTS_FOR;
     let free = room.free_bytes;
-    let in_use = quorum::fresh_answer(draft.model, index)?.db_size_in_use_bytes;
+    let in_use = draft.model.readings(index)?.db_size_in_use_bytes();
     let needed = in_use.saturating_add(LOG_SEGMENT_BYTES);
     (is_known && free < needed).then(|| {
         cause!(

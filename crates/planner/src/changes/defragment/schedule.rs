@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::is_formed;
 use crate::health::quorum;
-use crate::model::observed::MemberAnswer;
 use crate::model::record::{Round, Step};
 use crate::model::target::DefragmentWhen;
 use crate::model::time::Timestamp;
@@ -51,10 +50,10 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
     let mut steps = std::collections::BTreeMap::new();
     for index in &voters {
         // If a member's size is unknown, the check is repeated later.
-        let Some(answer) = quorum::fresh_answer(draft.model, *index) else {
+        let Some(answer) = draft.model.readings(*index) else {
             return;
         };
-        if is_worth_it(answer, when) {
+        if is_worth_it(answer.db_size_bytes(), answer.db_size_in_use_bytes(), when) {
             steps.insert(*index, Step::default());
         }
     }
@@ -70,45 +69,29 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
     }
 }
 
-fn is_worth_it(answer: &MemberAnswer, when: DefragmentWhen) -> bool {
-    let size = answer.db_size_bytes;
-    let free = size.saturating_sub(answer.db_size_in_use_bytes);
+fn is_worth_it(size: u64, in_use: u64, when: DefragmentWhen) -> bool {
+    let free = size.saturating_sub(in_use);
     size >= when.from_bytes && free >= size / 100 * when.free_percent
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::{ClusterId, MemberId};
-
     use super::*;
 
     #[test]
     fn what_is_worth_it() {
         #[track_caller]
         fn check(size: u64, in_use: u64, expected: bool) {
-            let answer = MemberAnswer {
-                cluster_id: ClusterId(1),
-                member_id: MemberId(1),
-                version: "3.5.30".into(),
-                storage_version: None,
-                downgrade_to: None,
-                leader: None,
-                raft_term: 1,
-                raft_index: 1,
-                raft_applied_index: 1,
-                db_size_bytes: size,
-                db_size_in_use_bytes: in_use,
-                is_learner: false,
-                errors: Vec::new(),
-                linearizable: true,
-                members: Vec::new(),
-            };
             let when = DefragmentWhen {
                 every_ms: 1,
                 free_percent: 45,
                 from_bytes: 1000,
             };
-            assert_eq!(is_worth_it(&answer, when), expected, "{in_use} of {size}");
+            assert_eq!(
+                is_worth_it(size, in_use, when),
+                expected,
+                "{in_use} of {size}"
+            );
         }
         check(1000, 551, false);
         check(1000, 550, true);

@@ -336,9 +336,8 @@ fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
 
 /// An etcd whose files were deleted under it is the only holder of its data.
 fn save_deleted_files(model: &Model) -> Option<Remedy> {
-    let is_only_in_memory = |pod: &PodIndex| {
-        links::is_data_deleted(model, *pod) && quorum::fresh_answer(model, *pod).is_some()
-    };
+    let is_only_in_memory =
+        |pod: &PodIndex| links::is_data_deleted(model, *pod) && model.responds(*pod);
     let pod = model.pods().find(is_only_in_memory)?;
     let backup = Action::CreateBackup;
     let text = format!("Run {backup} first, since {pod} runs on deleted files");

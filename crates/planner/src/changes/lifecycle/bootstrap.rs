@@ -12,6 +12,7 @@ use super::transition::{self, Input};
 use crate::floor::{plan_order, stopping};
 use crate::health::{quorum, quorum_loss};
 use crate::members::giving_up;
+use crate::model::finding::Reason;
 use crate::model::overrides::PlanName;
 use crate::model::record::{
     Cluster, Enrolled, Incarnation, Membership, RestoreSource, Seat, StopCause,
@@ -236,11 +237,8 @@ pub(crate) fn observe_quorum(draft: &mut Draft<'_>) {
 /// An initial member opens its client port only after a majority has agreed to its first entry, so its executor's
 /// report that it answers is proof too.
 fn proven_cluster(draft: &Draft<'_>, pod: PodIndex) -> Option<ClusterId> {
-    if let Some(answer) = quorum::fresh_answer(draft.model, pod)
-        && answer.leader.is_some()
-        && answer.linearizable
-    {
-        return Some(answer.cluster_id);
+    if draft.model.finding(pod).reason == Reason::ServesScheduler {
+        return Some(draft.model.readings(pod)?.cluster_id());
     }
     match draft.model.seen(pod).task.as_ref()?.report.as_ref()?.phase {
         Phase::Answering { cluster_id, .. } => Some(cluster_id),

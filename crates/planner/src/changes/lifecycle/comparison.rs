@@ -9,9 +9,9 @@ use super::transition::{self, Input};
 use super::{readers, slots};
 use crate::copies::{self, Access, Ranking, Volume};
 use crate::floor::stopping;
-use crate::health::{quorum, quorum_loss};
+use crate::health::quorum_loss;
 use crate::model::Model;
-use crate::model::assessment::Availability;
+use crate::model::finding::Reason;
 use crate::model::observed::TaskState;
 use crate::model::record::{Holds, Initiator, Paused, Seat, StopCause};
 use crate::model::time::Timestamp;
@@ -42,13 +42,14 @@ pub(crate) fn record_clusters(model: &mut Model) {
         }
         let reported = model.phase(pod).and_then(readers::member_in_place);
         let noted = model.record.seats[pod].notes().holds;
-        let answered = quorum::fresh_answer(model, pod)
+        let answered = model
+            .readings(pod)
             .filter(|answer| {
-                noted.is_none_or(|noted| noted.cluster_id != answer.cluster_id)
+                noted.is_none_or(|noted| noted.cluster_id != answer.cluster_id())
             })
             .zip(model.running(pod))
             .map(|(answer, launch)| Holds {
-                cluster_id: answer.cluster_id,
+                cluster_id: answer.cluster_id(),
                 started_ms: model.to_calendar(launch.issued).0,
                 members: None,
             });
@@ -128,7 +129,7 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: PodIndex) -> bool {
     });
     has_rival
         && seat.notes().holds.is_none()
-        && draft.model.availability(pod) == Availability::Unresponsive
+        && draft.model.finding(pod).reason == Reason::Unresponsive
 }
 
 /// Stops a task that will not report its volume. Mesos repeats statuses to a new scheduler without the executors'

@@ -58,6 +58,6 @@ fn is_silent(draft: &Draft<'_>, pod: PodIndex) -> bool {
     let is_unheard = seat.runs()
         && seat.is_told_to_stop()
         && !links::is_reporting(model, pod)
-        && quorum::fresh_answer(model, pod).is_none();
+        && !model.responds(pod);
     is_unheard || quorum_loss::is_host_away(model, pod)
 }

@@ -12,7 +12,7 @@ use crate::changes::restore::preview::{self, SafetyBackup};
 use crate::changes::restore::staging::{self, Verdict};
 use crate::changes::restore::{self, disk_space, saving};
 use crate::copies::{self, Access};
-use crate::health::{alarms, quorum};
+use crate::health::quorum;
 use crate::members::recipe;
 use crate::model::effect::Effect;
 use crate::model::record::{
@@ -226,9 +226,9 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
             continue;
         }
         let needs_answer = reseeded.is_none() && !record.is_adopting();
-        let progress = match quorum::fresh_answer(model, pod) {
-            Some(answer) if alarms::is_corrupt(answer) => None,
-            answer if needs_answer => answer.map(|answer| (0, answer.raft_applied_index)),
+        let progress = match model.readings(pod) {
+            Some(answer) if answer.is_corrupt() => None,
+            answer if needs_answer => answer.map(|answer| (0, answer.applied_index())),
             // An etcd that was started without a quorum never answers.
             _ => copy
                 .position

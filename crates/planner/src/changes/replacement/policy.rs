@@ -8,7 +8,6 @@ use super::{cancel, has_begun, request_now, validate};
 use crate::floor::priority::Priority;
 use crate::health::history;
 use crate::model::Model;
-use crate::model::assessment::Downtime;
 use crate::model::record::{HowToReplace, ReplaceCause, Seat};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -45,10 +44,7 @@ fn keep_returned_members(draft: &mut Draft<'_>) {
         let is_pending = seat.duty.cause() == Some(ReplaceCause::Policy)
             && !pod.is_leaving()
             && !has_begun(seat);
-        if is_pending
-            && seat.votes()
-            && draft.model.health(pod).downtime == Downtime::Refuted
-        {
+        if is_pending && seat.votes() && draft.model.finding(pod).is_up() {
             cancel(&mut draft.record, pod);
         }
     }

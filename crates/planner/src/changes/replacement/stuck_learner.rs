@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_launch::{Phase, PodIndex};
 
 use crate::health::links;
+use crate::health::readings::Readings;
 use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::observed::LearnerProgress;
@@ -22,24 +23,22 @@ const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// Records how much of the log each learner has applied, and how much of the database it has received.
 pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
-    for seat in model.record.seats.values() {
+    for (pod, seat) in model.record.seats.iter() {
         let Some(placement) = &seat.placement else {
             continue;
         };
         let Membership::Learner(enrolled) = &seat.membership else {
             continue;
         };
+        let applied = model
+            .readings(pod)
+            .filter(|readings| readings.member_id() == enrolled.member_id)
+            .map_or(0, Readings::applied_index);
         let seen = model
             .observed
             .seats
             .entry(placement.reservation_id.clone())
             .or_default();
-        let answer = seen
-            .probe
-            .as_ref()
-            .and_then(|probe| probe.answer.as_ref().ok())
-            .filter(|answer| answer.member_id == enrolled.member_id);
-        let applied = answer.map_or(0, |answer| answer.raft_applied_index);
         let received = seen.disk_room.map_or(0, |told| told.data_bytes);
         let before = seen
             .learner

@@ -8,7 +8,6 @@ use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
 use super::staging::{self, Verdict};
 use crate::changes::lifecycle::fencing;
 use crate::health::alarms::megabytes;
-use crate::health::quorum;
 use crate::model::observed::DiskRoom;
 use crate::model::record::{Restore, RestoreSource};
 use crate::turn::draft::Draft;
@@ -162,7 +161,7 @@ fn obstacle(
             validate_all([(pod, *disk)], *bytes, flags, is_served).err()
         }
         RestoreSource::Member { pod: source, .. } => {
-            let bytes = quorum::fresh_answer(draft.model, *source)?.db_size_bytes;
+            let bytes = draft.model.readings(*source)?.db_size_bytes();
             (*source == pod && disk.free_bytes < bytes).then(|| {
                 format!("the volume of {pod} has {} MB free, and a copy of its data needs {} MB", disk.free_bytes >> 20, megabytes(bytes))
             })

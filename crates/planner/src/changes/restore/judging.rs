@@ -9,9 +9,10 @@ use super::saving;
 use crate::changes::lifecycle::reseed;
 use crate::copies;
 use crate::floor::stopping;
-use crate::health::{assess, availability, links, quorum, quorum_loss};
+use crate::health::{assess, links, quorum, quorum_loss, serving};
 use crate::model::Model;
-use crate::model::assessment::{Assessment, Availability, Serves};
+use crate::model::assessment::Assessment;
+use crate::model::finding::Reason;
 use crate::model::record::{Cluster, Lifecycle, Restore, RestoreStage, Seat, SwitchStep};
 use crate::turn::draft::Draft;
 
@@ -172,11 +173,13 @@ pub(crate) fn nobody_is_served(
     model: &Assessment<'_>,
     fenced: &[PodIndex],
 ) -> Result<(), String> {
-    let named = |pod: PodIndex| match model.availability(pod).serves() {
-        Serves::Unknown => format!("{pod} ({})", availability::describe(model, pod)),
-        Serves::Yes | Serves::No => pod.to_string(),
+    let named = |pod: PodIndex| match model.finding(pod) {
+        finding if finding.is_unknown() => {
+            format!("{pod} ({})", serving::describe(model, pod, finding))
+        }
+        _ => pod.to_string(),
     };
-    let pods = availability::possible_quorum(model, fenced);
+    let pods = quorum::possible_quorum(model, fenced);
     if pods.is_empty() {
         return Ok(());
     }
@@ -226,16 +229,16 @@ pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
         let launch = model.running(*voter);
         model.record.volume_fault(*voter).is_some()
             && launch.is_some_and(|launch| model.clock.since(launch.issued) < USUAL_START)
-            && model.availability(*voter).serves() == Serves::Unknown
+            && model.finding(*voter).is_unknown()
     });
     voters
 }
 
 /// Members that serve clients while the scheduler cannot save their data.
 fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
-    let reached = Availability::ServesScheduler;
+    let reached = Reason::ServesScheduler;
     let mut voters = quorum::voters(&model.record).into_iter();
-    let is_reached = voters.any(|voter| model.availability(voter) == reached);
+    let is_reached = voters.any(|voter| model.finding(voter).reason == reached);
     who_serves(model).filter(|_| !is_reached)
 }
 
@@ -361,8 +364,8 @@ fn may_run(model: &Model, index: PodIndex) -> bool {
 fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
     let member_id = model.record.identity_of(index).map(|it| it.member_id);
     let answers = || {
-        let answer = quorum::fresh_answer(model, index);
-        answer.is_some_and(|answer| Some(answer.member_id) == member_id)
+        let answer = model.readings(index);
+        answer.is_some_and(|answer| Some(answer.member_id()) == member_id)
     };
     let has_log = || {
         let room = model.seen(index).disk_room;

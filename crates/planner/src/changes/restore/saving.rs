@@ -16,7 +16,8 @@ use self::upload::{
 };
 use super::preview;
 use crate::copies;
-use crate::health::{alarms, links, quorum};
+use crate::health::readings::Readings;
+use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
@@ -94,8 +95,7 @@ pub(super) fn copies(
             Some(DataCopy {
                 is_voter: seat.votes(),
                 reached,
-                is_corrupt: quorum::fresh_answer(model, pod)
-                    .is_some_and(alarms::is_corrupt),
+                is_corrupt: model.readings(pod).is_some_and(Readings::is_corrupt),
                 ..DataCopy::unreported(record.reservation_of(pod)?)
             })
         });

@@ -14,7 +14,7 @@ use super::jobs;
 use crate::changes::lifecycle::bootstrap;
 use crate::floor::stopping;
 use crate::health::alarms::megabytes;
-use crate::health::{assess, quorum, quorum_loss};
+use crate::health::{assess, quorum_loss};
 use crate::model::Model;
 use crate::model::record::{Record, Restore, RestoreSource, RestoreStage, Staging};
 use crate::turn::draft::Draft;
@@ -69,7 +69,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
             return Err(format!("{pod} does not run with the current options"));
         }
         let room = model.seen(pod).disk_room;
-        let database = quorum::fresh_answer(model, pod).map(|it| it.db_size_bytes);
+        let database = model.readings(pod).map(|readings| readings.db_size_bytes());
         let used = database
             .max(room.map(|it| it.data_bytes))
             .unwrap_or_default();

@@ -79,7 +79,7 @@ fn timeout(draft: &mut Draft<'_>, pod: PodIndex) -> Option<Cause> {
         } => false,
         MemberStatus::Unobserved { .. } => {
             is_alone
-                || quorum::answers(model).any(|(other, _)| {
+                || model.all_readings().any(|(other, _)| {
                     quorum::has_answered_for(draft, other, member_list::SETTLED_AFTER)
                 })
         }

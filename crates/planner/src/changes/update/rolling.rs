@@ -233,9 +233,8 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
 fn lacks_only_a_leader(draft: &Draft<'_>, index: PodIndex) -> bool {
     let seat = draft.seat(index);
     let launch = seat.launch.as_ref().zip(seat.wish.updating.as_ref());
-    let answer = quorum::fresh_answer(draft.model, index);
     launch.is_some_and(|(launch, updating)| launch.generation > updating.generation)
-        && answer.is_some_and(|answer| answer.leader.is_none())
+        && draft.model.responds(index)
         && quorum::leader(draft.model).is_none()
 }
 
@@ -244,7 +243,7 @@ fn lacks_only_a_leader(draft: &Draft<'_>, index: PodIndex) -> bool {
 fn outgrown_quota(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let target = draft.model.target.tuning.quota_backend_bytes;
     let present = alarms::quota(draft.seat(next))?;
-    let size = |pod| Some(quorum::fresh_answer(draft.model, pod)?.db_size_bytes);
+    let size = |pod| Some(draft.model.readings(pod)?.db_size_bytes());
     let others = || quorum::voters(&draft.record).into_iter().filter_map(size);
     let size = size(next).or_else(|| others().max())?;
     (target < present && size >= target).then(|| {

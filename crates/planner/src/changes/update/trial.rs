@@ -14,8 +14,8 @@ use super::Plan;
 use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
-use crate::model::assessment::Downtime;
 use crate::model::effect::Effect;
+use crate::model::finding::Standing;
 use crate::model::observed::{TaskState, Trial};
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
@@ -133,10 +133,10 @@ fn is_possible(draft: &Draft<'_>, pod: PodIndex, plan: PlanName) -> bool {
     if state == Some(TaskState::Running) {
         return true;
     }
-    let may_serve = match draft.model.health(pod).downtime {
-        Downtime::Refuted => true,
-        Downtime::Unconfirmed => state.is_none_or(TaskState::is_out_of_reach),
-        Downtime::Witnessed => false,
+    let may_serve = match draft.model.finding(pod).standing {
+        Standing::Up(_) => true,
+        Standing::Unconfirmed(_) => state.is_none_or(TaskState::is_out_of_reach),
+        Standing::Down(_) => false,
     };
     may_serve && plan == PlanName::Update
 }

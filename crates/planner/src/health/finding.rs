@@ -1,0 +1,143 @@
+//! The one function that says whether a member serves. It reads the member's [`WitnessTable`], and nothing else.
+//!
+//! A probe fails alike whether the member is dead or the scheduler is cut off from it. Mesos is little better, since
+//! its master often shares the scheduler's network. So silence proves nothing, and nothing automatic happens to a silent
+//! member until its executor or its peers miss it too.
+//!
+//! Answers that have expired are dropped first. In each table, the first row that applies decides.
+//!
+//! | Witness | Answer | Reason | Serves |
+//! |---|---|---|---|
+//! | Mesos | The task has ended or is paused, or an operator has given it up | `Stopped` | no |
+//! | Probe | A read that a quorum has confirmed | `ServesScheduler` | yes |
+//! | Probe | Any other response | `AnswersWithoutQuorum` | no |
+//! | Probe | Authentication rejects the read | `RejectsScheduler` | yes |
+//! | Mesos | The agent is unreachable | `AgentUnreachable` | unknown |
+//! | Mesos | etcd has not been started, or has crashed | `NotStarted` | no |
+//! | Executor | Its read has succeeded since the probes fail | `ServesExecutor` | yes |
+//! | Executor | Its read fails, and the WAL does not grow | `Unresponsive` | no |
+//! | Mesos | etcd has been started, and has never answered | `NotStarted` | no |
+//! | | | `Silent` | unknown |
+//!
+//! | Witness | Answer | Standing |
+//! |---|---|---|
+//! | Probe, executor | It serves, by the first table | `Up` |
+//! | Mesos | It is stopped | `Down` |
+//! | Peers | They serve, and it is their leader | `Up` |
+//! | Executor | It has served without a gap | `Up` |
+//! | Mesos | Its agent has returned within the last 10 s | `Unconfirmed` |
+//! | Probe | The first one is still due | `Unconfirmed` |
+//! | any | It does not serve, by the first table | `Down` |
+//! | Executor | Its read fails | `Down` |
+//! | Peers | None has a link to it, or one gets no answers | `Down` |
+//! | Peers | They are connected to it | `Unconfirmed` |
+//! | Mesos | Its agent is unreachable, and the master is not cut off itself | `Down` |
+//! | | | `Unconfirmed` |
+
+use std::time::Duration;
+
+use super::witness_table::{
+    ExecutorAnswer, MesosAnswer, PeersAnswer, ProbeAnswer, WitnessTable,
+};
+use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing, Witness};
+
+/// A member has this long to answer after Mesos has reached its agent again.
+pub(super) const RETURN_GRACE: Duration = Duration::from_secs(10);
+
+pub(super) fn derive(table: &WitnessTable) -> Finding {
+    let mut finding = Finding {
+        reason: reason(table),
+        standing: Standing::Unconfirmed(Doubt::NoWitness),
+        probe: probe_result(table),
+        since: table.since,
+    };
+    finding.standing = standing(table, finding);
+    finding
+}
+
+/// Whether whatever depends on the member's health has to wait for its first probe.
+pub(super) fn awaits_first_probe(table: &WitnessTable, finding: Finding) -> bool {
+    table.probe() == Some(ProbeAnswer::Due) && !finding.is_ruled_out()
+}
+
+fn probe_result(table: &WitnessTable) -> ProbeResult {
+    match table.probe() {
+        Some(ProbeAnswer::Response { symptom, .. }) => {
+            symptom.map_or(ProbeResult::Healthy, ProbeResult::Faulty)
+        }
+        Some(ProbeAnswer::Due) => ProbeResult::NotProbed,
+        None if table.probe.is_none() => ProbeResult::NotProbed,
+        Some(ProbeAnswer::Rejected | ProbeAnswer::Failed) | None => ProbeResult::NoAnswer,
+    }
+}
+
+fn reason(table: &WitnessTable) -> Reason {
+    use {ExecutorAnswer as Executor, MesosAnswer as Mesos, ProbeAnswer as Probe};
+
+    match (table.mesos(), table.probe(), table.executor()) {
+        (Some(Mesos::Stopped(why)), _, _) => Reason::Stopped(why),
+        (
+            _,
+            Some(Probe::Response {
+                has_quorum: true, ..
+            }),
+            _,
+        ) => Reason::ServesScheduler,
+        (_, Some(Probe::Response { .. }), _) => Reason::AnswersWithoutQuorum,
+        (_, Some(Probe::Rejected), _) => Reason::RejectsScheduler,
+        (Some(Mesos::Unreachable { .. }), _, _) => Reason::AgentUnreachable,
+        (Some(Mesos::WithoutEtcd), _, _) => Reason::NotStarted,
+        (_, _, Some(Executor::Served)) => Reason::ServesExecutor,
+        (_, _, Some(Executor::FailedAndIdle)) => Reason::Unresponsive,
+        (Some(Mesos::EtcdStarted), _, _) => Reason::NotStarted,
+        (Some(Mesos::Running) | None, _, Some(Executor::Failed) | None) => Reason::Silent,
+    }
+}
+
+fn standing(table: &WitnessTable, finding: Finding) -> Standing {
+    let ruled_out_by = match finding.reason {
+        Reason::ServesScheduler | Reason::RejectsScheduler => {
+            return Standing::Up(Witness::Probe);
+        }
+        Reason::ServesExecutor => return Standing::Up(Witness::Executor),
+        Reason::Stopped(_) => return Standing::Down(Witness::Mesos),
+        Reason::AnswersWithoutQuorum => Some(Witness::Probe),
+        Reason::Unresponsive => Some(Witness::Executor),
+        Reason::NotStarted => Some(Witness::Mesos),
+        Reason::AgentUnreachable | Reason::Silent => None,
+    };
+    if table.peers() == Some(PeersAnswer::FollowIt) {
+        return Standing::Up(Witness::Peers);
+    }
+    if table.has_served_without_gap() {
+        return Standing::Up(Witness::Executor);
+    }
+    if table
+        .agent_returned_ago
+        .is_some_and(|age| age < RETURN_GRACE)
+    {
+        return Standing::Unconfirmed(Doubt::AgentReturned);
+    }
+    if awaits_first_probe(table, finding) {
+        return Standing::Unconfirmed(Doubt::NotProbedYet);
+    }
+    if let Some(witness) = ruled_out_by {
+        return Standing::Down(witness);
+    }
+    match (table.executor(), table.peers(), table.mesos()) {
+        (Some(ExecutorAnswer::Failed | ExecutorAnswer::FailedAndIdle), _, _) => {
+            Standing::Down(Witness::Executor)
+        }
+        (_, Some(PeersAnswer::MissIt), _) => Standing::Down(Witness::Peers),
+        (_, Some(PeersAnswer::Connected), _) => {
+            Standing::Unconfirmed(Doubt::PeersConnected)
+        }
+        (_, _, Some(MesosAnswer::Unreachable { is_credible: true })) => {
+            Standing::Down(Witness::Mesos)
+        }
+        _ => Standing::Unconfirmed(Doubt::NoWitness),
+    }
+}
+
+#[cfg(test)]
+mod tests;

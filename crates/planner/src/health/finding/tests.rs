@@ -1,0 +1,220 @@
+use super::*;
+use crate::health::witness_table::Statement;
+use crate::model::finding::StopReason;
+use crate::model::member_status::Symptom;
+use crate::model::time::Timestamp;
+
+const FRESH: Duration = Duration::from_secs(1);
+const EXPIRED: Duration = Duration::from_secs(3600);
+
+const SERVES: ProbeAnswer = ProbeAnswer::Response {
+    has_quorum: true,
+    symptom: None,
+};
+const NO_LEADER: ProbeAnswer = ProbeAnswer::Response {
+    has_quorum: false,
+    symptom: Some(Symptom::NoLeader),
+};
+const LOST: MesosAnswer = MesosAnswer::Unreachable { is_credible: true };
+
+/// Absent, and each answer fresh and expired.
+fn statements<T: Copy>(answers: &[T]) -> Vec<Option<Statement<T>>> {
+    let said = answers.iter().flat_map(|answer| {
+        [FRESH, EXPIRED].map(|age| {
+            Some(Statement {
+                answer: *answer,
+                age,
+            })
+        })
+    });
+    said.chain([None]).collect()
+}
+
+fn all_tables() -> Vec<WitnessTable> {
+    use {ExecutorAnswer as Executor, MesosAnswer as Mesos, PeersAnswer as Peers};
+    let probes = statements(&[
+        SERVES,
+        NO_LEADER,
+        ProbeAnswer::Rejected,
+        ProbeAnswer::Failed,
+        ProbeAnswer::Due,
+    ]);
+    let executors =
+        statements(&[Executor::Served, Executor::Failed, Executor::FailedAndIdle]);
+    let peers = statements(&[Peers::FollowIt, Peers::Connected, Peers::MissIt]);
+    let masters = statements(&[
+        Mesos::Stopped(StopReason::NotRunning),
+        Mesos::Stopped(StopReason::HostGone),
+        LOST,
+        Mesos::Unreachable { is_credible: false },
+        Mesos::WithoutEtcd,
+        Mesos::EtcdStarted,
+        Mesos::Running,
+    ]);
+    let ages = [None, Some(FRESH), Some(EXPIRED)];
+    let mut tables = vec![silent()];
+    vary(&mut tables, &probes, |table, value| table.probe = value);
+    vary(&mut tables, &executors, |table, value| {
+        table.executor = value
+    });
+    vary(&mut tables, &ages, |table, value| {
+        table.served_without_gap = value
+    });
+    vary(&mut tables, &peers, |table, value| table.peers = value);
+    vary(&mut tables, &masters, |table, value| table.mesos = value);
+    vary(&mut tables, &ages, |table, value| {
+        table.agent_returned_ago = value
+    });
+    tables
+}
+
+fn vary<V: Copy>(
+    tables: &mut Vec<WitnessTable>,
+    values: &[V],
+    set: fn(&mut WitnessTable, V),
+) {
+    let varied = tables.iter().flat_map(|table| {
+        values.iter().map(move |value| {
+            let mut table = *table;
+            set(&mut table, *value);
+            table
+        })
+    });
+    *tables = varied.collect();
+}
+
+fn silent() -> WitnessTable {
+    WitnessTable {
+        probe: None,
+        executor: None,
+        served_without_gap: None,
+        peers: None,
+        mesos: None,
+        agent_returned_ago: None,
+        since: Timestamp(7),
+    }
+}
+
+fn fresh<T>(statement: Option<Statement<T>>) -> Option<T> {
+    statement
+        .filter(|statement| statement.age == FRESH)
+        .map(|statement| statement.answer)
+}
+
+#[test]
+fn an_expired_answer_is_the_same_as_none() {
+    for table in all_tables() {
+        let without_expired = WitnessTable {
+            probe: table
+                .probe
+                .filter(|said| said.age == FRESH || said.answer == ProbeAnswer::Rejected),
+            executor: table.executor.filter(|said| said.age == FRESH),
+            served_without_gap: table.served_without_gap.filter(|age| *age == FRESH),
+            peers: table.peers.filter(|said| said.age == FRESH),
+            // Mesos reports only changes.
+            mesos: table.mesos.map(|said| Statement { age: FRESH, ..said }),
+            agent_returned_ago: table.agent_returned_ago.filter(|age| *age == FRESH),
+            since: table.since,
+        };
+        let (finding, expected) = (derive(&table), derive(&without_expired));
+        assert_eq!(
+            (finding.reason, finding.standing),
+            (expected.reason, expected.standing),
+            "{table:?}"
+        );
+        assert_eq!(
+            finding.probe == ProbeResult::Healthy,
+            fresh(table.probe) == Some(SERVES)
+        );
+    }
+}
+
+/// The rules of the design, stated without the order of the tables.
+fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
+    let (probe, executor, peers) =
+        (table.probe(), fresh(table.executor), fresh(table.peers));
+    let mesos = table.mesos.map(|said| said.answer);
+    let is_stopped = matches!(mesos, Some(MesosAnswer::Stopped(_)));
+    let is_down = finding.down_since().is_some();
+    let serves_probe = matches!(probe, Some(SERVES | ProbeAnswer::Rejected));
+    let has_served_read = serves_probe || executor == Some(ExecutorAnswer::Served);
+    let is_seen_by_others =
+        peers == Some(PeersAnswer::FollowIt) || table.served_without_gap == Some(FRESH);
+    let executor_fails = matches!(
+        executor,
+        Some(ExecutorAnswer::Failed | ExecutorAnswer::FailedAndIdle)
+    );
+    let is_seen_not_to_serve = is_stopped
+        || probe == Some(NO_LEADER)
+        || executor == Some(ExecutorAnswer::FailedAndIdle)
+        || matches!(
+            mesos,
+            Some(MesosAnswer::WithoutEtcd | MesosAnswer::EtcdStarted)
+        );
+    let is_missed =
+        is_seen_not_to_serve || executor_fails || peers == Some(PeersAnswer::MissIt);
+    let has_excuse = has_served_read
+        || is_seen_by_others
+        || probe == Some(ProbeAnswer::Due)
+        || table.agent_returned_ago == Some(FRESH);
+    let rules = [
+        (
+            finding.serves() && !has_served_read,
+            "only a read proves that a member serves",
+        ),
+        (
+            finding.is_up() && !has_served_read && !is_seen_by_others,
+            "an open peer link is not serving",
+        ),
+        (
+            finding.is_ruled_out() && !is_seen_not_to_serve,
+            "silence is no proof",
+        ),
+        (
+            !is_stopped && serves_probe && !finding.serves(),
+            "a confirmed read counts",
+        ),
+        (
+            !is_stopped && is_seen_by_others && !finding.is_up(),
+            "a member that a witness sees serve is up",
+        ),
+        (
+            is_down && !is_missed && mesos != Some(LOST),
+            "downtime needs a witness",
+        ),
+        (
+            is_down && !is_missed && peers.is_some(),
+            "the peers know better than Mesos",
+        ),
+        (is_missed && !has_excuse && !is_down, "a witness is enough"),
+        (
+            mesos == Some(LOST) && peers.is_none() && !has_excuse && !is_down,
+            "without peers, Mesos is a witness",
+        ),
+        (
+            is_down && !is_stopped && table.agent_returned_ago == Some(FRESH),
+            "a member gets time after its agent's return",
+        ),
+        (
+            finding
+                .down_since()
+                .is_some_and(|since| since != table.since),
+            "downtime begins with the gap",
+        ),
+    ];
+    rules
+        .into_iter()
+        .find_map(|(is_broken, rule)| is_broken.then_some(rule))
+}
+
+#[test]
+fn every_combination_of_witnesses_keeps_the_rules() {
+    for table in all_tables() {
+        let finding = derive(&table);
+        assert_eq!(
+            broken_rule(&table, finding),
+            None,
+            "{finding:?} for {table:#?}"
+        );
+    }
+}
