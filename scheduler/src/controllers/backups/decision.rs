@@ -184,7 +184,7 @@ impl SegmentPermit {
         Some(self)
     }
 
-    pub(crate) fn remove_from(&self, listing: &mut Listing) {
+    fn remove_from(&self, listing: &mut Listing) {
         let deleted: BTreeSet<&Segment> = self.segments.iter().collect();
         if let Some(segments) =
             Arc::make_mut(&mut listing.segments).get_mut(&self.timeline)

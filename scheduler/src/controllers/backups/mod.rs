@@ -3,7 +3,7 @@
 //!
 //! | worker | job |
 //! |---|---|
-//! | `repository` | opens and lists the stores, and builds the catalog |
+//! | `repository` | opens and lists the stores, keeps the `inventory` of them, and builds the catalog |
 //! | `recorder` | turns a watch into segments |
 //! | `snapshots` | resolves an ID, and builds the snapshot of a recovery point |
 //! | `verification` | restores backups into a temporary etcd |
@@ -17,6 +17,8 @@ mod attempts;
 pub(crate) mod config;
 pub(crate) mod decision;
 pub(crate) mod full;
+mod inventory;
+mod keyed_lock;
 pub(crate) mod monitor;
 pub(crate) mod newest;
 pub(crate) mod pins;

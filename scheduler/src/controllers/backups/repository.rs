@@ -2,7 +2,9 @@
 
 mod archives;
 mod deletion;
+mod editing;
 mod forwarding;
+mod listing;
 mod sandbox;
 mod segments;
 
@@ -11,42 +13,35 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 
 use etcd_api::backup_id;
 use etcd_api::backup_id::LATEST;
 use etcd_backup::catalog::{
     Catalog, KeyId, Listing, Location, Origin, Service, TimelineId, TimelineInfo,
 };
-use etcd_backup::store::{Half, Listed, SILENT_FOR};
-use etcd_backup::{BackupError, Known, Manifest, Store, catalog, manifest, order};
+use etcd_backup::store::{Half, SILENT_FOR};
+use etcd_backup::{BackupError, Known, Manifest, Store, catalog};
 use etcd_config::BackupOptions;
-use etcd_launch::write_private;
 
 use etcd_planner::record::{RestoreSource, RestoreStage};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout};
-use tracing::warn;
+use tokio::time::Instant;
 
 use super::config::{Config, OWN_DIRECTORY, own_url};
+use super::inventory::{Edit, Input, Inventory, Sequence};
+use super::keyed_lock::KeyedLock;
 use super::pins::Pins;
 use super::settings;
 use super::stores::{Found, Stores};
 use crate::adapters::credential_file::Changes;
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, caught};
-use crate::controllers::jobs::{Job, JobKind};
+use crate::controllers::errors::NoBackup;
 use crate::state::published::Published;
 pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
 pub(crate) use sandbox::SandboxBackup;
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
-const FILE: &str = "backup-manifests.json";
-
-/// While somebody waits for the answer, a look may take so long. Clients wait 30 seconds.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(8);
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+const MANIFEST_CACHE_FILE: &str = "backup-manifests.json";
 
 /// In the state directory: snapshots that were built from backups.
 const CACHE_DIRECTORY: &str = "derived";
@@ -62,24 +57,22 @@ pub(crate) struct Repository {
     manifests: Arc<Known>,
     /// Held while full backups are listed.
     listing_backups: tokio::sync::Mutex<()>,
-    /// Held while segments are listed or deleted.
+    /// Held while segments are listed.
     listing_segments: tokio::sync::Mutex<()>,
+    /// By backup ID. Held while its manifest is written or deleted, so that an earlier write cannot overtake a later one.
+    backup_locks: KeyedLock,
     changed: Notify,
     pins: Mutex<Pins>,
 }
 
-#[derive(Default)]
 struct State {
-    listing: Listing,
+    inventory: Inventory,
     history: Vec<TimelineInfo>,
     keys: Vec<KeyId>,
-    /// When the last listing of full backups began and ended.
-    listed_at: Option<(Instant, Instant)>,
-    /// Archives without a manifest at that listing.
+    last_listing: Option<listing::LastListing>,
+    segments_listed_at: Option<Instant>,
+    /// Archives without a manifest at the last listing.
     halves: Vec<Half>,
-    segments: segments::Findings,
-    /// Verification results that the store has not taken, by backup ID.
-    unsaved_results: BTreeMap<String, manifest::Verified>,
     /// The backup whose verification failed last, and how.
     not_verified: Option<(String, String)>,
     /// The checksum of the last archive that this scheduler has written, from a snapshot that it had checked.
@@ -108,15 +101,17 @@ impl Repository {
             // Backups from before the first store was set.
             stores.note(&own_url(directory), Found::Backups, context.clock.now().0);
         }
+        let config = Config::new(options, directory);
         Repository {
-            config: watch::Sender::new(Arc::new(Config::new(options, directory))),
-            state: Mutex::default(),
+            state: Mutex::new(State::new(config.url.clone())),
+            config: watch::Sender::new(Arc::new(config)),
             stores: Mutex::new(stores),
             manifests: Arc::new(Known::read(
-                &std::fs::read(directory.join(FILE)).unwrap_or_default(),
+                &std::fs::read(directory.join(MANIFEST_CACHE_FILE)).unwrap_or_default(),
             )),
             listing_backups: tokio::sync::Mutex::default(),
             listing_segments: tokio::sync::Mutex::default(),
+            backup_locks: KeyedLock::default(),
             changed: Notify::new(),
             pins: Mutex::default(),
             context,
@@ -125,6 +120,11 @@ impl Repository {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn apply(&self, input: Input) -> Sequence {
+        let now_ms = self.context.clock.now().0;
+        self.state().inventory.apply(input, now_ms)
     }
 
     fn stores(&self) -> MutexGuard<'_, Stores> {
@@ -153,7 +153,8 @@ impl Repository {
         }
         if moves {
             if state
-                .listing
+                .inventory
+                .listing()
                 .backups
                 .iter()
                 .any(|entry| entry.location == Location::Current)
@@ -161,11 +162,13 @@ impl Repository {
                 self.stores()
                     .note(&old.url, Found::Backups, self.context.clock.now().0);
             }
-            state.listing.change_store(&old.url, &new.url);
-            state.segments = segments::Findings::default();
+            state.inventory.apply(
+                Input::StoreChanged(new.url.clone()),
+                self.context.clock.now().0,
+            );
             state.moved = None;
         }
-        state.listed_at = None;
+        state.last_listing = None;
         self.config.send_replace(Arc::new(new));
         moves
     }
@@ -174,7 +177,7 @@ impl Repository {
     pub(crate) fn catalog(&self) -> Catalog {
         let published = self.context.published.borrow().clone();
         let state = self.state();
-        let listing = state.listing.clone();
+        let listing = state.inventory.listing().clone();
         let service = Service {
             cluster: current_cluster(&published, &listing),
             is_serving: !published.healthy.is_empty(),
@@ -353,150 +356,6 @@ impl Repository {
         }
     }
 
-    /// How long ago the full backups were listed with the current options.
-    pub(crate) fn listing_age(&self) -> Option<Duration> {
-        let state = self.state();
-        let (_, ended) = state
-            .listed_at
-            .filter(|_| state.listing.has_backups_listed)?;
-        Some(ended.elapsed())
-    }
-
-    /// Lists what has never been listed.
-    pub(crate) async fn ensure_listed(&self) -> Result<(), NoBackup> {
-        let listing = self.state().listing.clone();
-        if !listing.has_backups_listed {
-            self.look().await?;
-        }
-        if !listing.has_segments_listed {
-            self.know_segments().await?;
-        }
-        Ok(())
-    }
-
-    /// Lists the full backups, for as long as the stores keep answering. Callers that arrive during a listing
-    /// share the next one.
-    pub(crate) async fn look(&self) -> Result<(), NoBackup> {
-        let asked_at = Instant::now();
-        let _alone = self.listing_backups.lock().await;
-        if self
-            .state()
-            .listed_at
-            .is_some_and(|(begun, _)| begun >= asked_at)
-        {
-            let error = self.state().listing.error.clone();
-            return error.map_or(Ok(()), |error| Err(BackupError::Store(error).into()));
-        }
-        let begun = Instant::now();
-        let listed = caught(async {
-            let url = self.config().url.clone();
-            let listed = self.list_store().await;
-            // An operator may have set another store meanwhile.
-            if self.config().url == url {
-                listed
-            } else {
-                self.list_store().await
-            }
-        });
-        let listed = self
-            .context
-            .jobs
-            .run(JobKind::Listing, &Job::default(), |job| {
-                self.track_answers(job, listed)
-            })
-            .await
-            .flatten();
-        if let Some(text) = self.manifests.changed()
-            && let Err(error) =
-                write_private(&self.context.scratch.directory.join(FILE), &text)
-        {
-            warn!(%error, "cannot remember the manifests of the backups");
-        }
-        let mut state = self.state();
-        state.listed_at = Some((begun, Instant::now()));
-        state.listing.error = listed.as_ref().err().map(ToString::to_string);
-        let Listed {
-            manifests,
-            unread,
-            halves,
-        } = listed?;
-        self.note_stores(&manifests, &unread, self.context.clock.now().0);
-        state.set_backups(manifests, self.context.clock.now().0);
-        state.listing.has_backups_listed = true;
-        state.listing.unreadable_stores = unread;
-        state.halves = halves;
-        drop(state);
-        self.record_timeline();
-        self.notify();
-        Ok(())
-    }
-
-    /// Counts the store's answers as progress of a listing, which may have to read thousands of manifests.
-    async fn track_answers<F: Future>(&self, job: Job, listing: F) -> F::Output {
-        let mut listing = Box::pin(listing);
-        loop {
-            let answers = self.manifests.heard();
-            if let Ok(output) = timeout(PROGRESS_INTERVAL, &mut listing).await {
-                return output;
-            }
-            if self.manifests.heard() != answers {
-                job.progress();
-            }
-        }
-    }
-
-    async fn list_store(&self) -> Result<Listed, NoBackup> {
-        let store = self.store().await?;
-        let listed = store.look().await?;
-        self.read_forwarding(&store, &listed.manifests).await;
-        Ok(listed)
-    }
-
-    /// Notes which stores have backups.
-    fn note_stores(&self, all: &[Manifest], unread: &[(String, String)], now: u64) {
-        let mut stores = self.stores();
-        let found = |store: Option<&String>| {
-            let mut all = all.iter();
-            match all.any(|it| it.earlier_store.as_ref() == store) {
-                true => Found::Backups,
-                false => Found::Nothing,
-            }
-        };
-        stores.note(&self.config().url, found(None), now);
-        for url in stores.earlier(&self.config().url) {
-            let is_unread = unread.iter().any(|(unread, _)| *unread == url);
-            let found = if is_unread {
-                Found::Unknown
-            } else {
-                found(Some(&url))
-            };
-            stores.note(&url, found, now);
-        }
-    }
-
-    /// Lists for a waiting client. If that takes long, earlier knowledge has to do. A silent store is an error.
-    pub(crate) async fn listed(self: &Arc<Self>) -> Result<(), NoBackup> {
-        let this = Arc::clone(self);
-        let heard = self.manifests.heard();
-        let mut listing = self.context.jobs.spawn(async move { this.look().await });
-        let ended = match timeout(ANSWERED_WITHIN, &mut listing).await {
-            Ok(ended) => ended,
-            Err(_) if self.manifests.heard() == heard => listing.await,
-            Err(_) => {
-                let store = self.store().await?;
-                let mut state = self.state();
-                if !state.listing.has_backups_listed {
-                    state.set_backups(store.remembered(&[]), self.context.clock.now().0);
-                }
-                if state.listing.backups.is_empty() {
-                    return Err(NoBackup::StillReading(self.config().url.clone()));
-                }
-                return Ok(());
-            }
-        };
-        ended.unwrap_or(Err(NoBackup::Crashed))
-    }
-
     /// A full backup as the store has it now. `latest` may have a defect that is repairable.
     pub(crate) async fn find_full(
         self: &Arc<Self>,
@@ -504,10 +363,9 @@ impl Repository {
         id: &str,
     ) -> Result<Manifest, NoBackup> {
         if let Some(known) = self.catalog().get(id)
-            && let Some(mut found) = store.read_again(&known.manifest).await?
+            && let Some(found) = store.read_again(&known.manifest).await?
         {
-            self.state().add_unsaved_result(&mut found);
-            return Ok(found);
+            return Ok(self.state().inventory.with_unwritten_edits(found));
         }
         self.listed().await?;
         if id == LATEST {
@@ -524,22 +382,13 @@ impl Repository {
 
     /// Records a backup that has just been written.
     pub(crate) fn add(&self, manifest: Manifest) {
+        self.state().last_written = Some(manifest.archive_sha256.clone());
+        self.apply(Input::Edited(Edit::Added(Box::new(manifest))));
         self.stores().note(
             &self.config().url,
             Found::Backups,
             self.context.clock.now().0,
         );
-        let mut state = self.state();
-        let others = state
-            .listing
-            .backups
-            .iter()
-            .filter(|entry| *entry.id != manifest.id);
-        let mut manifests: Vec<_> = others.map(|entry| entry.manifest.clone()).collect();
-        state.last_written = Some(manifest.archive_sha256.clone());
-        manifests.push(manifest);
-        state.set_backups(manifests, self.context.clock.now().0);
-        state.listing.error = None;
     }
 
     pub(crate) fn take_halves(&self) -> Vec<Half> {
@@ -557,10 +406,11 @@ impl Repository {
             sandbox_backups,
             history: state.history.clone(),
             not_verified: state.not_verified.clone(),
-            damaged: state.segments.damaged.clone(),
+            damaged: state.inventory.damaged_segments().clone(),
         }
     }
 
+    /// To be called before the first listing.
     pub(crate) fn resume(&self, saved: RepositoryState) {
         self.stores().known.extend(saved.stores);
         let mut state = self.state();
@@ -570,29 +420,25 @@ impl Repository {
         );
         state.history = saved.history;
         state.not_verified = saved.not_verified;
-        state.segments.damaged = saved.damaged;
+        state.inventory = Inventory::new(self.config().url.clone(), saved.damaged);
     }
 }
 
 impl State {
-    fn set_backups(&mut self, mut manifests: Vec<Manifest>, now_ms: u64) {
-        order::sort(&mut manifests, now_ms);
-        self.left_behind.prune(
-            |id| manifests.iter().any(|manifest| manifest.id == id),
-            now_ms,
-        );
-        manifests
-            .iter_mut()
-            .for_each(|manifest| self.add_unsaved_result(manifest));
-        self.listing.backups = Arc::new(manifests.into_iter().map(Into::into).collect());
-    }
-
-    fn add_unsaved_result(&self, manifest: &mut Manifest) {
-        if let Some(result) = self.unsaved_results.get(&manifest.id)
-            && result.error.is_some()
-        {
-            manifest.verified = Some(result.clone());
-            manifest.is_archive_incomplete = false;
+    fn new(store: String) -> Self {
+        State {
+            inventory: Inventory::new(store, BTreeSet::new()),
+            history: Vec::new(),
+            keys: Vec::new(),
+            last_listing: None,
+            segments_listed_at: None,
+            halves: Vec::new(),
+            not_verified: None,
+            last_written: None,
+            holds: Vec::new(),
+            forwarded: BTreeSet::new(),
+            moved: None,
+            left_behind: sandbox::LeftBehind::default(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Deletes what has expired and what an operator names, as far as the decision permits it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::What;
 use etcd_api::backups::Backup;
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::decision::{BackupPermit, Decision, DeleteRequest, InUse, Requests};
+use super::keyed_lock::KeyedLock;
 use super::repository::Repository;
 use super::verification::Verifier;
 use crate::controllers::errors::{NoBackup, caught};
@@ -22,8 +23,10 @@ const DELETED_AT_ONCE: usize = 8;
 pub(crate) struct Retention {
     repository: Arc<Repository>,
     verifier: Arc<Verifier>,
-    /// Since when each archive has been without a manifest. Held during a run.
-    halves_seen: tokio::sync::Mutex<BTreeMap<String, u64>>,
+    /// By the URL of the store. Held during a run.
+    runs: KeyedLock,
+    /// Since when each archive has been without a manifest.
+    halves_seen: Mutex<BTreeMap<String, u64>>,
     warning: watch::Sender<Option<Warning>>,
 }
 
@@ -32,9 +35,16 @@ impl Retention {
         Retention {
             repository,
             verifier,
-            halves_seen: tokio::sync::Mutex::default(),
+            runs: KeyedLock::default(),
+            halves_seen: Mutex::default(),
             warning: watch::Sender::default(),
         }
+    }
+
+    fn halves_seen(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.halves_seen
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn in_use(&self) -> InUse {
@@ -87,14 +97,16 @@ impl Retention {
         job: Job,
     ) -> Result<Vec<NoBackup>, NoBackup> {
         let job = &job;
-        let mut halves_seen = job.wait_for(self.halves_seen.lock()).await;
+        let url = self.repository.config().url.clone();
+        let has_left_store = || self.repository.config().url != url;
+        let _turn = job.wait_for(self.runs.lock(&url)).await;
         let config = self.repository.config();
         let store = &self.repository.store().await?;
         job.wait_for(self.repository.look()).await?;
         self.repository.know_segments().await?;
         let catalog = self.repository.catalog();
         let decision = self.decide(DeleteRequest::Expired(keep));
-        if self.repository.config().url != config.url {
+        if has_left_store() {
             return Ok(Vec::new());
         }
         let reason = &format!("the retention keeps {}", config.kept);
@@ -103,7 +115,9 @@ impl Retention {
                 let in_use = self.in_use();
                 let permit = permit.revalidate(&self.repository.pins(), &in_use);
                 // A backup that is needed by now expires in a later run.
-                if let Some(permit) = permit {
+                if let Some(permit) = permit
+                    && !has_left_store()
+                {
                     self.delete_backup(store, permit, reason).await?;
                 }
                 job.progress();
@@ -114,6 +128,10 @@ impl Retention {
             .collect()
             .await;
 
+        if has_left_store() {
+            return Ok(Vec::new());
+        }
+        let mut halves_seen = self.halves_seen().clone();
         let mut halves = self.repository.take_halves();
         halves.retain(|half| catalog.manages(half.cluster_id()));
         for deleted in store
@@ -130,6 +148,7 @@ impl Retention {
                 Err(error) => results.push(Err(error.into())),
             }
         }
+        *self.halves_seen() = halves_seen;
         for permit in decision.segments_to_delete {
             results.push(
                 self.repository

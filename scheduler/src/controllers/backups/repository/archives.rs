@@ -18,10 +18,10 @@ use futures_util::TryStreamExt;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::{ANSWERED_WITHIN, Repository};
+use super::Repository;
+use crate::controllers::backups::inventory::Edit;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::errors::NoKeys;
 use crate::controllers::jobs::Job;
@@ -142,16 +142,11 @@ impl Repository {
             at_ms: self.context.clock.now().0,
             error,
         };
-        self.state()
-            .unsaved_results
-            .insert(id.clone(), result.clone());
-        let updated = self.update(vec![manifest], |manifest| {
-            manifest.verified = Some(result.clone());
-            manifest.is_archive_incomplete = false;
-        });
-        match updated.await {
-            Ok(()) => drop(self.state().unsaved_results.remove(&id)),
-            Err(error) => warn!(%error, "cannot record the result of a verification"),
+        if let Err(error) = self
+            .edit_manifest(manifest, Edit::Verified { id, result })
+            .await
+        {
+            warn!(%error, "cannot record the result of a verification");
         }
     }
 
@@ -176,50 +171,14 @@ impl Repository {
                 .doubted_against(&doubt.better)
                 .cloned()
                 .collect();
-            self.update(doubted, |manifest| manifest.doubt = None)
-                .await?;
+            for manifest in doubted {
+                let edit = Edit::Accepted(manifest.id.clone());
+                self.edit_manifest(manifest, edit).await?;
+            }
             self.pins()
                 .remove(|pin| pin.reason == PinReason::BeforeKeyLoss);
         }
         Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
-    }
-
-    /// Edits manifests in the catalog and in the store.
-    async fn update(
-        &self,
-        manifests: Vec<Manifest>,
-        edit: impl Fn(&mut Manifest),
-    ) -> Result<(), NoBackup> {
-        for manifest in &manifests {
-            let edited = self.edit_in_catalog(manifest.clone(), &edit);
-            self.store().await?.update(&edited).await?;
-        }
-        // A listing that began before the writes brings the old manifests back.
-        let _listing = timeout(ANSWERED_WITHIN, self.listing_backups.lock()).await;
-        for manifest in manifests {
-            self.edit_in_catalog(manifest, &edit);
-        }
-        Ok(())
-    }
-
-    /// Edits the newest known state of a manifest, which may have changed since the caller read it.
-    fn edit_in_catalog(
-        &self,
-        mut manifest: Manifest,
-        edit: impl FnOnce(&mut Manifest),
-    ) -> Manifest {
-        match Arc::make_mut(&mut self.state().listing.backups)
-            .iter_mut()
-            .find(|entry| *entry.id == manifest.id)
-        {
-            Some(known) => {
-                edit(&mut known.manifest);
-                manifest = known.manifest.clone();
-            }
-            None => edit(&mut manifest),
-        }
-        self.notify();
-        manifest
     }
 
     /// The database of a full backup, in an unnamed temporary file. Blocks.

@@ -16,6 +16,7 @@ use crate::controllers::backups::config::Config;
 use crate::controllers::backups::decision::{
     BackupPermit, Decision, DeleteRequest, InUse, Requests, SegmentPermit, decide,
 };
+use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
 use crate::controllers::backups::pins::{self, Pins};
 use crate::controllers::backups::settings;
 use crate::controllers::errors::NoBackup;
@@ -167,8 +168,9 @@ impl Repository {
         permit: BackupPermit,
     ) -> Result<(), NoBackup> {
         let manifest = permit.manifest();
+        let _turn = self.backup_locks.lock(&manifest.id).await;
         store.delete(manifest).await?;
-        self.state().listing.remove(&manifest.id);
+        self.apply(Input::Edited(Edit::Deleted(manifest.id.clone())));
         self.pins().remove(|pin| pin.backup == manifest.id);
         self.notify();
         Ok(())
@@ -183,18 +185,20 @@ impl Repository {
         job: &Job,
     ) -> Result<(), NoBackup> {
         let store = &self.store().await?;
-        let _alone = job.wait_for(self.listing_segments.lock()).await;
+        if self.config().url != url {
+            return Ok(());
+        }
         let (catalog, in_use) = (self.catalog(), self.in_use());
         let Some(permit) = permit.revalidate(&catalog, &self.pins(), &in_use) else {
             return Ok(());
         };
         // They leave the catalog first, so that no restore begins with them.
-        let mut segments = Vec::new();
-        self.note_for(url, |state| {
-            permit.remove_from(&mut state.listing);
-            segments = permit.segments().to_vec();
+        let (timeline, segments) = (permit.timeline(), permit.segments().to_vec());
+        let _write = self.begin_write(Edit::Segments {
+            store: url.to_owned(),
+            timeline: timeline.clone(),
+            change: SegmentChange::Deleted(segments.clone()),
         });
-        let timeline = permit.timeline();
         let deletions = stream::iter(segments).map(|segment| async move {
             store.delete_segment(timeline, &segment).await?;
             job.progress();

@@ -72,7 +72,12 @@ impl Repository {
     async fn forward(&self, from: &str, to: &str) {
         let last = {
             let (state, current) = (self.state(), self.config());
-            let backups = state.listing.backups.iter().map(|entry| &entry.manifest);
+            let backups = state
+                .inventory
+                .listing()
+                .backups
+                .iter()
+                .map(|entry| &entry.manifest);
             newest(backups.filter(|backup| {
                 backup.earlier_store.as_ref().unwrap_or(&current.url) == from
                     && state

@@ -79,7 +79,10 @@ impl Repository {
     }
 
     fn backups_in_sandbox(&self) -> Vec<SandboxBackup> {
-        let (config, entries) = (self.config(), self.state().listing.backups.clone());
+        let (config, entries) = (
+            self.config(),
+            self.state().inventory.listing().backups.clone(),
+        );
         let Some(sandbox) = &self.context.sandbox else {
             return Vec::new();
         };

@@ -1,9 +1,6 @@
-//! Lists, reads, writes and deletes segments.
+//! Reads and writes segments.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_backup::catalog::TimelineId;
 use etcd_backup::store::{PackedSegment, Segment};
@@ -11,137 +8,27 @@ use etcd_backup::timeline::Head;
 use etcd_backup::{BackupError, Store};
 use etcd_keys::changes::Batch;
 use futures_util::{Stream, StreamExt};
-use tokio::time::Instant;
 use tracing::warn;
 
 use super::Repository;
-use crate::controllers::errors::{NoBackup, caught};
-
-/// Only this scheduler writes its segments, so a listing finds little that it does not know.
-const LIST_EVERY: Duration = Duration::from_secs(600);
-
-/// What a listing of the current store does not show.
-#[derive(Default)]
-pub(crate) struct Findings {
-    listed_at: Option<Instant>,
-    /// What a listing in progress may miss.
-    stored_meanwhile: Vec<(String, Segment)>,
-    /// The paths of segments whose last read failed.
-    pub(crate) damaged: BTreeSet<String>,
-}
-
-fn segment_path(cluster_id: &str, segment: &Segment) -> String {
-    format!("{cluster_id}/{}", segment.name())
-}
-
-impl super::State {
-    /// Records the result of reading a segment.
-    fn mark(&mut self, cluster_id: &str, segment: Segment, is_damaged: bool) {
-        let path = segment_path(cluster_id, &segment);
-        if is_damaged {
-            self.segments.damaged.insert(path);
-        } else {
-            self.segments.damaged.remove(&path);
-        }
-        self.put(
-            cluster_id,
-            Segment {
-                is_damaged,
-                ..segment
-            },
-        );
-    }
-
-    /// Adds a segment, or replaces the one with its name.
-    fn put(&mut self, cluster_id: &str, segment: Segment) {
-        let all = Arc::make_mut(&mut self.listing.segments);
-        let all = all.entry(TimelineId::new(cluster_id)).or_default();
-        let intact = |it: &Segment| Segment {
-            is_damaged: false,
-            ..*it
-        };
-        match all.binary_search_by_key(&intact(&segment), intact) {
-            Ok(at) => all[at] = segment,
-            Err(at) => all.insert(at, segment),
-        }
-    }
-
-    fn set_segments(&mut self, mut listed: BTreeMap<String, Vec<Segment>>) {
-        let mut marked = std::mem::take(&mut self.segments.damaged);
-        for (cluster_id, segments) in &mut listed {
-            for segment in segments {
-                if !marked.is_empty()
-                    && let Some(path) = marked.take(&segment_path(cluster_id, segment))
-                {
-                    segment.is_damaged = true;
-                    self.segments.damaged.insert(path);
-                }
-            }
-        }
-        self.listing.segments = Arc::new(
-            listed
-                .into_iter()
-                .map(|(id, segments)| (TimelineId::new(id), segments))
-                .collect(),
-        );
-        self.listing.has_segments_listed = true;
-        self.segments.listed_at = Some(Instant::now());
-        for (cluster_id, segment) in std::mem::take(&mut self.segments.stored_meanwhile) {
-            self.put(&cluster_id, segment);
-        }
-    }
-}
+use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
+use crate::controllers::errors::NoBackup;
 
 impl Repository {
-    /// Changes the state, unless `backup.store` is no longer this URL.
-    pub(super) fn note_for(&self, url: &str, change: impl FnOnce(&mut super::State)) {
-        let mut state = self.state();
-        if self.config().url == url {
-            change(&mut state);
-        }
+    fn note_segment(&self, url: &str, cluster_id: &str, change: SegmentChange) {
+        self.apply(Input::Edited(Edit::Segments {
+            store: url.to_owned(),
+            timeline: TimelineId::new(cluster_id),
+            change,
+        }));
     }
 
     pub(crate) fn set_head(&self, url: &str, cluster_id: &str, head: Head) {
-        self.note_for(url, |state| {
-            state
-                .listing
-                .heads
-                .insert(TimelineId::new(cluster_id), head);
-        });
-    }
-
-    /// Lists the segments, unless that was done recently. Without the continuous backup, a store need not
-    /// allow that.
-    pub(crate) async fn list_segments(
-        &self,
-        fresh_for: Duration,
-    ) -> Result<(), NoBackup> {
-        let is_fresh = || {
-            self.state()
-                .segments
-                .listed_at
-                .is_some_and(|at| at.elapsed() < fresh_for)
-        };
-        if is_fresh() {
-            return Ok(());
-        }
-        let _alone = self.listing_segments.lock().await;
-        if !is_fresh() {
-            let config = self.config();
-            self.state().segments.stored_meanwhile.clear();
-            match caught(async { Ok(self.store().await?.segments().await?) }).await {
-                Ok(listed) => {
-                    self.note_for(&config.url, |state| state.set_segments(listed))
-                }
-                Err(error) if config.options.continuous => return Err(error),
-                Err(_) => {}
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn know_segments(&self) -> Result<(), NoBackup> {
-        self.list_segments(LIST_EVERY).await
+        self.apply(Input::HeadMoved(
+            url.to_owned(),
+            TimelineId::new(cluster_id),
+            head,
+        ));
     }
 
     pub(crate) async fn put_segment(
@@ -157,13 +44,11 @@ impl Repository {
                 .await?;
         }
         store.put_segment(cluster_id, packed).await?;
-        self.note_for(&config.url, |state| {
-            state.put(cluster_id, packed.segment);
-            state
-                .segments
-                .stored_meanwhile
-                .push((cluster_id.to_owned(), packed.segment));
-        });
+        self.note_segment(
+            &config.url,
+            cluster_id,
+            SegmentChange::Stored(packed.segment),
+        );
         Ok(())
     }
 
@@ -178,6 +63,16 @@ impl Repository {
         store
             .read_segments(cluster_id, segments)
             .map(move |(segment, content)| {
+                let mark = |is_damaged| {
+                    self.note_segment(
+                        &url,
+                        cluster_id,
+                        SegmentChange::Read {
+                            segment,
+                            is_damaged,
+                        },
+                    );
+                };
                 let batch = content.and_then(|it| {
                     Batch::read(&it, segment.first, segment.last)
                         .map_err(BackupError::Damaged)
@@ -186,15 +81,13 @@ impl Repository {
                     BackupError::Damaged(why) => {
                         let name = segment.name();
                         warn!(name, why, "a segment is missing or damaged");
-                        self.note_for(&url, |state| {
-                            state.mark(cluster_id, segment, true)
-                        });
+                        mark(true);
                         NoBackup::DamagedSegment { name, why }
                     }
                     why => why.into(),
                 });
                 if segment.is_damaged && batch.is_ok() {
-                    self.note_for(&url, |state| state.mark(cluster_id, segment, false));
+                    mark(false);
                 }
                 (segment, batch)
             })

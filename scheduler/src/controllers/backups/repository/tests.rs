@@ -1,23 +1,52 @@
+use std::time::Duration;
+
+use tokio::time::timeout;
+
 use super::*;
 use crate::controllers::backups::full::tests::write;
+use crate::controllers::backups::inventory::{ListingResult, Scope};
 use crate::controllers::workers::Backups;
 use crate::samples;
 use crate::samples::backups;
 
 impl Repository {
     pub(crate) fn edit_config(&self, edit: impl FnOnce(&mut Config)) {
+        let url = self.config().url.clone();
         self.config.send_modify(|it| edit(Arc::make_mut(it)));
+        if self.config().url != url {
+            self.apply(Input::StoreChanged(self.config().url.clone()));
+        }
     }
 
     pub(crate) async fn manifests(&self) -> Vec<Manifest> {
         Repository::look(self).await.unwrap();
         self.state()
-            .listing
+            .inventory
+            .listing()
             .backups
             .iter()
             .map(|entry| entry.manifest.clone())
             .collect()
     }
+}
+
+/// Runs an edit to its end while a listing is in progress, which then returns the manifests from before the edit.
+async fn during_listing<T>(
+    repository: &Repository,
+    stale: Vec<Manifest>,
+    edit: impl Future<Output = T>,
+) -> T {
+    let _turn = repository.listing_backups.lock().await;
+    let began = repository.apply(Input::ListingBegan(Scope::Backups));
+    let output = timeout(Duration::from_secs(5), edit)
+        .await
+        .expect("the edit waits for the listing");
+    let result = ListingResult::Backups {
+        manifests: stale,
+        unreadable_stores: Vec::new(),
+    };
+    repository.apply(Input::ListingEnded(began, result));
+    output
 }
 
 /// The look has passed its folder before its manifest was there.
@@ -67,18 +96,9 @@ async fn an_earlier_listing_does_not_undo_an_acceptance() {
     };
     assert!(is_doubted());
 
-    let listing = repository.listing_backups.lock().await;
-    let end_listing = async {
-        while is_doubted() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        repository.state().set_backups(stale, samples::NOW.0);
-        drop(listing);
-    };
-    let end_listing = timeout(Duration::from_secs(30), end_listing);
-    let (accepted, ended) = tokio::join!(repository.accept(&id), end_listing);
-    accepted.unwrap();
-    ended.unwrap();
+    during_listing(repository, stale, repository.accept(&id))
+        .await
+        .unwrap();
     assert!(!is_doubted());
 }
 
@@ -96,23 +116,26 @@ async fn an_earlier_listing_does_not_undo_a_verification() {
         write(&repository.store().await.unwrap(), 0, manifest).await;
         let stale = repository.manifests().await;
         let verification = repository.note_verified(stale[0].clone(), error.clone());
-
-        let listing = repository.listing_backups.lock().await;
-        let end_listing = async {
-            while repository.catalog().last_verification().is_none() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            repository.state().set_backups(stale, samples::NOW.0);
-            drop(listing);
-        };
-        let end_listing = timeout(Duration::from_secs(30), end_listing);
-        let ((), ended) = tokio::join!(verification, end_listing);
-        ended.unwrap();
+        during_listing(repository, stale, verification).await;
         assert_eq!(
             repository.catalog().last_verification(),
             Some(error.is_none())
         );
     }
+}
+
+#[tokio::test]
+async fn a_late_verification_does_not_bring_back_a_deleted_backup() {
+    let state = tempfile::tempdir().unwrap();
+    let backups = backups(state.path(), samples::published(&samples::healthy_model()));
+    let repository = &backups.repository;
+    write(&repository.store().await.unwrap(), 0, Manifest::default()).await;
+    let manifest = repository.manifests().await.remove(0);
+    backups.delete(&manifest.id).await.unwrap();
+    repository
+        .note_verified(manifest, Some("it has no archive".to_owned()))
+        .await;
+    assert_eq!(repository.manifests().await, []);
 }
 
 /// A scheduler after this one reads them from its own disk.

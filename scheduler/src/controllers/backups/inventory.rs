@@ -1,0 +1,371 @@
+//! What is known about the stores. [`Inventory::apply`] is the only way to change it, and does no I/O.
+//!
+//! A listing reads each file at some time between its start and its end, so its result may be older than an edit that the
+//! inventory already has. Each edit therefore stays in a journal until no listing can have missed it, and is replayed on
+//! the result of each listing that began before the store had it. Neither side has to wait for the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use etcd_backup::catalog::{Listing, TimelineId};
+use etcd_backup::manifest::Verified;
+use etcd_backup::store::Segment;
+use etcd_backup::timeline::Head;
+use etcd_backup::{Manifest, order};
+
+/// The position of an input among all inputs. It identifies the listing or the edit that the input began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Sequence(u64);
+
+/// What a listing covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    Backups,
+    Segments,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Input {
+    /// Supersedes an earlier listing of this scope that has not ended, whose result is then ignored.
+    ListingBegan(Scope),
+    ListingEnded(Sequence, ListingResult),
+    /// The manifests that an earlier scheduler has read. They stand in until the first listing has ended.
+    CacheRead(Vec<Manifest>),
+    /// An edit that the store has already, or that is not written to it.
+    Edited(Edit),
+    /// An edit that is about to be written. It overrides all listings until [`Input::WriteEnded`].
+    WriteBegan(Edit),
+    /// Listings that begin from now on show whether the store has the edit.
+    WriteEnded(Sequence),
+    /// The recorder has got this far in the store with this URL.
+    HeadMoved(String, TimelineId, Head),
+    /// `backup.store` has this URL now.
+    StoreChanged(String),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum ListingResult {
+    Backups {
+        manifests: Vec<Manifest>,
+        /// The URLs of earlier stores that cannot be read, and why.
+        unreadable_stores: Vec<(String, String)>,
+    },
+    /// Why the full backups cannot be listed.
+    BackupsFailed(String),
+    Segments(BTreeMap<String, Vec<Segment>>),
+}
+
+/// A change by this scheduler. Applying one twice has the same result as applying it once.
+#[derive(Clone, Debug)]
+pub(crate) enum Edit {
+    Added(Box<Manifest>),
+    Verified {
+        id: String,
+        result: Verified,
+    },
+    /// An operator has cleared the doubt about this backup.
+    Accepted(String),
+    Deleted(String),
+    /// Ignored unless `store` is the current one.
+    Segments {
+        store: String,
+        timeline: TimelineId,
+        change: SegmentChange,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum SegmentChange {
+    Stored(Segment),
+    Read { segment: Segment, is_damaged: bool },
+    Deleted(Vec<Segment>),
+}
+
+struct JournalEntry {
+    began: Sequence,
+    /// `None` while the store may lack the edit.
+    ended: Option<Sequence>,
+    edit: Edit,
+}
+
+impl JournalEntry {
+    fn may_be_missed_by(&self, listing: Sequence) -> bool {
+        self.ended.is_none_or(|ended| ended > listing)
+    }
+}
+
+pub(crate) struct Inventory {
+    /// The URL of the current store.
+    store: String,
+    contents: Contents,
+    last_input: Sequence,
+    /// When each listing in progress began.
+    listings: BTreeMap<Scope, Sequence>,
+    /// The oldest edit comes first.
+    journal: Vec<JournalEntry>,
+}
+
+#[derive(Default)]
+struct Contents {
+    listing: Listing,
+    /// The paths of the segments whose last read failed. The store has no place for this mark.
+    damaged_segments: BTreeSet<String>,
+}
+
+impl Inventory {
+    /// `damaged_segments` are those that the previous scheduler has found in this store.
+    pub(crate) fn new(store: String, damaged_segments: BTreeSet<String>) -> Self {
+        Inventory {
+            store,
+            contents: Contents {
+                listing: Listing::default(),
+                damaged_segments,
+            },
+            last_input: Sequence::default(),
+            listings: BTreeMap::new(),
+            journal: Vec::new(),
+        }
+    }
+
+    pub(crate) fn listing(&self) -> &Listing {
+        &self.contents.listing
+    }
+
+    pub(crate) fn damaged_segments(&self) -> &BTreeSet<String> {
+        &self.contents.damaged_segments
+    }
+
+    /// A manifest that has just been read from the store, with the edits that the store may still lack.
+    pub(crate) fn with_unwritten_edits(&self, mut manifest: Manifest) -> Manifest {
+        for entry in self.journal.iter().filter(|entry| entry.ended.is_none()) {
+            entry.edit.apply_to_manifest(&mut manifest);
+        }
+        manifest
+    }
+
+    /// Returns the number of this input.
+    pub(crate) fn apply(&mut self, input: Input, now_ms: u64) -> Sequence {
+        self.last_input.0 += 1;
+        let sequence = self.last_input;
+        match input {
+            Input::ListingBegan(scope) => {
+                self.listings.insert(scope, sequence);
+            }
+            Input::ListingEnded(began, result) => self.end_listing(began, result, now_ms),
+            Input::CacheRead(manifests) => {
+                if !self.contents.listing.has_backups_listed {
+                    self.contents.set_backups(manifests, now_ms);
+                    self.replay(Scope::Backups, Sequence::default(), now_ms);
+                }
+            }
+            Input::Edited(edit) => self.add_edit(edit, Some(sequence), now_ms),
+            Input::WriteBegan(edit) => self.add_edit(edit, None, now_ms),
+            Input::WriteEnded(began) => {
+                for entry in &mut self.journal {
+                    if entry.began == began {
+                        entry.ended = Some(sequence);
+                    }
+                }
+            }
+            Input::HeadMoved(store, timeline, head) => {
+                if store == self.store {
+                    self.contents.listing.heads.insert(timeline, head);
+                }
+            }
+            Input::StoreChanged(store) => {
+                self.contents.listing.change_store(&self.store, &store);
+                self.contents.damaged_segments.clear();
+                self.listings.clear();
+                self.journal
+                    .retain(|entry| entry.edit.scope() == Scope::Backups);
+                self.store = store;
+            }
+        }
+        self.journal.retain(|entry| {
+            let listing = self.listings.get(&entry.edit.scope());
+            entry.may_be_missed_by(listing.copied().unwrap_or(sequence))
+        });
+        sequence
+    }
+
+    fn add_edit(&mut self, edit: Edit, ended: Option<Sequence>, now_ms: u64) {
+        match &edit {
+            Edit::Segments { store, .. } if *store != self.store => return,
+            // An earlier result that the store never took would otherwise outlast this edit.
+            Edit::Verified { id, .. } | Edit::Deleted(id) => self.journal.retain(
+                |entry| !matches!(&entry.edit, Edit::Verified { id: other, .. } if other == id),
+            ),
+            _ => {}
+        }
+        self.contents.edit(&edit, now_ms);
+        self.journal.push(JournalEntry {
+            began: self.last_input,
+            ended,
+            edit,
+        });
+    }
+
+    fn end_listing(&mut self, began: Sequence, result: ListingResult, now_ms: u64) {
+        let scope = match result {
+            ListingResult::Backups { .. } | ListingResult::BackupsFailed(_) => {
+                Scope::Backups
+            }
+            ListingResult::Segments(_) => Scope::Segments,
+        };
+        if self.listings.get(&scope) != Some(&began) {
+            return;
+        }
+        self.listings.remove(&scope);
+        match result {
+            ListingResult::Backups {
+                manifests,
+                unreadable_stores,
+            } => {
+                self.contents.set_backups(manifests, now_ms);
+                let listing = &mut self.contents.listing;
+                listing.has_backups_listed = true;
+                listing.unreadable_stores = unreadable_stores;
+                listing.error = None;
+            }
+            ListingResult::BackupsFailed(error) => {
+                self.contents.listing.error = Some(error);
+            }
+            ListingResult::Segments(segments) => self.contents.set_segments(segments),
+        }
+        self.replay(scope, began, now_ms);
+    }
+
+    fn replay(&mut self, scope: Scope, listing: Sequence, now_ms: u64) {
+        for entry in &self.journal {
+            if entry.edit.scope() == scope && entry.may_be_missed_by(listing) {
+                self.contents.edit(&entry.edit, now_ms);
+            }
+        }
+    }
+}
+
+impl Edit {
+    fn scope(&self) -> Scope {
+        match self {
+            Edit::Segments { .. } => Scope::Segments,
+            _ => Scope::Backups,
+        }
+    }
+
+    /// Changes the manifest if this edit is a verification or an acceptance of its backup.
+    pub(crate) fn apply_to_manifest(&self, manifest: &mut Manifest) {
+        match self {
+            Edit::Verified { id, result } if *id == manifest.id => {
+                manifest.verified = Some(result.clone());
+                manifest.is_archive_incomplete = false;
+            }
+            Edit::Accepted(id) if *id == manifest.id => manifest.doubt = None,
+            _ => {}
+        }
+    }
+}
+
+impl Contents {
+    fn edit(&mut self, edit: &Edit, now_ms: u64) {
+        match edit {
+            Edit::Added(added) => {
+                let known = self.listing.backups.iter();
+                let mut manifests: Vec<Manifest> = known
+                    .filter(|entry| *entry.id != added.id)
+                    .map(|entry| entry.manifest.clone())
+                    .collect();
+                manifests.push(Manifest::clone(added));
+                self.set_backups(manifests, now_ms);
+                // The store has just shown this backup in a listing of its folder.
+                self.listing.error = None;
+            }
+            Edit::Verified { .. } | Edit::Accepted(_) => {
+                for entry in Arc::make_mut(&mut self.listing.backups) {
+                    edit.apply_to_manifest(&mut entry.manifest);
+                }
+            }
+            Edit::Deleted(id) => self.listing.remove(id),
+            Edit::Segments {
+                timeline, change, ..
+            } => self.edit_segments(timeline, change),
+        }
+    }
+
+    fn edit_segments(&mut self, timeline: &TimelineId, change: &SegmentChange) {
+        let timelines = Arc::make_mut(&mut self.listing.segments);
+        match change {
+            SegmentChange::Stored(segment) => {
+                self.damaged_segments
+                    .remove(&segment_path(timeline, segment));
+                let known = timelines.entry(timeline.clone()).or_default();
+                match known.binary_search_by_key(&identity(segment), identity) {
+                    Ok(index) => known[index] = *segment,
+                    Err(index) => known.insert(index, *segment),
+                }
+            }
+            SegmentChange::Read {
+                segment,
+                is_damaged,
+            } => {
+                let path = segment_path(timeline, segment);
+                if *is_damaged {
+                    self.damaged_segments.insert(path);
+                } else {
+                    self.damaged_segments.remove(&path);
+                }
+                // A read of a segment that was deleted meanwhile does not bring it back.
+                if let Some(known) = timelines.get_mut(timeline)
+                    && let Ok(index) =
+                        known.binary_search_by_key(&identity(segment), identity)
+                {
+                    known[index].is_damaged = *is_damaged;
+                }
+            }
+            SegmentChange::Deleted(segments) => {
+                let deleted: BTreeSet<Segment> = segments.iter().map(identity).collect();
+                if let Some(known) = timelines.get_mut(timeline) {
+                    known.retain(|segment| !deleted.contains(&identity(segment)));
+                }
+            }
+        }
+    }
+
+    fn set_backups(&mut self, mut manifests: Vec<Manifest>, now_ms: u64) {
+        order::sort(&mut manifests, now_ms);
+        self.listing.backups = Arc::new(manifests.into_iter().map(Into::into).collect());
+    }
+
+    /// Keeps the marks of the listed segments, and forgets the others.
+    fn set_segments(&mut self, listed: BTreeMap<String, Vec<Segment>>) {
+        let mut marked = std::mem::take(&mut self.damaged_segments);
+        let mut timelines = BTreeMap::new();
+        for (timeline, mut segments) in listed {
+            for segment in &mut segments {
+                if !marked.is_empty()
+                    && let Some(path) = marked.take(&segment_path(&timeline, segment))
+                {
+                    segment.is_damaged = true;
+                    self.damaged_segments.insert(path);
+                }
+            }
+            timelines.insert(TimelineId::new(timeline), segments);
+        }
+        self.listing.segments = Arc::new(timelines);
+        self.listing.has_segments_listed = true;
+    }
+}
+
+/// What the file name of a segment says.
+fn identity(segment: &Segment) -> Segment {
+    Segment {
+        is_damaged: false,
+        ..*segment
+    }
+}
+
+fn segment_path(timeline: &str, segment: &Segment) -> String {
+    format!("{timeline}/{}", segment.name())
+}
+
+#[cfg(test)]
+mod tests;

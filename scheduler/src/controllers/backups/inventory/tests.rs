@@ -1,0 +1,376 @@
+//! Interleaves listings of any duration with every kind of edit, and compares the inventory with a model that knows no listings.
+
+use etcd_backup::Doubt;
+
+use super::*;
+
+const SEEDS: u64 = 500;
+const STEPS: usize = 300;
+const NOW_MS: u64 = 1_800_000_000_000;
+const TIMELINE: &str = "c1";
+
+/// The files of a store, or what a scheduler has to know about them.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Files {
+    backups: BTreeMap<String, Manifest>,
+    /// By their first revision.
+    segments: BTreeMap<i64, Segment>,
+}
+
+impl Files {
+    fn clear_doubts_without_backup(&mut self) {
+        let ids: BTreeSet<String> = self.backups.keys().cloned().collect();
+        for manifest in self.backups.values_mut() {
+            manifest.doubt.take_if(|doubt| !ids.contains(&doubt.better));
+        }
+    }
+}
+
+/// A listing in progress. It has read each file at some time since it began.
+struct SlowListing {
+    began: Sequence,
+    scope: Scope,
+    seen: Files,
+    backups_added_before: usize,
+    /// By a later listing, or by a change of the store.
+    is_superseded: bool,
+}
+
+/// The store takes a write some time before the scheduler learns of that.
+struct SlowWrite {
+    began: Sequence,
+    target: WriteTarget,
+    is_stored: bool,
+}
+
+#[derive(PartialEq)]
+enum WriteTarget {
+    Manifest(String),
+    SegmentDeletion(i64),
+}
+
+struct World {
+    random: fastrand::Rng,
+    inventory: Inventory,
+    url: String,
+    store: Files,
+    model: Files,
+    is_unreadable: bool,
+    backups_added: usize,
+    next_number: i64,
+    listings: Vec<SlowListing>,
+    writes: Vec<SlowWrite>,
+}
+
+fn segment(first: i64) -> Segment {
+    Segment {
+        first,
+        last: first,
+        ..Segment::default()
+    }
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let url = "s3://first".to_owned();
+        World {
+            random: fastrand::Rng::with_seed(seed),
+            inventory: Inventory::new(url.clone(), BTreeSet::new()),
+            url,
+            store: Files::default(),
+            model: Files::default(),
+            is_unreadable: false,
+            backups_added: 0,
+            next_number: 0,
+            listings: Vec::new(),
+            writes: Vec::new(),
+        }
+    }
+
+    fn apply(&mut self, input: Input) -> Sequence {
+        self.inventory.apply(input, NOW_MS)
+    }
+
+    fn number(&mut self) -> i64 {
+        self.next_number += 1;
+        self.next_number
+    }
+
+    /// The repository writes or deletes the files of one backup in turn.
+    fn idle_backup(&mut self) -> Option<String> {
+        let id = self.random.choice(self.model.backups.keys())?.clone();
+        let target = WriteTarget::Manifest(id.clone());
+        let is_idle = self.writes.iter().all(|write| write.target != target);
+        is_idle.then_some(id)
+    }
+
+    fn segment_edit(&self, change: SegmentChange) -> Edit {
+        Edit::Segments {
+            store: self.url.clone(),
+            timeline: TimelineId::new(TIMELINE),
+            change,
+        }
+    }
+
+    fn begin_write(&mut self, edit: Edit, target: WriteTarget) {
+        let began = self.apply(Input::WriteBegan(edit));
+        self.writes.push(SlowWrite {
+            began,
+            target,
+            is_stored: false,
+        });
+    }
+
+    /// Returns `None` if the chosen step has nothing to act on.
+    fn step(&mut self, listing_weight: u32) -> Option<()> {
+        match self.random.u32(..34 + listing_weight) {
+            0..3 => self.add_backup(),
+            3..7 => self.verify()?,
+            7..9 => {
+                let id = self.idle_backup()?;
+                self.model.backups.get_mut(&id)?.doubt = None;
+                self.begin_write(Edit::Accepted(id.clone()), WriteTarget::Manifest(id));
+            }
+            9..11 => {
+                let id = self.idle_backup()?;
+                self.store.backups.remove(&id);
+                self.model.backups.remove(&id);
+                self.model.clear_doubts_without_backup();
+                self.apply(Input::Edited(Edit::Deleted(id)));
+            }
+            11..14 => {
+                let stored = segment(self.number());
+                self.store.segments.insert(stored.first, stored);
+                self.model.segments.insert(stored.first, stored);
+                self.apply(Input::Edited(
+                    self.segment_edit(SegmentChange::Stored(stored)),
+                ));
+            }
+            14..17 => {
+                let first = *self.random.choice(self.store.segments.keys())?;
+                let is_damaged = self.random.bool();
+                if let Some(known) = self.model.segments.get_mut(&first) {
+                    known.is_damaged = is_damaged;
+                }
+                self.apply(Input::Edited(self.segment_edit(SegmentChange::Read {
+                    segment: segment(first),
+                    is_damaged,
+                })));
+            }
+            17..19 => {
+                let first = *self.random.choice(self.model.segments.keys())?;
+                let deleted = self.model.segments.remove(&first)?;
+                let edit = self.segment_edit(SegmentChange::Deleted(vec![deleted]));
+                self.begin_write(edit, WriteTarget::SegmentDeletion(first));
+            }
+            19..29 => self.advance_write()?,
+            29..33 => self.read_some_files(),
+            33 => self.change_store(),
+            _ if self.random.bool() => self.begin_listing(),
+            _ => self.end_listing()?,
+        }
+        Some(())
+    }
+
+    fn add_backup(&mut self) {
+        let better = self.random.choice(self.model.backups.keys()).cloned();
+        let manifest = Manifest {
+            id: format!("{:06}", self.number()),
+            doubt: better.map(|better| Doubt {
+                better,
+                why: "it has no keys".to_owned(),
+                begins_anew: false,
+            }),
+            ..Manifest::default()
+        };
+        for files in [&mut self.store, &mut self.model] {
+            files.backups.insert(manifest.id.clone(), manifest.clone());
+        }
+        self.backups_added += 1;
+        self.is_unreadable = false;
+        self.apply(Input::Edited(Edit::Added(Box::new(manifest))));
+    }
+
+    fn verify(&mut self) -> Option<()> {
+        let id = self.idle_backup()?;
+        let result = Verified {
+            at_ms: self.number().unsigned_abs(),
+            error: self.random.bool().then(|| "it is damaged".to_owned()),
+        };
+        self.model.backups.get_mut(&id)?.verified = Some(result.clone());
+        let is_refused_by_store = result.error.is_some() && self.random.u8(..3) == 0;
+        let edit = Edit::Verified {
+            id: id.clone(),
+            result,
+        };
+        if is_refused_by_store {
+            self.apply(Input::WriteBegan(edit));
+        } else {
+            self.begin_write(edit, WriteTarget::Manifest(id));
+        }
+        Some(())
+    }
+
+    fn advance_write(&mut self) -> Option<()> {
+        let index = self.random.choice(0..self.writes.len())?;
+        if std::mem::replace(&mut self.writes[index].is_stored, true) {
+            let write = self.writes.remove(index);
+            self.apply(Input::WriteEnded(write.began));
+            return Some(());
+        }
+        match &self.writes[index].target {
+            WriteTarget::Manifest(id) => {
+                let manifest = self.model.backups[id].clone();
+                self.store.backups.insert(id.clone(), manifest);
+            }
+            WriteTarget::SegmentDeletion(first) => {
+                self.store.segments.remove(first);
+            }
+        }
+        Some(())
+    }
+
+    /// The full backups stay visible in the earlier store, and its segments do not.
+    fn change_store(&mut self) {
+        if self.random.u8(..4) > 0 {
+            return;
+        }
+        let late_upload = self.segment_edit(SegmentChange::Stored(segment(0)));
+        self.url = format!("s3://{}", self.number());
+        self.apply(Input::StoreChanged(self.url.clone()));
+        self.apply(Input::Edited(late_upload));
+        self.store.segments.clear();
+        self.model.segments.clear();
+        self.is_unreadable = false;
+        for listing in &mut self.listings {
+            listing.is_superseded = true;
+        }
+    }
+
+    fn begin_listing(&mut self) {
+        let scope = [Scope::Backups, Scope::Segments][self.random.usize(..2)];
+        for earlier in &mut self.listings {
+            earlier.is_superseded |= earlier.scope == scope;
+        }
+        let began = self.apply(Input::ListingBegan(scope));
+        self.listings.push(SlowListing {
+            began,
+            scope,
+            seen: self.store.clone(),
+            backups_added_before: self.backups_added,
+            is_superseded: false,
+        });
+    }
+
+    fn read_some_files(&mut self) {
+        for listing in &mut self.listings {
+            let number = self.random.i64(0..=self.next_number);
+            let (seen, store) = (&mut listing.seen, &self.store);
+            // All files up to this one were read earlier.
+            let id = format!("{number:06}");
+            seen.backups.retain(|other, _| *other < id);
+            seen.backups
+                .append(&mut store.backups.clone().split_off(&id));
+            seen.segments.retain(|first, _| *first < number);
+            seen.segments.extend(store.segments.range(number..));
+        }
+    }
+
+    fn end_listing(&mut self) -> Option<()> {
+        let index = self.random.choice(0..self.listings.len())?;
+        let listing = self.listings.remove(index);
+        let may_fail = self.random.u8(..5) == 0;
+        let result = match listing.scope {
+            Scope::Backups if may_fail => {
+                if !listing.is_superseded {
+                    self.is_unreadable |=
+                        listing.backups_added_before == self.backups_added;
+                }
+                ListingResult::BackupsFailed("access denied".to_owned())
+            }
+            Scope::Backups => {
+                self.is_unreadable &= listing.is_superseded;
+                backups_result(listing.seen)
+            }
+            Scope::Segments => segments_result(listing.seen),
+        };
+        self.apply(Input::ListingEnded(listing.began, result));
+        Some(())
+    }
+
+    fn known(&self) -> Files {
+        let listing = self.inventory.listing();
+        let backups = listing.backups.iter().map(|entry| {
+            let manifest = Manifest {
+                earlier_store: None,
+                ..entry.manifest.clone()
+            };
+            (manifest.id.clone(), manifest)
+        });
+        let segments = listing.segments.values().flatten();
+        Files {
+            backups: backups.collect(),
+            segments: segments.map(|segment| (segment.first, *segment)).collect(),
+        }
+    }
+}
+
+fn backups_result(mut files: Files) -> ListingResult {
+    files.clear_doubts_without_backup();
+    ListingResult::Backups {
+        manifests: files.backups.into_values().collect(),
+        unreadable_stores: Vec::new(),
+    }
+}
+
+fn segments_result(files: Files) -> ListingResult {
+    let segments = files.segments.into_values().collect();
+    ListingResult::Segments([(TIMELINE.to_owned(), segments)].into())
+}
+
+#[test]
+fn no_listing_undoes_an_edit() {
+    for seed in 0..SEEDS {
+        let mut world = World::new(seed);
+        // With a small weight, a listing lasts for many edits.
+        let listing_weight = world.random.u32(1..20);
+        for step in 0..STEPS {
+            world.step(listing_weight);
+            assert_eq!(world.known(), world.model, "seed {seed}, step {step}");
+            assert_eq!(
+                world.inventory.listing().error.is_some(),
+                world.is_unreadable,
+                "seed {seed}, step {step}"
+            );
+        }
+    }
+}
+
+/// Somebody else may change the store, so an edit must not override listings forever.
+#[test]
+fn a_listing_that_began_after_all_writes_is_taken_as_it_is() {
+    for seed in 0..SEEDS / 10 {
+        let mut world = World::new(seed);
+        for _ in 0..STEPS {
+            world.step(10);
+        }
+        while world.advance_write().is_some() {}
+        for (scope, result) in [
+            (Scope::Backups, backups_result(Files::default())),
+            (Scope::Segments, segments_result(Files::default())),
+        ] {
+            let began = world.apply(Input::ListingBegan(scope));
+            world.apply(Input::ListingEnded(began, result));
+        }
+        assert_eq!(world.known(), Files::default(), "seed {seed}");
+        assert_eq!(world.inventory.damaged_segments().len(), 0, "seed {seed}");
+        let is_refused_mark = |entry: &JournalEntry| {
+            matches!(&entry.edit, Edit::Verified { id, .. } if world.model.backups.contains_key(id))
+                && entry.ended.is_none()
+        };
+        assert!(
+            world.inventory.journal.iter().all(is_refused_mark),
+            "seed {seed}"
+        );
+    }
+}
