@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Remedy};
 use etcd_launch::PodIndex;
 
+use self::scheduler_host::HostTrouble;
 use crate::changes::corruption;
 use crate::changes::lifecycle::{advice, candidates};
 use crate::commands::judging::Command;
@@ -49,6 +50,9 @@ pub fn all(
     plans: &[PlanView],
 ) -> Vec<Condition> {
     let model = &assess(model);
+    let unmanaged = earlier_members(model);
+    let is_managed = model.record.uninstall.is_none() && unmanaged.is_none();
+    let trouble = HostTrouble::find(model).filter(|_| is_managed);
     let mut conditions = Vec::from_iter(match service_waiting {
         Some(reason)
             if reason.condition_code() == Code::NotConnected
@@ -64,7 +68,7 @@ pub fn all(
         }) if model.inventory.has_restored_cas => {
             Some(adoption::silent_with_restored_cas(framework))
         }
-        reason => reason.and_then(of_service),
+        reason => unexplained(reason.and_then(of_service), trouble.as_ref()),
     });
     if let Some(later) = other_clusters::of_later_cluster(model) {
         // All else follows from a state that may be out of date, and its remedies could destroy the current data.
@@ -86,8 +90,6 @@ pub fn all(
         return conditions;
     }
     conditions.extend(other_clusters::of_earlier_clusters(model));
-    let unmanaged = earlier_members(model);
-    let is_managed = model.record.uninstall.is_none() && unmanaged.is_none();
     conditions.extend(unmanaged);
     if model.record.uninstall.is_some()
         && !conditions.iter().any(|condition| {
@@ -100,7 +102,7 @@ pub fn all(
         ));
     }
     if is_managed {
-        conditions.extend(of_cluster(model));
+        conditions.extend(of_cluster(model, trouble.as_ref()));
         conditions.extend(clocks::conditions(model));
         conditions.extend(flapping::conditions(model));
         conditions.extend(failed_update::condition(model));
@@ -116,9 +118,12 @@ pub fn all(
     conditions.extend(of_pods);
     if is_managed {
         conditions.extend(waiting::of_plans(model, plans));
-        let of_members = members::conditions(model, &conditions);
+        let of_members = members::conditions(model, &conditions, trouble.as_ref());
         conditions.extend(of_members);
-        scheduler_host::replace_symptoms(model, &mut conditions);
+        conditions.extend(match trouble {
+            Some(trouble) => Some(trouble.into_condition(model)),
+            None => scheduler_host::pauses(model),
+        });
     }
     conditions.extend(notices::conditions(model));
     settings::explain_failed_links(&mut conditions);
@@ -175,10 +180,19 @@ fn earlier_members(model: &Model) -> Option<Condition> {
     Some(Condition::of_service(Code::NotManaged, cause))
 }
 
+fn unexplained(
+    outage: Option<Condition>,
+    trouble: Option<&HostTrouble>,
+) -> Option<Condition> {
+    outage
+        .filter(|outage| !trouble.is_some_and(|trouble| trouble.explains_outage(outage)))
+}
+
 /// What keeps the cluster as a whole from taking writes.
-fn of_cluster(model: &Assessment<'_>) -> Vec<Condition> {
+fn of_cluster(model: &Assessment<'_>, trouble: Option<&HostTrouble>) -> Vec<Condition> {
     let outage =
         advice::outage(model).map(|outage| with_resume(model, outage.condition()));
+    let outage = unexplained(outage, trouble);
     let mut conditions = Vec::from_iter(outage.map(|outage| match outage.code {
         Code::NoQuorum => candidates::attach(model, outage),
         _ => outage,

@@ -9,6 +9,7 @@ use etcd_conditions::{
 };
 use etcd_launch::PodIndex;
 
+use super::scheduler_host::HostTrouble;
 use crate::changes::rotate_ca;
 use crate::health::expiry::Source;
 use crate::health::{answers, links, quorum_loss};
@@ -25,10 +26,22 @@ const CLIENT_CHECK_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 const MASTER_EXPIRES_AFTER: Duration = Duration::from_secs(20);
 
 /// `serving` are the members that take part in Raft.
-pub(super) fn conditions(model: &Assessment<'_>, serving: &[PodIndex]) -> Vec<Condition> {
+pub(super) fn conditions(
+    model: &Assessment<'_>,
+    serving: &[PodIndex],
+    trouble: Option<&HostTrouble>,
+) -> Vec<Condition> {
+    let client_check = |pod| match trouble {
+        Some(trouble)
+            if trouble.affects(pod) && failed_client_check(model, pod).is_some() =>
+        {
+            None
+        }
+        _ => client_check(model, pod),
+    };
     let mut conditions: Vec<Condition> = serving
         .iter()
-        .filter_map(|pod| client_check(model, *pod))
+        .filter_map(|pod| client_check(*pod))
         .collect();
     let faults = conditions.iter().filter(|condition| condition.is_fault());
     if faults.count() == serving.len() {
@@ -45,7 +58,7 @@ pub(super) fn conditions(model: &Assessment<'_>, serving: &[PodIndex]) -> Vec<Co
         .filter(|pod| model.status(*pod).gap() == Some(Gap::MissedProbe));
     conditions.extend(
         unprobed
-            .filter_map(|pod| client_check(model, pod))
+            .filter_map(client_check)
             .filter(Condition::is_fault),
     );
     match silent_master(model) {
@@ -57,6 +70,18 @@ pub(super) fn conditions(model: &Assessment<'_>, serving: &[PodIndex]) -> Vec<Co
         ),
     }
     conditions
+}
+
+/// The failed check of a member that takes part in Raft, or has only missed a probe.
+pub(super) fn failed_client_check(
+    model: &Assessment<'_>,
+    pod: PodIndex,
+) -> Option<Condition> {
+    let status = model.status(pod);
+    if !status.is_serving() && status.gap() != Some(Gap::MissedProbe) {
+        return None;
+    }
+    client_check(model, pod).filter(|condition| condition.code == Code::ClientCheckFailed)
 }
 
 fn is_within(model: &Model, at: Timestamp, duration: Duration) -> bool {

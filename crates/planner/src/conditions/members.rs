@@ -4,6 +4,7 @@ use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
 use super::failing::{self, ADVISED_AFTER};
+use super::scheduler_host::HostTrouble;
 use super::{evidence, waiting};
 use crate::changes::agents;
 use crate::changes::lifecycle::rollback;
@@ -14,7 +15,11 @@ use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::record::{Cluster, Seat, VolumeFault};
 
 /// `known` are the conditions that were found so far. A cause among them hides its symptoms.
-pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Condition> {
+pub(super) fn conditions(
+    model: &Assessment<'_>,
+    known: &[Condition],
+    trouble: Option<&HostTrouble>,
+) -> Vec<Condition> {
     let holds = |code| known.iter().any(|condition| condition.code == code);
     let lacks_certificates =
         holds(Code::CertificateExpired) || holds(Code::CertificateUnusable);
@@ -56,13 +61,16 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
             _ if is_shut_out && seat.runs() && seat.wish.updating.is_none() => continue,
             _ => {
                 conditions.extend(failing::repeated_crashes(model, pod));
+                if trouble.is_some_and(|trouble| trouble.explains_silence(model, pod)) {
+                    continue;
+                }
                 failing::condition(model, pod)
             }
         };
         condition.impact = condition.impact.max(impact);
         conditions.push(condition);
     }
-    conditions.extend(evidence::conditions(model, &serving));
+    conditions.extend(evidence::conditions(model, &serving, trouble));
     let unplaced = (0..model.target.members)
         .map(PodIndex)
         .filter(|pod| !model.record.seats.has(*pod));

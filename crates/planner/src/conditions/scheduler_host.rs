@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Condition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
+use super::{evidence, failing};
 use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -13,48 +14,79 @@ use crate::model::interruptions::{MIN_DOWNTIME, QUIET_PERIOD};
 /// Each member gets a new connection within this time, so an error that lasts has been seen again.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 
-pub(super) fn replace_symptoms(model: &Assessment<'_>, conditions: &mut Vec<Condition>) {
-    let mut affected = quorum::voters(&model.record);
-    let majority = quorum::majority(affected.len());
-    let mut trouble = lacks_resources(model);
-    if trouble.is_none() {
-        affected.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
-        // Client checks can fail before there are enough gaps for a series.
-        let has_failed_check = conditions
-            .iter()
-            .any(|condition| condition.code == Code::ClientCheckFailed);
-        let is_repeated = |pod: &PodIndex| {
-            model
-                .history(*pod)
-                .interruptions
-                .repeated(model.clock)
-                .is_some()
+/// Trouble that makes the scheduler's requests to some members fail. Those failures get no conditions of their own.
+pub(super) struct HostTrouble {
+    condition: Condition,
+    affected: Vec<PodIndex>,
+    affects_majority: bool,
+}
+
+impl HostTrouble {
+    pub(super) fn find(model: &Assessment<'_>) -> Option<Self> {
+        let mut affected = quorum::voters(&model.record);
+        let majority = quorum::majority(affected.len());
+        let condition = match lacks_resources(model) {
+            Some(condition) => condition,
+            None => {
+                affected.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
+                let is_repeated = |pod: &PodIndex| {
+                    model
+                        .history(*pod)
+                        .interruptions
+                        .repeated(model.clock)
+                        .is_some()
+                };
+                // Client checks can fail before there are enough gaps for a series.
+                let has_failed_check = model
+                    .pods()
+                    .any(|pod| evidence::failed_client_check(model, pod).is_some());
+                if !(affected.iter().any(is_repeated)
+                    || has_failed_check && affected.len() >= majority)
+                {
+                    return None;
+                }
+                loses_packets(&affected)
+            }
         };
-        if affected.iter().any(is_repeated)
-            || (has_failed_check && affected.len() >= majority)
-        {
-            trouble = Some(loses_packets(&affected));
-        }
+        Some(HostTrouble {
+            condition,
+            affects_majority: affected.len() >= majority,
+            affected,
+        })
     }
-    let Some(mut trouble) = trouble else {
-        // A pause has no symptoms, since the checks that span it are discarded.
-        conditions.extend(pauses(model));
-        return;
-    };
-    let is_explained = |condition: &mut Condition| {
-        let is_affected = match condition.pod() {
-            Some(pod) => affected.contains(&pod),
-            None => affected.len() >= majority,
+
+    pub(super) fn affects(&self, pod: PodIndex) -> bool {
+        self.affected.contains(&pod)
+    }
+
+    /// Whether it explains why the scheduler gets no answer from the member, which no other witness misses.
+    pub(super) fn explains_silence(&self, model: &Assessment<'_>, pod: PodIndex) -> bool {
+        self.affects(pod)
+            && model.status(pod).gap().is_some()
+            && !model.is_witnessed_down(pod)
+    }
+
+    /// The verdict of `shut_out` is `down` only if a member or an executor sees an outage too.
+    pub(super) fn explains_outage(&self, outage: &Condition) -> bool {
+        self.affects_majority
+            && outage.code == Code::ShutOut
+            && outage.impact != Verdict::Down
+    }
+
+    pub(super) fn into_condition(self, model: &Assessment<'_>) -> Condition {
+        let detail = |pod: &PodIndex| {
+            if model.status(*pod).is_fault() && self.explains_silence(model, *pod) {
+                return Some(failing::condition(model, *pod).labelled_cause());
+            }
+            Some(evidence::failed_client_check(model, *pod)?.labelled_cause())
         };
-        is_affected && is_symptom(model, condition)
-    };
-    trouble.details = conditions
-        .extract_if(.., is_explained)
-        .map(|symptom| symptom.labelled_cause())
-        .collect();
-    // With checks that fail, the members are not known to be healthy.
-    trouble.impact = Verdict::Degraded;
-    conditions.push(trouble);
+        let details = self.affected.iter().filter_map(detail).collect();
+        let mut condition = self.condition;
+        condition.details = details;
+        // With checks that fail, the members are not known to be healthy.
+        condition.impact = Verdict::Degraded;
+        condition
+    }
 }
 
 /// Whether the member's executor saw it serve throughout the gaps that the scheduler saw.
@@ -62,19 +94,6 @@ pub(super) fn has_gaps_only_for_scheduler(model: &Model, pod: PodIndex) -> bool 
     let interruptions = &model.history(pod).interruptions;
     links::served_executor_during(model, pod)
         .is_some_and(|period| interruptions.are_gaps_within(&period, model.clock))
-}
-
-/// Whether a condition rests only on requests of the scheduler that have failed.
-fn is_symptom(model: &Assessment<'_>, condition: &Condition) -> bool {
-    match (condition.code, condition.pod()) {
-        (Code::ClientCheckFailed, _) => true,
-        // The verdict is `down` only if a member or an executor sees an outage too.
-        (Code::ShutOut, _) => condition.impact != Verdict::Down,
-        (Code::Degraded, Some(pod)) => {
-            model.status(pod).gap().is_some() && !model.is_witnessed_down(pod)
-        }
-        _ => false,
-    }
 }
 
 fn condition(cause: String, remedy: Remedy) -> Condition {
@@ -93,7 +112,8 @@ fn lacks_resources(model: &Model) -> Option<Condition> {
     Some(condition(cause, remedy))
 }
 
-fn pauses(model: &Model) -> Option<Condition> {
+/// A pause has no symptoms, since the checks that span it are discarded.
+pub(super) fn pauses(model: &Model) -> Option<Condition> {
     let host = &model.evidence.host;
     let paused: Duration = host
         .pauses
