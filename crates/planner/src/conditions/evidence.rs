@@ -191,6 +191,13 @@ fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
         return Some(not_checked_yet(pod));
     }
     let host = model.record.seats[pod].hostname()?;
+    if task.is_none() {
+        let check =
+            format!("Check the Mesos agent on {host}, and its connection to the master");
+        let condition =
+            Condition::new(Code::ExecutorSilent, pod, format!("serves, but {missing}"));
+        return Some(condition.with([Remedy::new(check, [Action::CheckNetwork])]));
+    }
     let restart = Action::RestartPod { pod: Pod(pod) };
     Some(
         Condition::new(Code::ExecutorSilent, pod, format!("serves, but {missing}")).with(

@@ -209,12 +209,11 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
     }
     let mut remedies = Vec::from_iter(correct_extra_flags(model, pod));
     remedies.extend(on_host(model, pod));
-    let phase = model.phase(pod);
-    if matches!(phase, None | Some(Phase::Answering { .. })) {
-        // It would not be reached after a restart either.
-        if model.finding(pod).reason != Reason::ServesExecutor {
-            remedies.push(links::restart_if_hanging(pod));
-        }
+    if model.finding(pod).is_only_cut_off() {
+        return remedies;
+    }
+    if matches!(model.phase(pod), None | Some(Phase::Answering { .. })) {
+        remedies.push(links::restart_if_hanging(pod));
         return remedies;
     }
     let executor_logs = Action::executor_logs(pod);
@@ -288,7 +287,9 @@ fn on_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
         );
         return Some(Remedy::new(text, [Action::logs(pod)]));
     }
-    if status.gap() == Some(Gap::NoAnswer) {
+    let is_cut_off = model.finding(pod).is_only_cut_off()
+        && status.symptom() != Some(Symptom::WrongIdentity);
+    if is_cut_off || status.gap() == Some(Gap::NoAnswer) {
         return network(format!(
             "Check that agent {host} is up, and that the scheduler reaches its port {}",
             needs.client_port
@@ -314,6 +315,10 @@ fn on_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
                 needs.client_port
             ))
         }
+        Symptom::WrongIdentity => network(format!(
+            "Correct the route, NAT rule or proxy that leads port {} of agent {host} to another member",
+            needs.client_port
+        )),
         Symptom::NoLeader | Symptom::AppliesNothing | Symptom::NoReads => {
             network(format!(
                 "Check the disk of agent {host}, and port {} between it and the other members",

@@ -205,11 +205,17 @@ pub(super) fn bring_back_host(
     let Some(host) = seat.hostname().filter(|_| !seat.notes().host_gone) else {
         return Vec::new();
     };
-    if model.finding(pod).is_up() {
+    let finding = model.finding(pod);
+    if finding.is_up() || finding.is_only_cut_off() {
+        let member = if finding.is_up() {
+            "Its member still serves"
+        } else {
+            "The other members still reach its member"
+        };
         let check = format!(
-            "Bring back agent {host}, or its connection to the Mesos master. Its member still serves"
+            "Bring back agent {host}, or its connection to the Mesos master. {member}"
         );
-        return vec![Remedy::manual(check)];
+        return vec![Remedy::new(check, [Action::CheckNetwork])];
     }
     // The member has no vote yet, so the scheduler needs no permission to give it up.
     if model.has_quorum() && seat.membership.joins() {

@@ -10,7 +10,7 @@
 //! |---|---|---|---|
 //! | Mesos | The task has ended or is paused, or an operator has given it up | `Stopped` | no |
 //! | Probe | A read that a quorum has confirmed | `ServesScheduler` | yes |
-//! | Probe | Any other response | `AnswersWithoutQuorum` | no |
+//! | Probe | Any other response of this member | `AnswersWithoutQuorum` | no |
 //! | Probe | Authentication rejects the read | `RejectsScheduler` | yes |
 //! | Mesos | The agent is unreachable | `AgentUnreachable` | unknown |
 //! | Mesos | etcd has not been started, or has crashed | `NotStarted` | no |
@@ -40,6 +40,7 @@ use super::witness_table::{
     ExecutorAnswer, MesosAnswer, PeersAnswer, ProbeAnswer, WitnessTable,
 };
 use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing, Witness};
+use crate::model::member_status::Symptom;
 
 /// A member has this long to answer after Mesos has reached its agent again.
 pub(super) const RETURN_GRACE: Duration = Duration::from_secs(10);
@@ -65,6 +66,7 @@ fn probe_result(table: &WitnessTable) -> ProbeResult {
         Some(ProbeAnswer::Response { symptom, .. }) => {
             symptom.map_or(ProbeResult::Healthy, ProbeResult::Faulty)
         }
+        Some(ProbeAnswer::OtherMember) => ProbeResult::Faulty(Symptom::WrongIdentity),
         Some(ProbeAnswer::Due) => ProbeResult::NotProbed,
         None if table.probe.is_none() => ProbeResult::NotProbed,
         Some(ProbeAnswer::Rejected | ProbeAnswer::Failed) | None => ProbeResult::NoAnswer,

@@ -231,7 +231,7 @@ pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 
 /// Applies if one of these members may hang. The oldest task comes first, which gives each a turn.
 pub(crate) fn restart_remedy(
-    model: &Model,
+    model: &Assessment<'_>,
     pods: impl Iterator<Item = PodIndex>,
 ) -> Option<Remedy> {
     let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
@@ -249,7 +249,7 @@ pub(crate) fn restart_remedy(
             .is_some_and(|(launch, since)| launch.issued >= since)
     };
     let pod = silent
-        .filter(|pod| !is_restarted(pod))
+        .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_up())
         .min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
     Some(restart_if_hanging(pod))
 }

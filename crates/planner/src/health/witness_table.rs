@@ -42,6 +42,8 @@ pub(super) enum ProbeAnswer {
         /// `None` for a healthy voter.
         symptom: Option<Symptom>,
     },
+    /// Another member of the cluster has answered, which says nothing about this one.
+    OtherMember,
     /// etcd asks for a user that the scheduler is not.
     Rejected,
     Failed,
@@ -109,9 +111,6 @@ impl WitnessTable {
     }
 
     pub(super) fn probe(&self) -> Option<ProbeAnswer> {
-        if self.probe?.answer == ProbeAnswer::Rejected {
-            return Some(ProbeAnswer::Rejected);
-        }
         current(self.probe?, Source::Probe)
     }
 
@@ -168,7 +167,15 @@ fn probe(model: &Model, pod: PodIndex) -> Option<Statement<ProbeAnswer>> {
         return is_first_probe_due(model, pod)
             .then(|| said_at(model, model.clock, ProbeAnswer::Due));
     };
+    let ids = model.record.ids_of(pod);
     let answer = match &probe.answer {
+        Ok(answer)
+            if ids.is_some_and(|ids| {
+                ids.cluster_id == answer.cluster_id && ids.member_id != answer.member_id
+            }) =>
+        {
+            ProbeAnswer::OtherMember
+        }
         Ok(answer) => ProbeAnswer::Response {
             has_quorum: answer.linearizable && answer.leader.is_some(),
             symptom: member_status::symptom_of_answer(model, pod, answer),

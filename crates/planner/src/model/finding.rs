@@ -121,6 +121,17 @@ impl Finding {
         matches!(self.standing, Standing::Up(_))
     }
 
+    /// Whether the only known fault is that the scheduler or Mesos does not get through to it. A restart or a new member
+    /// would not help then.
+    pub(crate) fn is_only_cut_off(self) -> bool {
+        let has_own_fault = matches!(self.probe, ProbeResult::Faulty(symptom) if symptom != Symptom::WrongIdentity);
+        let is_reached_by_others = matches!(
+            self.standing,
+            Standing::Up(_) | Standing::Unconfirmed(Doubt::PeersConnected)
+        );
+        is_reached_by_others && !has_own_fault
+    }
+
     /// `None` unless a witness confirms that it is down.
     pub(crate) fn down_since(self) -> Option<Timestamp> {
         matches!(self.standing, Standing::Down(_)).then_some(self.since)

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use etcd_conditions::Code;
+use etcd_conditions::{Action, Code};
 use etcd_launch::health::LinkState;
 use etcd_planner::changes::replace;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::record::HowToReplace;
 
-use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
+use super::ticking::{ONE, Service, Sources, answer_of, no_leader, only, refused};
 use super::*;
 
 const LEADER: PodIndex = PodIndex(0);
@@ -131,4 +131,95 @@ fn an_open_stream_is_no_proof_of_life_if_requests_get_no_answer() {
         });
         assert_eq!(service.seat(ONE).is_to_be_replaced(), !leader_gets_answers);
     }
+}
+
+fn advises_stop(service: &Service) -> bool {
+    let remedies = service
+        .conditions
+        .iter()
+        .flat_map(|condition| &condition.remedies);
+    let mut actions = remedies.flat_map(|remedy| &remedy.actions);
+    actions.any(|action| {
+        matches!(
+            action,
+            Action::RestartPod { .. } | Action::ReplacePod { .. }
+        )
+    })
+}
+
+fn advises_network(service: &Service) -> bool {
+    let step = etcd_api::next_step::most_urgent(&service.conditions).unwrap();
+    step.remedies[0].actions.contains(&Action::CheckNetwork)
+}
+
+fn led_to_other_cluster(sources: &mut Sources) {
+    answer_of(sources).cluster_id = ClusterId(99);
+    sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+}
+
+fn led_to_other_member(sources: &mut Sources) {
+    answer_of(sources).member_id = member_id(2);
+    sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+}
+
+#[test]
+fn a_member_that_a_witness_sees_serve_gets_only_advice_about_the_network() {
+    let faults: [(PodIndex, fn(&mut Sources)); 4] = [
+        (ONE, serves_only_executor),
+        (LEADER, silent),
+        (ONE, led_to_other_cluster),
+        (ONE, led_to_other_member),
+    ];
+    for (pod, fault) in faults {
+        let mut service = with_policy();
+        service.pass(90, only(pod, fault));
+        assert!(
+            advises_network(&service) && !advises_stop(&service),
+            "{:#?}",
+            service.conditions
+        );
+        assert!(!service.seat(pod).is_to_be_replaced());
+    }
+}
+
+#[test]
+fn a_fault_of_the_member_keeps_its_remedies() {
+    let faults: [fn(&mut Sources); 3] = [
+        silent,
+        |sources| {
+            no_leader(sources);
+            sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
+        },
+        // The answer of another member is no sign of life.
+        |sources| {
+            answer_of(sources).member_id = member_id(2);
+            sources.executor = None;
+        },
+    ];
+    for fault in faults {
+        let mut service = Service::healthy(3);
+        service.pass(90, only(ONE, fault));
+        assert!(advises_stop(&service), "{:#?}", service.conditions);
+    }
+}
+
+/// The scheduler and Mesos miss the member, and its peers do not.
+fn lose_return_route(pod: PodIndex, sources: &mut Sources) {
+    if pod == ONE {
+        silent(sources);
+    } else {
+        sources.links.outgoing.insert(member_id(1), LinkState::Up);
+    }
+}
+
+#[test]
+fn a_member_that_its_peers_reach_is_not_given_up() {
+    let mut service = with_policy();
+    set_task_state(&mut service, ONE, TaskState::Unreachable);
+    service.pass(90, lose_return_route);
+    assert!(
+        advises_network(&service) && !advises_stop(&service),
+        "{:#?}",
+        service.conditions
+    );
 }

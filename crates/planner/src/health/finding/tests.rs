@@ -1,7 +1,6 @@
 use super::*;
 use crate::health::witness_table::Statement;
 use crate::model::finding::StopReason;
-use crate::model::member_status::Symptom;
 use crate::model::time::Timestamp;
 
 const FRESH: Duration = Duration::from_secs(1);
@@ -36,6 +35,7 @@ fn all_tables() -> Vec<WitnessTable> {
         SERVES,
         NO_LEADER,
         ProbeAnswer::Rejected,
+        ProbeAnswer::OtherMember,
         ProbeAnswer::Failed,
         ProbeAnswer::Due,
     ]);
@@ -105,9 +105,7 @@ fn fresh<T>(statement: Option<Statement<T>>) -> Option<T> {
 fn an_expired_answer_is_the_same_as_none() {
     for table in all_tables() {
         let without_expired = WitnessTable {
-            probe: table
-                .probe
-                .filter(|said| said.age == FRESH || said.answer == ProbeAnswer::Rejected),
+            probe: table.probe.filter(|said| said.age == FRESH),
             executor: table.executor.filter(|said| said.age == FRESH),
             served_without_gap: table.served_without_gap.filter(|age| *age == FRESH),
             peers: table.peers.filter(|said| said.age == FRESH),
@@ -131,8 +129,11 @@ fn an_expired_answer_is_the_same_as_none() {
 
 /// The rules of the design, stated without the order of the tables.
 fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
-    let (probe, executor, peers) =
-        (table.probe(), fresh(table.executor), fresh(table.peers));
+    let (probe, executor, peers) = (
+        fresh(table.probe),
+        fresh(table.executor),
+        fresh(table.peers),
+    );
     let mesos = table.mesos.map(|said| said.answer);
     let is_stopped = matches!(mesos, Some(MesosAnswer::Stopped(_)));
     let is_down = finding.down_since().is_some();
