@@ -52,6 +52,9 @@ pub struct Diagnostics {
     /// such requests. Empty from executors before 1.7.0.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: BTreeSet<MemberId>,
+    /// Whether the running etcd waits for the lock of its database file. Never set by executors before 1.7.0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_database_lock: bool,
 }
 
 /// A mistake in the files of `etcd.tls_certificate` and `etcd.tls_key`, which etcd reads at each handshake.

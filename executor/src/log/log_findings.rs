@@ -133,6 +133,11 @@ impl LogFindings {
         self.current(now).exit_reason.clone()
     }
 
+    /// Whether the last line of the running etcd says that it waits for the lock of its database.
+    pub(crate) fn awaits_database_lock(&self, now: Instant) -> bool {
+        self.current(now).lock_wait.is_some()
+    }
+
     /// The error that has been repeating for the longest time.
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
         let findings = self.current(now);

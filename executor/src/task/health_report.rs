@@ -106,6 +106,7 @@ async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostic
     diagnostics.process = state.await.ok().flatten();
     diagnostics.exit_reason = findings.exit_reason(Instant::now());
     diagnostics.repeated_error = findings.repeated_error(Instant::now());
+    diagnostics.awaits_database_lock = findings.awaits_database_lock(Instant::now());
     diagnostics.silent_peers = findings.silent_peers(Instant::now());
     let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     diagnostics.clock_ms = u64::try_from(since_1970.as_millis()).ok();

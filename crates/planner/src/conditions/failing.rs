@@ -7,12 +7,13 @@ use etcd_launch::health::{Diagnostics, ProcessState};
 use etcd_launch::{Phase, PodIndex};
 
 use super::members;
-use crate::health::{history, links, planned, quorum};
+use crate::health::{history, links, planned, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::{Reason, Standing};
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::record::{EndKind, Seat};
+use crate::model::time::Timestamp;
 
 /// A start or an election takes less, so no advice is given earlier.
 pub(super) const ADVISED_AFTER: Duration = Duration::from_secs(30);
@@ -52,18 +53,15 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<Str
     if let Some(end) = seat.last_end() {
         return (end.kind != EndKind::Asked).then(|| end.why.clone());
     }
-    let diagnostics = diagnostics(model, pod);
-    match diagnostics.and_then(|diagnostics| diagnostics.process) {
-        Some(ProcessState::BlockedOnIo) => {
-            return Some("etcd is blocked on disk I/O".to_owned());
-        }
-        Some(ProcessState::Suspended) => {
-            return Some("the etcd process is suspended".to_owned());
-        }
-        _ => {}
+    if let Some(state) = serving::process_state(model, pod) {
+        return Some(state.to_owned());
     }
     if has_not_served_since_crash(model, pod) {
-        return Some(last_crash(model, pod));
+        // What the running etcd says comes before how an earlier one has ended.
+        let is_running = model.phase(pod) == Some(&Phase::EtcdStarted);
+        let error =
+            logged_error(model, pod, model.restarts(pod).last_at).filter(|_| is_running);
+        return Some(error.unwrap_or_else(|| last_crash(model, pod)));
     }
     if model.finding(pod).reason == Reason::ServesExecutor {
         return Some("its executor sees it serve".to_owned());
@@ -73,14 +71,29 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<Str
         return None;
     }
     // What etcd logged before the fault is not its cause.
+    logged_error(model, pod, model.history(pod).unavailable_since)
+}
+
+/// The error that etcd keeps logging, by a report from after `since`.
+fn logged_error(
+    model: &Model,
+    pod: PodIndex,
+    since: Option<Timestamp>,
+) -> Option<String> {
     let (reported_at, report) = links::report(model, pod)?;
-    let since = model.history(pod).unavailable_since;
-    let error = report
-        .diagnostics
-        .repeated_error
-        .as_ref()
-        .filter(|_| Some(reported_at) > since)?;
-    Some(format!("etcd logs \"{error}\""))
+    let error = report.diagnostics.repeated_error.as_ref()?;
+    (Some(reported_at) > since).then(|| format!("etcd logs \"{error}\""))
+}
+
+/// The next etcd would wait for the same lock, so no restart is advised.
+fn release_database_lock(model: &Model, pod: PodIndex) -> Option<Remedy> {
+    let host = model.record.seats[pod].hostname()?;
+    diagnostics(model, pod)?.awaits_database_lock.then(|| {
+        Remedy::manual(format!(
+            "End the program on agent {host} that locks the file member/snap/db of {pod}; `lslocks` names it. \
+             If there is none, etcd is still opening a large database"
+        ))
+    })
 }
 
 /// An etcd that answers has got past what made it crash.
@@ -187,6 +200,9 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
     };
     if seat.is_told_to_stop() {
         return Vec::from_iter(on_host(model, pod));
+    }
+    if let Some(remedy) = release_database_lock(model, pod) {
+        return vec![remedy];
     }
     let updating = seat.wish.updating.as_ref();
     if let Some(updating) =

@@ -1,9 +1,10 @@
 //! Whether clients are served, as released types. The planner itself reads its assessment.
 
 use etcd_launch::PodIndex;
+use etcd_launch::health::ProcessState;
 
 use super::witness_table::WitnessTable;
-use super::{assess, finding, quorum};
+use super::{assess, finding, links, quorum};
 use crate::model::Model;
 use crate::model::finding::{Finding, Reason};
 use crate::model::observed::TaskState;
@@ -49,7 +50,9 @@ pub(crate) fn describe(model: &Model, pod: PodIndex, finding: Finding) -> String
         Reason::Stopped(why) => why.as_str().to_owned(),
         Reason::NotStarted if let Some(phase) = model.phase(pod) => phase.to_string(),
         Reason::AnswersWithoutQuorum => "etcd has no quorum".to_owned(),
-        Reason::Unresponsive => "etcd does not answer".to_owned(),
+        Reason::Unresponsive => process_state(model, pod)
+            .unwrap_or("etcd does not answer")
+            .to_owned(),
         Reason::AgentUnreachable if let Some(placement) = model.placement(pod) => {
             format!("agent {} unreachable", placement.hostname)
         }
@@ -59,6 +62,15 @@ pub(crate) fn describe(model: &Model, pod: PodIndex, finding: Finding) -> String
         }
         Reason::ServesExecutor => "no recent probe".to_owned(),
         _ => "not asked yet".to_owned(),
+    }
+}
+
+/// Why the kernel keeps the member's etcd from running, if it does.
+pub(crate) fn process_state(model: &Model, pod: PodIndex) -> Option<&'static str> {
+    match links::report(model, pod)?.1.diagnostics.process? {
+        ProcessState::BlockedOnIo => Some("etcd is blocked on disk I/O"),
+        ProcessState::Suspended => Some("the etcd process is suspended"),
+        _ => None,
     }
 }
 

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use etcd_conditions::{Action, Code};
-use etcd_launch::health::LinkState;
+use etcd_launch::health::{LinkState, ProcessState};
 use etcd_planner::changes::replace;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::record::HowToReplace;
 
-use super::ticking::{ONE, Service, Sources, answer_of, no_leader, only, refused};
+use super::ticking::{
+    ONE, Service, Sources, answer_of, crashed, no_leader, only, refused,
+};
 use super::*;
 
 const LEADER: PodIndex = PodIndex(0);
@@ -222,4 +224,43 @@ fn a_member_that_its_peers_reach_is_not_given_up() {
         "{:#?}",
         service.conditions
     );
+}
+
+#[test]
+fn what_the_running_etcd_logs_comes_before_an_earlier_crash() {
+    let mut service = Service::healthy(3);
+    service.pass(6, only(ONE, refused));
+    service.report(ONE, crashed(1));
+    service.report(ONE, etcd_launch::Phase::EtcdStarted);
+    service.pass(
+        45,
+        only(ONE, |sources| {
+            refused(sources);
+            let diagnostics = sources.executor.as_mut().unwrap();
+            diagnostics.repeated_error =
+                Some("db file is flocked by another process".into());
+            diagnostics.awaits_database_lock = true;
+        }),
+    );
+    service.assert_next_step(Code::Degraded, "flocked by another process");
+    let step = etcd_api::next_step::most_urgent(&service.conditions).unwrap();
+    assert!(
+        step.remedies[0].text.starts_with("End the program"),
+        "{step}"
+    );
+    assert!(!step.to_string().contains("pod restart"), "{step}");
+}
+
+#[test]
+fn an_outage_names_the_members_that_are_suspended() {
+    let mut service = Service::healthy(3);
+    service.pass(40, |pod, sources| {
+        if pod == LEADER {
+            return no_leader(sources);
+        }
+        refused(sources);
+        sources.serves_executor = Some(false);
+        sources.executor.as_mut().unwrap().process = Some(ProcessState::Suspended);
+    });
+    service.assert_next_step(Code::NoQuorum, "the etcd process is suspended");
 }
