@@ -1,4 +1,4 @@
-//! Members that keep failing and returning. No decision reads this.
+//! Members and agents that keep failing and returning. No decision reads this.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Subject};
 use etcd_launch::PodIndex;
@@ -48,4 +48,27 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     };
     let shown = pods.iter().take(if is_shared { 1 } else { pods.len() });
     shown.filter_map(condition).collect()
+}
+
+/// One fault that outlasts the agent's returns. The master's pings do not arrive, while the agent's own requests do.
+pub(super) fn of_agent(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
+    let losses = model
+        .history(pod)
+        .agent_losses
+        .recurring_agent_losses(model.clock)?;
+    let placement = model.placement(pod)?;
+    let host = &placement.hostname;
+    let etcd = if model.finding(pod).is_up() {
+        "serves"
+    } else {
+        "may still run"
+    };
+    let cause = format!(
+        "Mesos keeps losing agent {host} ({losses} times in the last minutes). Its etcd {etcd}"
+    );
+    let check = format!(
+        "Check that the Mesos master can connect to the port of agent {host}, by default 5051"
+    );
+    let remedy = Remedy::new(check, [Action::CheckNetwork]);
+    Some(Condition::new(Code::AgentUnreachable, pod, cause).with([remedy]))
 }

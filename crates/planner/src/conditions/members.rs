@@ -5,7 +5,7 @@ use etcd_launch::PodIndex;
 
 use super::failing::{self, ADVISED_AFTER};
 use super::scheduler_host::HostTrouble;
-use super::{evidence, waiting};
+use super::{evidence, flapping, waiting};
 use crate::changes::agents;
 use crate::changes::lifecycle::rollback;
 use crate::health::{certificates, defragmenting, quorum, quorum_loss};
@@ -28,7 +28,16 @@ pub(super) fn conditions(
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
     let impact = impact_on_clients(model);
     for (pod, seat) in model.record.seats.iter() {
-        conditions.extend(unreachable_agent(model, pod, seat));
+        let (lost, flapping) = (
+            unreachable_agent(model, pod, seat),
+            flapping::of_agent(model, pod),
+        );
+        // Once a witness misses the member, the host may really be lost.
+        conditions.extend(if model.is_witnessed_down(pod) {
+            lost.or(flapping)
+        } else {
+            flapping.or(lost)
+        });
         let is_new = |fault: &Condition| {
             !known
                 .iter()

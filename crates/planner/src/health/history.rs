@@ -11,6 +11,7 @@ use etcd_launch::{MemberId, Phase, PodIndex};
 use crate::health::{answers, assess, defragmenting, member_status, planned, quorum};
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::evidence::ClientCheckError;
+use crate::model::interruptions::Interruptions;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::Probe;
 use crate::model::record::{EndKind, Record, Seat};
@@ -165,6 +166,7 @@ pub(crate) fn record_task_end(
     if let Some(evidence) = model.history_mut(pod) {
         (evidence.progress_at, evidence.client_check_passed_at) = (None, None);
         (evidence.client_check_error, evidence.term) = (None, None);
+        evidence.agent_losses = Interruptions::default();
         // A restart or an update was the operator's answer to the crashes.
         if kind == EndKind::Asked {
             evidence.restarts.in_series = 0;
@@ -286,6 +288,7 @@ fn count_downtime(model: &mut Model, pod: PodIndex, counts: bool) {
     let Some(history) = model.history_mut(pod) else {
         return;
     };
+    history.agent_losses.record_agent_loss(is_unreachable, now);
     if is_unreachable {
         history.unreachable_at = Some(now);
     }

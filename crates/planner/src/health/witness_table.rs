@@ -276,7 +276,13 @@ fn mesos(model: &Model, pod: PodIndex) -> Option<Statement<MesosAnswer>> {
     let task = model.task(pod)?;
     let answer = match model.phase(pod) {
         _ if model.is_unreachable(pod) => MesosAnswer::Unreachable {
-            is_credible: is_master_credible(model),
+            // An agent that is lost again and again has only lost its connection each time.
+            is_credible: is_master_credible(model)
+                && model
+                    .history(pod)
+                    .agent_losses
+                    .recurring_agent_losses(model.clock)
+                    .is_none(),
         },
         None | Some(Phase::Answering { .. }) => MesosAnswer::Running,
         Some(Phase::EtcdStarted) => MesosAnswer::EtcdStarted,

@@ -118,6 +118,8 @@ pub(crate) struct MemberHistory {
     pub(crate) has_new_list: bool,
     /// The last pass in which Mesos did not reach its agent.
     pub(crate) unreachable_at: Option<Timestamp>,
+    /// The times in which Mesos did not reach the agent of its current task.
+    pub(crate) agent_losses: Interruptions,
     /// The part of its downtime that counts for `service.replace_after`.
     pub(crate) counted_downtime: Stopwatch,
 }

@@ -12,6 +12,8 @@ const MIN_GAPS: usize = 3;
 /// A busy host has a few short gaps.
 pub(crate) const MIN_DOWNTIME: Duration = Duration::from_secs(10);
 const MIN_ELECTIONS: usize = 4;
+/// A master gives an agent up after 75 s without a reply to its pings by default, and on DC/OS after 300 s.
+const MAX_AGENT_CYCLE: Duration = Duration::from_secs(360);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interruptions {
@@ -23,13 +25,41 @@ pub(crate) struct Interruptions {
 impl Interruptions {
     /// `since` is set while the member fails. A gap lasts until the first observation without it.
     pub(crate) fn record(&mut self, since: Option<Timestamp>, now: Timestamp) {
+        self.record_within(WINDOW, since, now);
+    }
+
+    /// As [`Self::record`], for the times in which Mesos does not reach an agent.
+    pub(crate) fn record_agent_loss(&mut self, is_lost: bool, now: Timestamp) {
+        self.record_within(3 * MAX_AGENT_CYCLE, is_lost.then_some(now), now);
+    }
+
+    /// The number of an agent's recent losses, if the next one is to be expected.
+    ///
+    /// An agent whose port is closed registers again at once, and is lost again after the master's ping timeout. So
+    /// the series lasts until the agent has been reachable for clearly longer than between its last two losses.
+    pub(crate) fn recurring_agent_losses(&self, now: Timestamp) -> Option<usize> {
+        let [.., before, last] = self.gaps.as_slice() else {
+            return None;
+        };
+        let cycle = last.start.since(before.end);
+        let is_current =
+            cycle <= MAX_AGENT_CYCLE && now.since(last.end) <= cycle + QUIET_PERIOD;
+        is_current.then_some(self.gaps.len())
+    }
+
+    fn record_within(
+        &mut self,
+        window: Duration,
+        since: Option<Timestamp>,
+        now: Timestamp,
+    ) {
         let was_in_gap = std::mem::replace(&mut self.is_in_gap, since.is_some());
         match self.gaps.last_mut() {
             Some(last) if was_in_gap => last.end = now,
             _ => self.gaps.extend(since.map(|since| since..now)),
         }
-        self.gaps.retain(|gap| now.since(gap.end) <= WINDOW);
-        self.elections.retain(|at| now.since(*at) <= WINDOW);
+        self.gaps.retain(|gap| now.since(gap.end) <= window);
+        self.elections.retain(|at| now.since(*at) <= window);
     }
 
     pub(crate) fn record_election(&mut self, now: Timestamp) {

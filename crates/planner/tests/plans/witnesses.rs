@@ -264,3 +264,24 @@ fn an_outage_names_the_members_that_are_suspended() {
     });
     service.assert_next_step(Code::NoQuorum, "the etcd process is suspended");
 }
+
+#[test]
+fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
+    // The ping timeouts of a local cluster, of Mesos and of DC/OS.
+    for reachable_for in [15, 75, 300] {
+        let mut service = with_policy();
+        for loss in 1..=4 {
+            set_task_state(&mut service, ONE, TaskState::Unreachable);
+            service.pass(5, |_, _| {});
+            set_task_state(&mut service, ONE, TaskState::Running);
+            for _ in 0..reachable_for {
+                service.pass(1, |_, _| {});
+                assert_eq!(service.faults() == [Code::AgentUnreachable], loss > 1);
+            }
+        }
+        service.assert_next_step(Code::AgentUnreachable, "5051");
+        assert!(!advises_stop(&service));
+        service.pass(50, |_, _| {});
+        assert_eq!(service.faults(), []);
+    }
+}
