@@ -36,7 +36,7 @@ pub enum AgentState {
     Unreachable,
     /// An operator has said that the host never comes back.
     Gone,
-    /// The master does not list its agents.
+    /// The master does not list its agents, or this one has not registered since the master's election.
     Unknown,
 }
 

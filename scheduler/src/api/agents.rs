@@ -14,6 +14,7 @@ use etcd_planner::record::Placement;
 use super::refusal::{Answer, Refusal};
 use super::routes::Routes;
 use super::{ApiState, answer, asking};
+use crate::adapters::mesos::translate::agents::is_registered;
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 
@@ -67,7 +68,8 @@ fn empty(published: &Published, placement: &Placement) -> Agent {
         agent_id: placement.agent_id.0.clone(),
         state: match (listed, facts) {
             (None, _) => AgentState::Unknown,
-            (Some(_), Some(_)) => AgentState::Reached,
+            (Some(_), Some(facts)) if is_registered(facts) => AgentState::Reached,
+            (Some(_), Some(_)) => AgentState::Unknown,
             (Some(_), None) => AgentState::Unreachable,
         },
         pods: Vec::new(),

@@ -45,6 +45,9 @@ impl Model {
             }
             Observation::VolumeBackups(checks) => retained::record_checks(self, &checks),
             Observation::Tasks(list) => self.inventory.labels.record(list, began),
+            Observation::RecoveredAgents(agents) => {
+                self.evidence.recovered_agents = Some((began, agents))
+            }
             other => event = other.into_event(at),
         }
         self.apply(event.unwrap_or(Event::Tick), now.timestamp());

@@ -8,7 +8,7 @@ use etcd_launch::room::{TOLD_EVERY, TOLD_WITHOUT_QUORUM_EVERY};
 
 use crate::model::Model;
 
-/// The kinds of answers that expire. Mesos reports only changes, so its last word counts until its next one.
+/// The kinds of answers that expire. Mesos reports only changes of a task's status, so that counts until the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Probe,
@@ -19,6 +19,8 @@ pub(crate) enum Source {
     ExecutorHeartbeat,
     /// The links and diagnostics in an executor's health report.
     HealthReport,
+    /// The master's list of the agents that have not registered with it.
+    AgentList,
 }
 
 impl Source {
@@ -34,6 +36,8 @@ impl Source {
             }
             // Two reports in a row may be lost.
             Self::HealthReport => REPORT_INTERVAL.saturating_mul(3),
+            // It is read at least every 30 s.
+            Self::AgentList => Duration::from_secs(90),
         }
     }
 

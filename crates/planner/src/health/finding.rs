@@ -22,16 +22,17 @@
 //! | Witness | Answer | Standing |
 //! |---|---|---|
 //! | Probe, executor | It serves, by the first table | `Up` |
+//! | Mesos | Its task has ended, and a new master still waits for its agent | `Unconfirmed` |
 //! | Mesos | It is stopped | `Down` |
 //! | Peers | They serve, and it is their leader | `Up` |
 //! | Executor | It has served without a gap | `Up` |
-//! | Mesos | Its agent has returned within the last 10 s | `Unconfirmed` |
+//! | Mesos | A new master still waits for its agent, or that has returned within the last 10 s | `Unconfirmed` |
 //! | Probe | The first one is still due | `Unconfirmed` |
 //! | any | It does not serve, by the first table | `Down` |
 //! | Executor | Its read fails | `Down` |
 //! | Peers | None has a link to it, or one gets no answers | `Down` |
 //! | Peers | They are connected to it | `Unconfirmed` |
-//! | Mesos | Its agent is unreachable, and the master is not cut off itself | `Down` |
+//! | Mesos | Its agent is unreachable, not again and again, and the master is not cut off itself | `Down` |
 //! | | | `Unconfirmed` |
 
 use std::time::Duration;
@@ -39,7 +40,9 @@ use std::time::Duration;
 use super::witness_table::{
     ExecutorAnswer, MesosAnswer, PeersAnswer, ProbeAnswer, WitnessTable,
 };
-use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing, Witness};
+use crate::model::finding::{
+    Doubt, Finding, ProbeResult, Reason, Standing, StopReason, Witness,
+};
 use crate::model::member_status::Symptom;
 
 /// A member has this long to answer after Mesos has reached its agent again.
@@ -102,6 +105,9 @@ fn standing(table: &WitnessTable, finding: Finding) -> Standing {
             return Standing::Up(Witness::Probe);
         }
         Reason::ServesExecutor => return Standing::Up(Witness::Executor),
+        Reason::Stopped(StopReason::NotRunning) if table.is_agent_unregistered() => {
+            return Standing::Unconfirmed(Doubt::AgentUnregistered);
+        }
         Reason::Stopped(_) => return Standing::Down(Witness::Mesos),
         Reason::AnswersWithoutQuorum => Some(Witness::Probe),
         Reason::Unresponsive => Some(Witness::Executor),
@@ -113,6 +119,9 @@ fn standing(table: &WitnessTable, finding: Finding) -> Standing {
     }
     if table.has_served_without_gap() {
         return Standing::Up(Witness::Executor);
+    }
+    if table.is_agent_unregistered() {
+        return Standing::Unconfirmed(Doubt::AgentUnregistered);
     }
     if table
         .agent_returned_ago

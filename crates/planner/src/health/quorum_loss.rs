@@ -12,7 +12,7 @@ use crate::health::witness_table::{ExecutorAnswer, WitnessTable};
 use crate::health::{answers, certificates, links, member_status, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::finding::{ProbeResult, Reason};
+use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing};
 use crate::model::member_status::{Gap, Symptom};
 use crate::model::offer::Hostname;
 use crate::model::record::{Record, Seat, VolumeFault};
@@ -153,6 +153,9 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
             }
             Reason::AnswersWithoutQuorum => left.push(pod),
             Reason::Stopped(_) | Reason::AgentUnreachable => down.push((pod, why)),
+            Reason::Silent if is_unregistered_and_silent(model.finding(pod)) => {
+                down.push((pod, why))
+            }
             // The advice must not vanish at each attempt.
             Reason::Silent
                 if status.symptom().is_some() || model.is_retrying_launch(pod) =>
@@ -244,6 +247,11 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
         left.len()
     );
     Some(no_quorum(cause, remedies))
+}
+
+fn is_unregistered_and_silent(finding: Finding) -> bool {
+    finding.standing == Standing::Unconfirmed(Doubt::AgentUnregistered)
+        && finding.probe == ProbeResult::NoAnswer
 }
 
 /// An etcd that runs unhindered and answers nobody may only be cut off from its clients.

@@ -6,7 +6,7 @@ use etcd_launch::health::ProcessState;
 use super::witness_table::WitnessTable;
 use super::{assess, finding, links, quorum};
 use crate::model::Model;
-use crate::model::finding::{Finding, Reason};
+use crate::model::finding::{Doubt, Finding, Reason, Standing};
 use crate::model::observed::TaskState;
 
 /// Whether a member serves clients.
@@ -55,6 +55,15 @@ pub(crate) fn describe(model: &Model, pod: PodIndex, finding: Finding) -> String
             .to_owned(),
         Reason::AgentUnreachable if let Some(placement) = model.placement(pod) => {
             format!("agent {} unreachable", placement.hostname)
+        }
+        Reason::Silent
+            if finding.standing == Standing::Unconfirmed(Doubt::AgentUnregistered)
+                && let Some(placement) = model.placement(pod) =>
+        {
+            format!(
+                "agent {} has not registered with the master",
+                placement.hostname
+            )
         }
         _ if let Some(error) = probe_error(model, pod) => error.to_owned(),
         _ if state == Some(TaskState::Staging) => {

@@ -31,6 +31,8 @@ pub(super) struct WitnessTable {
     pub(super) mesos: Option<Statement<MesosAnswer>>,
     /// How long ago Mesos has last missed an agent that it reaches now.
     pub(super) agent_returned_ago: Option<Duration>,
+    /// The age of the master's list, if by that the agent has not registered since the master's election.
+    pub(super) agent_unregistered: Option<Duration>,
     /// Since when this scheduler has not seen the member as a healthy voter.
     pub(super) since: Timestamp,
 }
@@ -95,6 +97,7 @@ impl WitnessTable {
             peers: None,
             mesos: mesos(model, pod),
             agent_returned_ago: returned_at.map(|at| model.clock.since(at)),
+            agent_unregistered: agent_unregistered(model, pod),
             since,
         };
         // Asking the peers costs a look at every member, and cannot add to a probe that has succeeded.
@@ -137,6 +140,11 @@ impl WitnessTable {
             PeersAnswer::Connected | PeersAnswer::MissIt => Source::HealthReport,
         };
         current(statement, source)
+    }
+
+    pub(super) fn is_agent_unregistered(&self) -> bool {
+        self.agent_unregistered
+            .is_some_and(|age| !Source::AgentList.has_expired(age))
     }
 
     pub(super) fn mesos(&self) -> Option<MesosAnswer> {
@@ -289,6 +297,13 @@ fn mesos(model: &Model, pod: PodIndex) -> Option<Statement<MesosAnswer>> {
         Some(_) => MesosAnswer::WithoutEtcd,
     };
     Some(said_at(model, task.at, answer))
+}
+
+fn agent_unregistered(model: &Model, pod: PodIndex) -> Option<Duration> {
+    let (at, agents) = model.evidence.recovered_agents.as_ref()?;
+    agents
+        .contains(&model.placement(pod)?.agent_id)
+        .then(|| model.clock.since(*at))
 }
 
 fn stop_reason(model: &Model, pod: PodIndex) -> Option<StopReason> {

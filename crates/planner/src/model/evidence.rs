@@ -11,7 +11,7 @@ use super::interruptions::Interruptions;
 use super::retries::Retries;
 use super::waits::Waits;
 use crate::model::Model;
-use crate::model::offer::ReservationId;
+use crate::model::offer::{AgentId, ReservationId};
 use crate::model::time::{Stopwatch, Timestamp};
 
 /// Why a new client could not use a member.
@@ -57,6 +57,8 @@ pub(crate) struct Evidence {
     pub(crate) retries: Retries,
     pub(crate) waits: Waits,
     pub(crate) host: HostHistory,
+    /// When the master was last asked for its agents, and those that it only remembers.
+    pub(crate) recovered_agents: Option<(Timestamp, BTreeSet<AgentId>)>,
 }
 
 /// What has kept the scheduler itself from observing the members.

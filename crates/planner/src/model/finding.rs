@@ -66,6 +66,8 @@ pub(crate) enum Doubt {
     NotProbedYet,
     /// Mesos has just reached its agent again.
     AgentReturned,
+    /// A new master still waits for its agent, so the host may only be late.
+    AgentUnregistered,
     /// Its peers have working connections to it. That does not prove that it serves.
     PeersConnected,
     NoWitness,

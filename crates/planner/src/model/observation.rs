@@ -2,7 +2,7 @@
 //!
 //! An observation ages from that time, however long it has waited for the event loop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_launch::EtcdVersion;
@@ -14,6 +14,7 @@ use super::event::Event;
 use super::evidence::{AuthState, ClientCheckError};
 use super::inventory::StoredBackups;
 use super::observed::{HashRound, HashSeen, MemberAnswer, NoAnswer, Probe};
+use super::offer::AgentId;
 use super::retained::{BackupChecks, VolumeBackup};
 use super::task_list::TaskList;
 use super::time::Timestamp;
@@ -76,6 +77,8 @@ pub enum Observation {
     VolumeBackups(BackupChecks),
     /// The service's tasks, as the master lists them.
     Tasks(TaskList),
+    /// The agents that the master only remembers from before its election. They have not registered with it.
+    RecoveredAgents(BTreeSet<AgentId>),
 }
 
 impl Observation {
@@ -107,7 +110,8 @@ impl Observation {
             | Self::SnapshotPrecedes(_)
             | Self::VolumeUploaded(..)
             | Self::VolumeBackups(_)
-            | Self::Tasks(_) => return None,
+            | Self::Tasks(_)
+            | Self::RecoveredAgents(_) => return None,
         })
     }
 }

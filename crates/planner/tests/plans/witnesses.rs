@@ -285,3 +285,31 @@ fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
         assert_eq!(service.faults(), []);
     }
 }
+
+fn remember_agent(service: &mut Service, pod: PodIndex) {
+    let now = MonotonicTime::new(service.now, Duration::ZERO);
+    let agent = super::lost_hosts::facts(pod.0).id;
+    service
+        .model
+        .observe(Observation::RecoveredAgents([agent].into()), now, now);
+}
+
+#[test]
+fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
+    let mut service = with_policy();
+    for _ in 0..4 {
+        remember_agent(&mut service, ONE);
+        service.pass(30, only(ONE, silent));
+    }
+    assert!(!service.seat(ONE).is_to_be_replaced());
+    // The master no longer answers, so its list expires.
+    service.pass(100, only(ONE, silent));
+    assert!(service.seat(ONE).is_to_be_replaced());
+
+    let mut service = with_policy();
+    remember_agent(&mut service, ONE);
+    fail(&mut service.model, 0);
+    fail(&mut service.model, 2);
+    service.pass(1, |_, sources| silent(sources));
+    service.assert_next_step(Code::NoQuorum, "0 of 3 voters are up");
+}

@@ -145,6 +145,12 @@ pub(crate) async fn watch_agents(
                     agents: agents.clone(),
                     totals: agents::totals(&answer),
                 });
+                let recovered =
+                    agents.iter().filter(|agent| !agents::is_registered(agent));
+                let recovered = recovered.map(|agent| agent.id.clone()).collect();
+                observer
+                    .send(asked, Observation::RecoveredAgents(recovered))
+                    .await;
                 let due = Due::after(agents.len());
                 let sent = clock::now();
                 if results.send(Event::Agents(agents)).await.is_err() {

@@ -1,6 +1,5 @@
 use super::*;
 use crate::health::witness_table::Statement;
-use crate::model::finding::StopReason;
 use crate::model::time::Timestamp;
 
 const FRESH: Duration = Duration::from_secs(1);
@@ -65,6 +64,9 @@ fn all_tables() -> Vec<WitnessTable> {
     vary(&mut tables, &ages, |table, value| {
         table.agent_returned_ago = value
     });
+    vary(&mut tables, &ages, |table, value| {
+        table.agent_unregistered = value
+    });
     tables
 }
 
@@ -91,6 +93,7 @@ fn silent() -> WitnessTable {
         peers: None,
         mesos: None,
         agent_returned_ago: None,
+        agent_unregistered: None,
         since: Timestamp(7),
     }
 }
@@ -112,6 +115,7 @@ fn an_expired_answer_is_the_same_as_none() {
             // Mesos reports only changes.
             mesos: table.mesos.map(|said| Statement { age: FRESH, ..said }),
             agent_returned_ago: table.agent_returned_ago.filter(|age| *age == FRESH),
+            agent_unregistered: table.agent_unregistered.filter(|age| *age == FRESH),
             since: table.since,
         };
         let (finding, expected) = (derive(&table), derive(&without_expired));
@@ -156,9 +160,16 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
         is_seen_not_to_serve || executor_fails || peers == Some(PeersAnswer::MissIt);
     let has_excuse = has_served_read
         || is_seen_by_others
+        || table.agent_unregistered == Some(FRESH)
         || probe == Some(ProbeAnswer::Due)
         || table.agent_returned_ago == Some(FRESH);
+    let is_given_up = mesos == Some(MesosAnswer::Stopped(StopReason::HostGone));
     let rules = [
+        (
+            is_down && !is_given_up && table.agent_unregistered == Some(FRESH),
+            "a host may be late after the master's restart",
+        ),
+        (is_given_up && !is_down, "an operator's word counts"),
         (
             finding.serves() && !has_served_read,
             "only a read proves that a member serves",

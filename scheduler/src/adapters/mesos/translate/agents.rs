@@ -46,6 +46,11 @@ pub(crate) fn totals(answer: &master::response::GetAgents) -> AgentTotals {
     totals
 }
 
+/// Whether an agent of [`agents`] has registered with this master. Of the others, it knows no address.
+pub(crate) fn is_registered(agent: &AgentFacts) -> bool {
+    !agent.address.is_empty()
+}
+
 /// `10.0.0.3:5051` of `slave(1)@10.0.0.3:5051`.
 pub(super) fn address(agent: &master::response::get_agents::Agent) -> Option<&str> {
     let (_, address) = agent.pid.as_deref()?.split_once('@')?;
