@@ -393,6 +393,7 @@ codes! {
     // Since 1.7.0.
     OtherCluster before ShutOut = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks name a cluster that the scheduler's state has never known, so that state may be out of date";
     ExcludedHost before NotReplaced = "excluded_host", Some(Warning), Healthy, Notice, "A member is on a host that `node.placement_constraint` excludes";
+    ReplacementOnHold before NotReplaced = "replacement_on_hold", Some(Info), Healthy, Notice, "A member fails, but `service.replace_after` does not count that time, or cannot act";
 }
 
 #[cfg(test)]

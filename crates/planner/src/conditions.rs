@@ -9,6 +9,7 @@ mod members;
 mod notices;
 mod overdue;
 mod refusals;
+mod replace_after;
 mod scheduler_host;
 mod settings;
 mod waiting;
@@ -105,6 +106,7 @@ pub fn all(
         conditions.extend(of_cluster(model, trouble.as_ref()));
         conditions.extend(clocks::conditions(model));
         conditions.extend(flapping::conditions(model));
+        conditions.extend(replace_after::conditions(model));
         conditions.extend(failed_update::condition(model));
         conditions.extend(evidence::disputed_member_list(model));
         conditions.extend(settings::conditions(model));

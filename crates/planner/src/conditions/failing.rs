@@ -10,7 +10,7 @@ use super::members;
 use crate::health::{history, links, planned, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::finding::{Reason, Standing};
+use crate::model::finding::Reason;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::record::{EndKind, Seat};
 use crate::model::time::Timestamp;
@@ -27,12 +27,7 @@ fn diagnostics(model: &Model, pod: PodIndex) -> Option<&Diagnostics> {
 
 pub(super) fn condition(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     let status = model.status(pod);
-    let mut condition = Condition::new(Code::Degraded, pod, describe(model, pod));
-    if model.target.replace_after_ms.is_some()
-        && matches!(model.finding(pod).standing, Standing::Unconfirmed(_))
-    {
-        condition.cause += ". Only the scheduler misses it, so service.replace_after does not count this time";
-    }
+    let condition = Condition::new(Code::Degraded, pod, describe(model, pod));
     if status.has_failed_for(ADVISED_AFTER, model.clock) {
         condition.with(remedies(model, pod))
     } else {

@@ -7,6 +7,8 @@ use etcd_launch::health::{LinkState, ProcessState};
 use etcd_planner::changes::replace;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::overrides::{PlanName, PlanPart};
+use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::record::HowToReplace;
 
 use super::ticking::{
@@ -312,4 +314,60 @@ fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
     fail(&mut service.model, 2);
     service.pass(1, |_, sources| silent(sources));
     service.assert_next_step(Code::NoQuorum, "0 of 3 voters are up");
+}
+
+#[test]
+fn status_says_why_the_timer_stands_still() {
+    type Fault = fn(&mut Service);
+    let faults: [(Fault, Option<&str>); 7] = [
+        (|service| _ = service.pass(20, only(ONE, silent)), None),
+        (
+            |service| _ = service.pass(20, only(ONE, serves_only_executor)),
+            Some("its executor sees"),
+        ),
+        (
+            |service| _ = service.pass(20, only(LEADER, silent)),
+            Some("as their leader"),
+        ),
+        (
+            |service| {
+                set_task_state(service, ONE, TaskState::Unreachable);
+                service.pass(20, lose_return_route);
+            },
+            Some("still reach it"),
+        ),
+        (
+            |service| {
+                remember_agent(service, ONE);
+                service.pass(20, only(ONE, silent));
+            },
+            Some("still waits for its agent"),
+        ),
+        (
+            |service| _ = service.pass(20, |_, sources| no_leader(sources)),
+            Some("no majority"),
+        ),
+        (
+            |service| {
+                service.apply(Event::PlanCommand(PlanCommand {
+                    verb: PlanVerb::Interrupt,
+                    part: PlanPart::plan(PlanName::Recovery),
+                    by: "alice".to_owned(),
+                }));
+                service.pass(60, only(ONE, silent));
+            },
+            Some("plan resume recovery"),
+        ),
+    ];
+    for (fault, expected) in faults {
+        let mut service = with_policy();
+        fault(&mut service);
+        let mut conditions = service.conditions.iter();
+        let said = conditions.find(|condition| condition.code == Code::ReplacementOnHold);
+        match (said, expected) {
+            (None, None) => {}
+            (Some(said), Some(words)) if said.cause.contains(words) => {}
+            _ => panic!("{expected:?} is not in {:#?}", service.conditions),
+        }
+    }
 }

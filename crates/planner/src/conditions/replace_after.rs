@@ -1,0 +1,86 @@
+//! Why `service.replace_after` does nothing about a member that fails.
+
+use std::collections::BTreeMap;
+
+use etcd_conditions::{Code, Condition};
+use etcd_launch::PodIndex;
+
+use crate::changes::replacement::{self, policy};
+use crate::health::history;
+use crate::health::member_status::DOWN_AFTER;
+use crate::model::assessment::Assessment;
+use crate::model::finding::{Doubt, Standing, Witness};
+use crate::model::record::{HowToReplace, ReplaceCause};
+
+/// One condition for each reason, since an outage gives all members the same one.
+pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
+    if model.target.replace_after_ms.is_none() || !model.record.cluster.is_formed() {
+        return Vec::new();
+    }
+    let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (pod, seat) in model.record.seats.iter() {
+        let is_subject = seat.votes() && !seat.is_to_be_replaced() && !pod.is_leaving();
+        if is_subject
+            && model.status(pod).has_failed_for(DOWN_AFTER, model.clock)
+            && let Some(reason) = reason(model, pod)
+        {
+            by_reason.entry(reason).or_default().push(pod.to_string());
+        }
+    }
+    let condition = |(reason, pods): (String, Vec<String>)| {
+        let cause = format!(
+            "service.replace_after is on hold for {}: {reason}",
+            pods.join(", ")
+        );
+        Condition::of_service(Code::ReplacementOnHold, cause)
+    };
+    by_reason.into_iter().map(condition).collect()
+}
+
+/// `None` while the timer runs.
+fn reason(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
+    let seat = &model.record.seats[pod];
+    let reason = match model.finding(pod).standing {
+        Standing::Up(Witness::Executor) => "its executor sees the member serve",
+        Standing::Up(Witness::Peers) => "the other members follow it as their leader",
+        Standing::Up(Witness::Probe | Witness::Mesos) => "the member still serves reads",
+        Standing::Unconfirmed(Doubt::NotProbedYet) => {
+            "the scheduler has not checked the member yet"
+        }
+        Standing::Unconfirmed(Doubt::AgentReturned) => "its agent has just returned",
+        Standing::Unconfirmed(Doubt::AgentUnregistered) => {
+            "the new Mesos master still waits for its agent"
+        }
+        Standing::Unconfirmed(Doubt::PeersConnected) => {
+            "the other members still reach it"
+        }
+        Standing::Unconfirmed(Doubt::NoWitness) => {
+            "neither an executor nor another member confirms that it is down"
+        }
+        Standing::Down(_) if !history::counts_for_replacement(model, pod) => {
+            "the scheduler sees no majority of the voters serve"
+        }
+        Standing::Down(_) if seat.down_since.is_none() => {
+            "the member is being restarted or defragmented"
+        }
+        Standing::Down(_) => return obstacle_when_due(model, pod),
+    };
+    Some(reason.to_owned())
+}
+
+fn obstacle_when_due(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
+    if model.clock < policy::due_at(model, &model.record.seats[pod])? {
+        return None;
+    }
+    if let Err(refusal) =
+        replacement::validate(model, pod, HowToReplace::default(), ReplaceCause::Policy)
+    {
+        return Some(refusal.to_string());
+    }
+    let (busy, _) = model
+        .record
+        .seats
+        .iter()
+        .find(|(_, seat)| seat.is_to_be_replaced())?;
+    Some(format!("{busy} is replaced first"))
+}
