@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use super::strategy::{
-    Choice, Facts, OtherAgent, OwnAgent, Refusal, Strategy, Wait, choose,
+    Choice, Facts, Health, OtherAgent, OwnAgent, Refusal, Strategy, Wait, choose,
 };
 use super::{SEARCH_TIMEOUT, facts};
 use crate::health::{member_list, quorum};
@@ -93,13 +93,27 @@ fn describe(choice: Choice, facts: Facts) -> Vec<String> {
              fewer until then"
                 .to_owned(),
         ],
-        Choice::Wait(Wait::Health) => vec![
-            "The old member does not serve at the moment".to_owned(),
-            "The replacement begins when it serves again, or counts as down".to_owned(),
-        ],
+        Choice::Wait(Wait::Health) => {
+            let mut down = facts;
+            (down.request.health, down.can_vacate) = (Health::Down, !facts.is_host_away);
+            let if_down = match choose(down) {
+                Choice::Use(strategy) if strategy.needs_other_agent() => {
+                    "it leaves first, and the new member goes to another agent"
+                }
+                other => outcome(other),
+            };
+            vec![
+                "The old member does not serve at the moment, and the replacement waits to see whether it returns".to_owned(),
+                format!("If it stays down, {if_down}"),
+            ]
+        }
         Choice::Wait(Wait::Agent) if facts.is_host_away => vec![
             "The member's host is unreachable, so the replacement waits for an agent".to_owned(),
         ],
+        Choice::Wait(Wait::Agent) => {
+            let offered = choose(Facts { can_vacate: true, ..facts });
+            vec![format!("Once its agent offers the old volume, {}", outcome(offered))]
+        }
         Choice::Wait(Wait::Offers(_)) => outcomes_of_search(facts),
         other => vec![format!("As things are, {}", outcome(other))],
     }
