@@ -58,6 +58,11 @@ fn excluded_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
         Ok(NewPlace::Elsewhere) => {
             Some(Remedy::command("To move it, run", Action::replace(pod)))
         }
+        _ if replacement::can_move_only_by_force(model, pod) => {
+            Some(Remedy::manual(format!(
+                "To move it, run `pod replace {pod} --force`. The old member has to leave first"
+            )))
+        }
         Ok(_) | Err(_) => None,
     };
     Some(Condition::new(Code::ExcludedHost, pod, cause).with(remedy))

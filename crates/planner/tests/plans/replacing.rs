@@ -408,3 +408,22 @@ fn a_leaving_member_is_not_called_stopping_before_its_removal() {
     let (_, why) = turn(&mut model, TWO.leaving(), 0);
     assert_eq!(why, "removal_blocked");
 }
+
+#[test]
+fn a_member_that_can_only_move_by_force_is_told_so() {
+    let mut model = healthy(3, 4);
+    model.target.placement = r"rack:UNIQUE,hostname:UNLIKE:10\.0\.0\.2".parse().unwrap();
+    let rack = |name: u16| {
+        BTreeMap::from([("rack".to_owned(), [name.min(2).to_string()].into())])
+    };
+    for (index, agent) in (0..).zip(model.observed.agents.as_mut().unwrap().values_mut())
+    {
+        agent.attributes = rack(index);
+    }
+    for seat in model.record.seats.values_mut() {
+        seat.placement.as_mut().unwrap().attributes = rack(seat.pod.0);
+    }
+    let refusal = dry_run(&model, TWO, ANY).unwrap_err();
+    assert!(refusal.contains("use --force"), "{refusal}");
+    assert!(dry_run(&model, TWO, HowToReplace { force: true, ..ANY }).is_ok());
+}

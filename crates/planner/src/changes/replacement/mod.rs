@@ -34,7 +34,7 @@ pub(crate) use self::join_first::{due_removals, update_slots};
 pub(crate) use self::leave_first::{has_begun, roll_back_without_quorum};
 pub(crate) use self::preview::preview;
 use self::state::Input;
-pub(crate) use self::validation::{validate, validate_cancel};
+pub(crate) use self::validation::{can_move_only_by_force, validate, validate_cancel};
 use crate::changes::{agents, pause};
 use crate::floor::priority::Priority;
 use crate::model::record::{

@@ -105,10 +105,12 @@ pub(crate) fn validate(
         // The released enum cannot gain a variant, and only this one carries a text.
         Choice::Refuse(Refusal::ExcludedHost) => {
             let why = preview::excluded_host(model, record, pod);
-            return Err(ReplaceRefusal::PlanPaused(format!(
-                "the placement rules allow no other agent, and {why}. To move it, add an agent or correct \
-                 node.placement_constraint"
-            )));
+            let way_out = if can_move_only_by_force(model, pod) {
+                "Another agent is allowed only once the old member has left, so use --force to move it"
+            } else {
+                "To move it, add an agent or correct node.placement_constraint"
+            };
+            return Err(ReplaceRefusal::PlanPaused(format!("{why}. {way_out}")));
         }
         Choice::Use(_) | Choice::Wait(_) => {}
     }
@@ -121,6 +123,18 @@ pub(crate) fn validate(
     } else {
         NewPlace::InPlace
     })
+}
+
+/// Whether the old member itself keeps its successor from every other agent, by its zone or its address.
+pub(crate) fn can_move_only_by_force(model: &Assessment<'_>, pod: PodIndex) -> bool {
+    let may_move = |force| {
+        let how = HowToReplace {
+            place: NewPlace::Any,
+            force,
+        };
+        facts::of_new_request(model, pod, how, ReplaceCause::Operator).may_move()
+    };
+    may_move(true) && !may_move(false)
 }
 
 pub(crate) fn validate_cancel(
