@@ -172,7 +172,10 @@ pub(crate) async fn update(
             .as_ref()
             .map(update::changed_options)
             .unwrap_or_default(),
-        old_target_id: change.map(|change| change.previous_id),
+        // Some options, such as the permission to scale in, are not part of a target.
+        old_target_id: change
+            .filter(|change| change.target_id != change.previous_id)
+            .map(|change| change.previous_id),
     });
     output.prose(&if output.json { laid_out(&answer) } else { text })
 }
@@ -256,7 +259,11 @@ impl Update<'_> {
         }
         confirm_protections(&preview.change, options);
         let is_in_force = keeps_version
-            && preview.change.changes.is_empty()
+            && preview
+                .change
+                .changes
+                .iter()
+                .all(|change| change.option == "service.allow_scale_in")
             && differences.is_some_and(|differences| differences.is_empty())
             && self.runs_what_dcos_keeps(&present).await;
         preview.restarts_scheduler = !is_in_force && !keeps_app;
