@@ -173,12 +173,12 @@ pub(super) async fn build(
         api.note_unknown_options(&target);
     }
     let model = &beginning.model;
-    api.set_rollback(&rollback::after_failure(
+    api.set_rollback(&rollback::advice(
         &api.store,
         &api.started,
         &model.target_id,
         &model.record,
-    )?);
+    ));
     Ok(Components {
         owners: state_owners(&api)?,
         past: keeper(&api),

@@ -483,7 +483,8 @@ pub(crate) async fn take(
         store.put_start_options(&given)
     };
     from_store(state, note).await?;
-    state.set_rollback(&find_rollback(state, current, published).await?);
+    let rollback = find_rollback(state, current, published).await;
+    state.set_rollback(&rollback.unwrap_or(Rollback::Unknown));
     Ok(None)
 }
 

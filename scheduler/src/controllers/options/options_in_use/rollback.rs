@@ -94,6 +94,19 @@ fn is_trying_new_options(seat: &Seat) -> bool {
     updating.is_some_and(|updating| updating.moves || updating.from != seat.wish.recipe)
 }
 
+/// As [`after_failure`], for `status`. Advice is not worth failing a start or an accepted change.
+pub(crate) fn advice(
+    store: &Store,
+    started: &Started,
+    current: &TargetId,
+    record: &Record,
+) -> Rollback {
+    after_failure(store, started, current, record).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read the previous options");
+        Rollback::Unknown
+    })
+}
+
 /// How to undo the update to the target `current`, if it fails.
 pub(crate) fn after_failure(
     store: &Store,
