@@ -8,6 +8,7 @@ use etcd_conditions::{Action, Remedy};
 use etcd_config::{
     Change, GivenOptions, OptionRow, Options, changes, find_option, hide_url_passwords,
 };
+use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout;
 use etcd_planner::record::{Seat, TargetId};
 use etcd_planner::{Model, Record, has_failed_update};
@@ -80,12 +81,26 @@ pub(crate) fn record_change(
     store.note_change(if has_failed { &point } else { old }, new)
 }
 
-/// Whether the service has members, and they all run its target.
+/// Whether the service has members, and they all run its target. A switch of TLS that waits for the clients counts,
+/// since they may have begun to rely on it.
 fn is_rolled_out(model: &Model) -> bool {
     let seats = || model.record.seats.values();
+    let is_at = |stage| {
+        seats().all(|seat| {
+            seat.launched_recipe()
+                .is_some_and(|recipe| recipe.tls == stage)
+        })
+    };
+    let mut model = model.clone();
+    if let Some(stage) = [TlsStage::Prepared, TlsStage::Peers]
+        .into_iter()
+        .find(|stage| is_at(*stage))
+    {
+        model.target.tls = stage;
+    }
     model.record.cluster.is_formed()
         && !seats().any(is_trying_new_options)
-        && rollout::predict(model).members.is_empty()
+        && rollout::predict(&model).members.is_empty()
 }
 
 /// Whether a member has been given other options, and has yet to prove that it serves with them.

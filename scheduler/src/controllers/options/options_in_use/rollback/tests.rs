@@ -128,3 +128,16 @@ fn cancel_is_not_advised_if_it_would_change_nothing() {
     let same = target(PACKAGE, 'e', &json!({}));
     assert!(way_back(false, &same, &same).contains("`update start`"));
 }
+
+#[test]
+fn a_switch_of_tls_that_waits_for_clients_is_not_undone() {
+    for (stage, expected) in [(TlsStage::Off, false), (TlsStage::Peers, true)] {
+        let mut model = samples::healthy_model();
+        model.target.tls = TlsStage::On;
+        let recipe = model.target.recipe(stage);
+        for seat in model.record.seats.values_mut() {
+            seat.wish.recipe = Some(recipe.clone());
+        }
+        assert_eq!(is_rolled_out(&model), expected, "{stage:?}");
+    }
+}
