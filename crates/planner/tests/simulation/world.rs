@@ -69,6 +69,7 @@ mod rollouts;
 mod saves;
 mod self_start;
 mod shut_out;
+mod sound_members;
 mod sources;
 mod status;
 mod symptoms;
@@ -335,6 +336,7 @@ pub(crate) struct World {
     permanent: permanent_faults::PermanentFaults,
     refusing: Option<refused_operations::Refusing>,
     standstill: deadlines::Standstill,
+    sound: sound_members::SoundMembers,
     sources: sources::Sources,
     symptoms: symptoms::Symptoms,
     liar: lies::Liar,
@@ -614,6 +616,7 @@ impl World {
             permanent: permanent_faults::PermanentFaults::default(),
             refusing: None,
             standstill: deadlines::Standstill::default(),
+            sound: sound_members::SoundMembers::default(),
             sources: sources::Sources::default(),
             symptoms: symptoms::Symptoms::default(),
             liar: lies::Liar::default(),
@@ -734,6 +737,7 @@ impl World {
         self.check_trials()?;
         self.check_saves()?;
         self.track_symptoms();
+        self.check_sound_members()?;
         self.check_faults()?;
         self.check_status()
     }

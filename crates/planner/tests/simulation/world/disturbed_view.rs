@@ -54,6 +54,15 @@ pub(super) struct View {
     probes_from: BTreeMap<PodIndex, u64>,
 }
 
+impl View {
+    pub(super) fn lets_probes_through(&self) -> bool {
+        !matches!(
+            self.fault,
+            Some(ViewFault::PacketLoss | ViewFault::NoFiles | ViewFault::Stale)
+        )
+    }
+}
+
 fn monotonic(time: Timestamp) -> MonotonicTime {
     MonotonicTime::new(time, Duration::ZERO)
 }

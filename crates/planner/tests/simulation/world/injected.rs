@@ -17,6 +17,15 @@ pub(super) enum Injected {
 }
 
 impl Injected {
+    pub(super) fn pod(self) -> Option<PodIndex> {
+        match self {
+            Injected::OfPod(_, pod) | Injected::Hang(pod) | Injected::LockedOut(pod) => {
+                Some(pod)
+            }
+            Injected::AddedByHand(_) => None,
+        }
+    }
+
     pub(super) fn is_reported_by(self, condition: &Condition) -> bool {
         match self {
             Injected::OfPod(Code::CertificateExpired, pod) => {

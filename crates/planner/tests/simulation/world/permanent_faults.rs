@@ -35,6 +35,10 @@ impl PermanentFaults {
         !self.by_agent.is_empty()
     }
 
+    pub(super) fn has_fault(&self, agent: usize) -> bool {
+        self.by_agent.contains_key(&agent)
+    }
+
     pub(super) fn ignores_kills(&self, agent: usize) -> bool {
         self.by_agent.get(&agent) == Some(&PermanentFault::DiskHangs)
             || self.silences_executor(agent)

@@ -1,0 +1,115 @@
+//! No remedy stops or replaces a member that is sound, and that a witness sees serve.
+
+use std::collections::BTreeMap;
+
+use etcd_conditions::{Action, Code, Condition};
+use etcd_launch::PodIndex;
+use etcd_planner::health::member_status;
+use etcd_planner::observed::TaskState;
+use etcd_planner::offer::TaskId;
+
+use super::sources::Source;
+use super::{Task, TaskPhase, World};
+
+/// A witness that has worked for so many ticks has told the scheduler what it sees.
+const REPORTED_WITHIN: u64 = 15;
+
+/// Since which tick each task's member has been sound and seen, under the eyes of one scheduler.
+#[derive(Default)]
+pub(super) struct SoundMembers {
+    epoch: u64,
+    since: BTreeMap<TaskId, u64>,
+    checked_at: u64,
+}
+
+impl World {
+    pub(super) fn check_sound_members(&mut self) -> Result<(), String> {
+        let mut before = std::mem::take(&mut self.sound.since);
+        if self.sound.epoch != self.epoch || self.sound.checked_at + 1 != self.tick {
+            before.clear();
+        }
+        (self.sound.epoch, self.sound.checked_at) = (self.epoch, self.tick);
+        let mut doubted = Vec::new();
+        for (pod, seat) in self.model.record.seats.iter() {
+            let Some((id, task)) = seat
+                .running()
+                .and_then(|launch| self.tasks.get_key_value(&launch.task_id))
+            else {
+                continue;
+            };
+            if !seat.membership.has_vote() || !self.is_sound_and_seen(task) {
+                continue;
+            }
+            let since = before.get(id).copied().unwrap_or(self.tick);
+            self.sound.since.insert(id.clone(), since);
+            // Listing the conditions is expensive, and a member that everybody reaches has other checks.
+            let state = self.model.seen(pod).task.as_ref().map(|task| task.state);
+            let is_reached = state == Some(TaskState::Running)
+                && member_status::of(&self.model, pod).is_serving();
+            if self.tick >= since + REPORTED_WITHIN && !is_reached {
+                doubted.push(pod);
+            }
+        }
+        if doubted.is_empty() {
+            return Ok(());
+        }
+        let faults = self.injected_faults();
+        doubted.retain(|pod| !faults.iter().any(|fault| fault.pod() == Some(*pod)));
+        let conditions = self.conditions();
+        // A member whose agent is too small for new options has to move, however well it is.
+        let mut faults = conditions.iter().filter(|condition| {
+            condition.is_fault() && condition.code != Code::NoRoomToGrow
+        });
+        match faults.find(|condition| doubted.iter().any(|pod| stops(condition, *pod))) {
+            Some(condition) => Err(format!(
+                "one of {doubted:?} is sound and serves, and is to be stopped: {condition}"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn is_sound_and_seen(&self, task: &Task) -> bool {
+        let identity = &task.spec.identity;
+        let Some(cluster) = self
+            .current_cluster()
+            .filter(|_| self.etcd.blocks.is_empty())
+        else {
+            return false;
+        };
+        let is_sound = matches!(task.phase, TaskPhase::Up { .. })
+            && self.answer_of(identity).is_some_and(|answer| answer.linearizable)
+            && !self.permanent.has_fault(task.agent)
+            && !self.sources.is_silent(Source::Executor, task.agent)
+            // No witness can be believed while one repeats itself.
+            && self.sources.fault.is_none_or(|fault| !fault.repeats);
+        let is_probed = |agent| {
+            self.why_unheard(agent).is_none()
+                && !self.sources.is_silent(Source::Probe, agent)
+        };
+        let is_followed = || {
+            let mut tasks = self.tasks.values();
+            cluster.leader == Some(identity.member_id)
+                && tasks.any(|other| {
+                    is_probed(other.agent)
+                        && self
+                            .answer_of(&other.spec.identity)
+                            .is_some_and(|answer| answer.linearizable)
+                })
+        };
+        let is_seen = self.view.lets_probes_through()
+            && (is_probed(task.agent) || is_followed())
+            || self.connected && self.hears_executor(task.agent);
+        is_sound && is_seen
+    }
+}
+
+fn stops(condition: &Condition, member: PodIndex) -> bool {
+    let mut actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
+    actions.any(|action| match action {
+        Action::RestartPod { pod }
+        | Action::ForceRestartPod { pod }
+        | Action::ResetPod { pod }
+        | Action::ReplacePod { pod, .. } => pod.0 == member,
+        _ => false,
+    })
+}
