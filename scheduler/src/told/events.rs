@@ -12,10 +12,11 @@
 
 pub(crate) mod faults;
 mod logging;
-pub(crate) mod narrator;
+mod narrator;
 #[cfg(test)]
 mod narrator_tests;
 mod requests;
+pub(crate) mod sentences;
 
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -493,7 +494,7 @@ impl NewEvent {
             sequence,
             at_ms: at.0,
             pod: self.pod.map(|pod| pod.to_string()),
-            text: shortened(narrator::sentence(self.pod, &self.what)),
+            text: shortened(sentences::sentence(self.pod, &self.what)),
             what: self.what,
             why: self.why.map(shortened),
             asked_by: self.asked_by.map(|by| by.to_string()),

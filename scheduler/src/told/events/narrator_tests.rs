@@ -9,6 +9,7 @@ use etcd_planner::record::{
 use etcd_planner::{Model, WaitingReason};
 
 use super::narrator::*;
+use super::sentences::sentence;
 use super::*;
 use crate::samples;
 

@@ -1,0 +1,127 @@
+//! The text of each event.
+
+use etcd_api::events::What;
+use etcd_launch::PodIndex;
+use etcd_planner::alarms::megabytes;
+
+/// The event as one sentence for operators.
+pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
+    match what {
+        What::SchedulerStarted { version } => format!("scheduler {version} started"),
+        What::ServiceAdopted { pods } => {
+            format!(
+                "the scheduler took over {} without its state",
+                pods.join(", ")
+            )
+        }
+        What::SubscriptionGained { .. } => {
+            "the scheduler connected to the Mesos master".to_owned()
+        }
+        What::SubscriptionLost => {
+            "the scheduler lost its connection to the Mesos master".to_owned()
+        }
+        What::OperatorRequest { request, taken } => {
+            let verdict = if *taken { "accepted" } else { "refused" };
+            format!("request {verdict}: {request}")
+        }
+        What::UsersSwitched { on } => {
+            format!(
+                "authentication is {}",
+                if *on { "enabled" } else { "disabled" }
+            )
+        }
+        What::BackupDeleted { id } => format!("backup {id} was deleted"),
+        What::OptionsChanged { options } => {
+            format!("options changed: {}", options.join(", "))
+        }
+        What::BackupComplete { id } => format!("backup {id} is complete"),
+        What::BackupFailed { id } => format!("backup {id} failed"),
+        What::BackupVerified { id } => format!("backup {id} can be restored"),
+        What::RestoreBegins { id } => {
+            format!("backup {id} has passed its check for the restore")
+        }
+        What::PartialRestoreEnded { id } => format!("the partial restore of {id} ended"),
+        What::BackupNotVerified { id } => format!("backup {id} cannot be restored"),
+        What::SecretChanged { option } => format!("the secrets in {option} changed"),
+        What::BackupGap => "the continuous backup has a gap".to_owned(),
+        What::BackupDue { .. } => "the continuous backup takes a full backup".to_owned(),
+        What::BackupTrouble { code } => {
+            format!("the backups need an operator ({code})")
+        }
+        What::LeaderMoved { from, to } => match from {
+            Some(from) => format!("the leader changed from {from} to {to}"),
+            None => format!("{to} is the leader"),
+        },
+        What::ClusterForming { cluster_id } => {
+            format!("cluster {cluster_id} is being formed")
+        }
+        What::ClusterFormed { cluster_id } => format!("cluster {cluster_id} has formed"),
+        What::BirthAbandoned { cluster_id } => {
+            format!("cluster {cluster_id} ends; a new cluster replaces it")
+        }
+        _ => {
+            let subject = pod.map_or("the service".to_owned(), |pod| pod.to_string());
+            sentence_about(&subject, what)
+        }
+    }
+}
+
+fn sentence_about(subject: &str, what: &What) -> String {
+    match what {
+        What::PlacementChosen { host, .. } => {
+            format!("{subject} is placed on agent {host}")
+        }
+        What::ReservationFailed { host, .. } => {
+            format!("{subject} could not reserve resources on agent {host}")
+        }
+        What::PlacementLost { host, .. } => {
+            format!("{subject} no longer has its reservation on agent {host}")
+        }
+        What::Launched { host, .. } => format!("{subject} is launched on agent {host}"),
+        What::StopAsked { .. } => format!("{subject} is being stopped"),
+        What::EtcdRestarted => format!("the executor of {subject} restarts etcd"),
+        What::TaskStatus { state, .. } if state == "TASK_KILLED" => {
+            format!("{subject} has stopped")
+        }
+        What::TaskStatus {
+            state,
+            reported: Some(reported),
+            ..
+        } => format!("{subject}: {state}, {reported}"),
+        What::TaskStatus { state, .. } => format!("{subject}: {state}"),
+        What::MemberAdded { member_id } => format!("{subject} is now member {member_id}"),
+        What::MemberPromoted { member_id } => {
+            format!("{subject} (member {member_id}) is now a voter")
+        }
+        What::MemberLeaves { goes_on_as } => {
+            format!("{subject} gets a new member; the old member is now {goes_on_as}")
+        }
+        What::MemberLost { member_id } => {
+            format!("{subject} lost the data of member {member_id}")
+        }
+        What::MemberRemoved { member_id } => {
+            format!("member {member_id} of {subject} left the cluster")
+        }
+        What::Defragmented {
+            bytes_before,
+            bytes_after,
+        } => format!(
+            "{subject} was defragmented: the database had {} MB and now has {} MB",
+            megabytes(*bytes_before),
+            megabytes(*bytes_after)
+        ),
+        What::CertificateExpires { port, days } => format!(
+            "{subject} has not renewed its certificate for {port}, which expires in {days} days"
+        ),
+        What::WaitingChanged { code: Some(code) } => {
+            format!("{subject} is waiting ({code})")
+        }
+        What::FaultBegan { code, severity } => {
+            format!("{subject} has a fault ({code}, {})", severity.name())
+        }
+        What::FaultEnded { code } => format!("the fault of {subject} has ended ({code})"),
+        What::WaitingChanged { code: None } => format!("{subject} is ready"),
+        // Only readers make an unknown one.
+        _ => "unknown event".to_owned(),
+    }
+}
