@@ -33,6 +33,7 @@ use crate::state::commands::{Actor, Taken};
 use crate::state::published::Published;
 use narrator::Narrator;
 use requests::Requests;
+use sentences::Detail;
 
 /// Days of a quiet service, an hour of a restless one. With [`LONGEST_TEXT`] it
 /// also bounds the memory: about 0.4 MB as a rule, 3 MB at worst.
@@ -84,6 +85,8 @@ pub(crate) struct NewEvent {
     pub(crate) pod: Option<PodIndex>,
     /// What.
     pub(crate) what: What,
+    /// What only the sentence tells.
+    pub(crate) detail: Option<Detail>,
     /// Why, as far as known.
     pub(crate) why: Option<String>,
     /// Who asked for it, as far as known.
@@ -402,6 +405,7 @@ impl Journal {
                 request: request.to_owned(),
                 taken: answer.is_ok(),
             },
+            detail: None,
             why: answer.as_ref().err().map(ToString::to_string),
             asked_by: Some(by.clone()),
             follows: None,
@@ -466,6 +470,7 @@ impl NewEvent {
         NewEvent {
             pod: None,
             what,
+            detail: None,
             why: None,
             asked_by: None,
             follows: None,
@@ -494,7 +499,7 @@ impl NewEvent {
             sequence,
             at_ms: at.0,
             pod: self.pod.map(|pod| pod.to_string()),
-            text: shortened(sentences::sentence(self.pod, &self.what)),
+            text: shortened(sentences::sentence(self.pod, &self.what, self.detail)),
             what: self.what,
             why: self.why.map(shortened),
             asked_by: self.asked_by.map(|by| by.to_string()),

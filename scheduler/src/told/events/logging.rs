@@ -6,9 +6,10 @@ use tracing::{debug, info, warn};
 
 pub(super) fn log_event(event: &Event) {
     let (text, why) = (&event.text, event.why.as_deref());
-    match event.what {
-        What::FaultBegan { .. } => warn!(why, "{text}"),
-        What::FaultEnded { .. } | What::WaitingChanged { .. } => info!(why, "{text}"),
+    match &event.what {
+        What::FaultBegan { code, .. } => warn!(code, why, "{text}"),
+        What::FaultEnded { code } => info!(code, why, "{text}"),
+        What::WaitingChanged { code } => info!(code = code.as_deref(), why, "{text}"),
         _ => debug!(event.sequence, text, "event"),
     }
 }
@@ -24,7 +25,7 @@ pub(super) fn log_paused_plans(before: &[Condition], after: &[Condition]) {
             && !before.iter().any(is_same)
         {
             let why = condition.to_string();
-            info!(why, "plan {plan} is waiting ({})", condition.code);
+            info!(code = condition.code.name(), why, "plan {plan} is waiting");
         }
     }
 }

@@ -8,14 +8,16 @@ use etcd_conditions::Code;
 use etcd_launch::{MemberId, Phase, PodIndex};
 use etcd_planner::observed::TaskState;
 use etcd_planner::observed::{MesosLink, TaskSeen};
-use etcd_planner::quorum;
 use etcd_planner::record::{
-    Cluster, EndKind, Launch, Membership, Placement, PlacementStage, Record, Seat, Stage,
-    StopCause,
+    Cluster, EndKind, Fate, Launch, Membership, Placement, PlacementStage, Record,
+    Restore, Seat, Stage, StopCause,
 };
+use etcd_planner::words::Cause;
+use etcd_planner::{WaitingReason, quorum};
 
 use super::NewEvent;
 use super::faults::Faults;
+use super::sentences::Detail;
 use crate::state::commands::Actor;
 use crate::state::published::Published;
 
@@ -150,6 +152,7 @@ impl Narrator {
                 };
                 events.push(NewEvent {
                     pod: waiter,
+                    detail: waiter.and_then(|pod| detail_of_wait(pod, after)),
                     ..NewEvent::of_service(what)
                         .because(new.map(|reason| reason.to_string()))
                 });
@@ -168,6 +171,32 @@ impl Narrator {
                 pod.wish.restart_asked || stops || !after.healthy.contains(index)
             })
         });
+    }
+}
+
+/// What a pod does, if the code of its waiting reason stands for several things.
+fn detail_of_wait(pod: PodIndex, published: &Published) -> Option<Detail> {
+    let record = &published.record;
+    let reason = published.waiting.get(&pod)?;
+    let step = record
+        .maintenance
+        .open()
+        .and_then(|round| round.steps.get(&pod));
+    let is_defragmenting =
+        step.is_some_and(|step| matches!(step.stage, Stage::Begun { .. }));
+    let is_restoring = record.restore.as_ref().is_some_and(Restore::is_under_way);
+    let runs = record.seats.get(pod).is_some_and(Seat::runs);
+    match reason {
+        WaitingReason::Maintenance {
+            what: Cause::Compacting,
+        } => Some(Detail::Compacting),
+        WaitingReason::Maintenance { .. } if is_defragmenting => {
+            Some(Detail::Defragmenting)
+        }
+        WaitingReason::AbandoningBirth { .. } if is_restoring && runs => {
+            Some(Detail::StoppingForRestore)
+        }
+        _ => None,
     }
 }
 
@@ -356,16 +385,24 @@ impl PodChange<'_> {
         let left = record
             .abandoned
             .iter()
-            .find(|left| left.placement.reservation_id == place.reservation_id)
-            .map(|left| &left.why);
+            .find(|left| left.placement.reservation_id == place.reservation_id);
+        let is_retained = left.is_some_and(|left| {
+            left.fate == Fate::KeepForOperator
+                && left.placement.stage == PlacementStage::Confirmed
+        });
+        let left = left.map(|left| &left.why);
         let avoided = record.avoided.get(&place.agent_id);
         if matches!(place.stage, PlacementStage::Requested(_)) {
             let why = avoided.map(|avoided| &avoided.why).or(left);
             self.event(What::ReservationFailed { agent_id, host })
                 .because(why)
         } else {
-            self.event(What::PlacementLost { agent_id, host })
-                .because(left)
+            NewEvent {
+                detail: is_retained.then_some(Detail::VolumeRetained),
+                ..self
+                    .event(What::PlacementLost { agent_id, host })
+                    .because(left)
+            }
         }
     }
 

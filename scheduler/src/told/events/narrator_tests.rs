@@ -16,7 +16,7 @@ use crate::samples;
 const ONE: PodIndex = PodIndex(1);
 
 fn line(told: NewEvent) -> String {
-    let mut line = sentence(told.pod, &told.what);
+    let mut line = sentence(told.pod, &told.what, told.detail);
     for (between, more) in [
         (" because ", told.why),
         (" for ", told.asked_by.map(|by| by.to_string())),
@@ -239,7 +239,7 @@ fn tasks() {
         ),
         &[
             "etcd-1: TASK_UNREACHABLE because REASON_SLAVE_REMOVED",
-            "etcd-1 has a fault (agent_unreachable, warning) because agent agent-1.example is unreachable. Its etcd serves",
+            "etcd-1 has a fault: it is on an unreachable agent because agent agent-1.example is unreachable. Its etcd serves",
         ],
     );
     // Mesos repeats itself, with other reasons.
@@ -381,8 +381,8 @@ fn reasons_that_come_and_go_are_told_once() {
         .iter()
         .filter_map(|line| line.split(" because ").next())
         .collect();
-    let no_offer = "etcd-1 is waiting (no_offer)";
-    let collecting = "etcd-1 is waiting (collecting_offers)";
+    let no_offer = "etcd-1 is waiting for an offer";
+    let collecting = "etcd-1 is waiting for more offers";
     let ready = "etcd-1 is ready";
     assert_eq!(told, [no_offer, collecting, ready, no_offer, ready]);
 }
@@ -448,4 +448,90 @@ fn a_certificate_that_is_not_renewed_is_told_at_each_limit() {
     let late =
         "etcd-1 has not renewed its certificate for peers, which expires in 13 days";
     check(expires_in(13), &[late]);
+}
+
+/// The sentences for etcd-1's new waiting reason.
+fn sentences_of_wait(model: &Model, reason: WaitingReason) -> Vec<String> {
+    let before = samples::published(model);
+    let after = Published::of(model, [(ONE, reason)].into(), None, samples::NOW);
+    let told = narrator().tell(&before, &after).into_iter();
+    told.map(|event| event.into_event(1, samples::NOW).text)
+        .collect()
+}
+
+#[test]
+fn a_member_in_maintenance_is_defragmenting_only_once_that_has_begun() {
+    use etcd_planner::record::{Round, Stage, Step};
+    use etcd_planner::words::Cause;
+    let texts = |stage: Stage, what: Cause| {
+        let mut model = samples::healthy_model();
+        let step = Step {
+            stage,
+            ..Step::default()
+        };
+        model.record.maintenance.round = Some(Round {
+            since: samples::NOW,
+            by: "alice".into(),
+            space: None,
+            steps: [(ONE, step)].into(),
+            end: None,
+        });
+        sentences_of_wait(&model, WaitingReason::Maintenance { what })
+    };
+    let begun = Stage::Begun {
+        at: samples::NOW,
+        size_before: 1,
+    };
+    let said = || Cause::Said("something".into());
+    assert_eq!(texts(begun, said()), ["etcd-1 is defragmenting"]);
+    assert_eq!(
+        texts(Stage::Pending, Cause::Compacting),
+        ["etcd-1 is compacting"]
+    );
+    assert_eq!(
+        texts(Stage::Pending, said()),
+        ["etcd-1 is waiting for compaction or defragmentation to continue"]
+    );
+}
+
+#[test]
+fn a_member_that_stops_for_a_restore_says_so() {
+    let reason = || WaitingReason::AbandoningBirth {
+        why: "a reason".into(),
+    };
+    let mut model = samples::healthy_model();
+    assert_eq!(
+        sentences_of_wait(&model, reason()),
+        ["etcd-1 is waiting for a new cluster to be bootstrapped"]
+    );
+    let restore = serde_json::json!({
+        "what": "backup 1", "by": "alice", "since": samples::NOW, "stage": "Preparing",
+    });
+    model.record.restore = Some(serde_json::from_value(restore).unwrap());
+    assert_eq!(
+        sentences_of_wait(&model, reason()),
+        ["etcd-1 is stopping for a restore"]
+    );
+}
+
+#[test]
+fn the_volume_of_a_removed_pod_is_retained() {
+    let mut model = samples::healthy_model();
+    let before = samples::published(&model);
+    let placement = pod(&mut model).placement.take().unwrap();
+    model.record.abandoned.push(AbandonedPlacement {
+        pod: ONE,
+        placement,
+        since: samples::NOW,
+        why: "it was removed".into(),
+        fate: Fate::KeepForOperator,
+        superseded: Default::default(),
+        partial_since: None,
+        absent_since: None,
+    });
+    let told = lines(narrator().tell(&before, &samples::published(&model)));
+    assert_eq!(
+        told[0],
+        "etcd-1 has left agent agent-1.example, where its volume is retained because it was removed"
+    );
 }

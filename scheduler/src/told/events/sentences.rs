@@ -1,11 +1,31 @@
-//! The text of each event.
+//! The text of each event. It says what happens in the terms of etcd and Mesos, and leaves codes to the JSON.
+
+mod predicates;
+#[cfg(test)]
+mod tests;
 
 use etcd_api::events::What;
+use etcd_conditions::{Code, Severity};
 use etcd_launch::PodIndex;
 use etcd_planner::alarms::megabytes;
 
+use predicates::Predicate;
+
+/// Which of several situations an event is about, where its JSON is the same for all of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    Compacting,
+    Defragmenting,
+    StoppingForRestore,
+    VolumeRetained,
+}
+
 /// The event as one sentence for operators.
-pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
+pub(crate) fn sentence(
+    pod: Option<PodIndex>,
+    what: &What,
+    detail: Option<Detail>,
+) -> String {
     match what {
         What::SchedulerStarted { version } => format!("scheduler {version} started"),
         What::ServiceAdopted { pods } => {
@@ -45,9 +65,7 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
         What::SecretChanged { option } => format!("the secrets in {option} changed"),
         What::BackupGap => "the continuous backup has a gap".to_owned(),
         What::BackupDue { .. } => "the continuous backup takes a full backup".to_owned(),
-        What::BackupTrouble { code } => {
-            format!("the backups need an operator ({code})")
-        }
+        What::BackupTrouble { .. } => "the backups need an operator".to_owned(),
         What::LeaderMoved { from, to } => match from {
             Some(from) => format!("the leader changed from {from} to {to}"),
             None => format!("{to} is the leader"),
@@ -61,18 +79,21 @@ pub(crate) fn sentence(pod: Option<PodIndex>, what: &What) -> String {
         }
         _ => {
             let subject = pod.map_or("the service".to_owned(), |pod| pod.to_string());
-            sentence_about(&subject, what)
+            sentence_about(&subject, what, detail)
         }
     }
 }
 
-fn sentence_about(subject: &str, what: &What) -> String {
+fn sentence_about(subject: &str, what: &What, detail: Option<Detail>) -> String {
     match what {
         What::PlacementChosen { host, .. } => {
             format!("{subject} is placed on agent {host}")
         }
         What::ReservationFailed { host, .. } => {
             format!("{subject} could not reserve resources on agent {host}")
+        }
+        What::PlacementLost { host, .. } if detail == Some(Detail::VolumeRetained) => {
+            format!("{subject} has left agent {host}, where its volume is retained")
         }
         What::PlacementLost { host, .. } => {
             format!("{subject} no longer has its reservation on agent {host}")
@@ -113,15 +134,43 @@ fn sentence_about(subject: &str, what: &What) -> String {
         What::CertificateExpires { port, days } => format!(
             "{subject} has not renewed its certificate for {port}, which expires in {days} days"
         ),
-        What::WaitingChanged { code: Some(code) } => {
-            format!("{subject} is waiting ({code})")
-        }
-        What::FaultBegan { code, severity } => {
-            format!("{subject} has a fault ({code}, {})", severity.name())
-        }
-        What::FaultEnded { code } => format!("the fault of {subject} has ended ({code})"),
+        What::WaitingChanged { code: Some(code) } => waiting(subject, code, detail),
+        What::FaultBegan { code, severity } => fault_began(subject, code, *severity),
+        What::FaultEnded { code } => fault_ended(subject, code),
         What::WaitingChanged { code: None } => format!("{subject} is ready"),
         // Only readers make an unknown one.
         _ => "unknown event".to_owned(),
+    }
+}
+
+fn waiting(subject: &str, code: &str, detail: Option<Detail>) -> String {
+    let predicate = match detail {
+        Some(Detail::Compacting) => Predicate::Is("compacting"),
+        Some(Detail::Defragmenting) => Predicate::Is("defragmenting"),
+        Some(Detail::StoppingForRestore) => Predicate::Is("stopping for a restore"),
+        Some(Detail::VolumeRetained) | None => {
+            predicates::of(Code::named(code)).unwrap_or(Predicate::Is("waiting"))
+        }
+    };
+    format!("{subject} {}", predicate.affirmed())
+}
+
+fn fault_began(subject: &str, code: &str, severity: Severity) -> String {
+    let fault = if severity == Severity::Serious {
+        "a serious fault"
+    } else {
+        "a fault"
+    };
+    match predicates::of(Code::named(code)) {
+        Some(predicate) => format!("{subject} has {fault}: it {}", predicate.affirmed()),
+        None => format!("{subject} has {fault}"),
+    }
+}
+
+fn fault_ended(subject: &str, code: &str) -> String {
+    let ended = format!("the fault of {subject} has ended");
+    match predicates::of(Code::named(code)) {
+        Some(predicate) => format!("{ended}: it {}", predicate.ended()),
+        None => ended,
     }
 }
