@@ -517,7 +517,17 @@ impl PodChange<'_> {
             report.map(|report| report.phase.to_string())
         };
         let reported = phase(seen);
-        let why = said(&seen.words, reported.as_deref());
+        // When an agent registers again, Mesos sends a status, but the executor has said nothing new.
+        let is_repeated =
+            old.is_some_and(|old| is_out_of_reach(old) && phase(old) == reported);
+        let repeats_report = |why: &str| {
+            is_repeated
+                && reported
+                    .as_deref()
+                    .is_some_and(|report| why.contains(report))
+        };
+        let why =
+            said(&seen.words, reported.as_deref()).filter(|why| !repeats_report(why));
         let is_old =
             old.is_some_and(|old| old.state == seen.state && phase(old) == reported);
         let has_exited = seen
@@ -535,12 +545,14 @@ impl PodChange<'_> {
             task_id: seen.task_id.0.clone(),
             state: state.to_owned(),
             // The executor's last report is from before its agent was lost.
-            reported: reported.filter(|_| {
-                !matches!(seen.state, TaskState::Unreachable | TaskState::Unknown)
-            }),
+            reported: reported.filter(|_| !is_out_of_reach(seen) && !is_repeated),
         };
         Some(self.event(what).because(why))
     }
+}
+
+fn is_out_of_reach(task: &TaskSeen) -> bool {
+    matches!(task.state, TaskState::Unreachable | TaskState::Unknown)
 }
 
 /// The part of a task status that the event does not show yet: without the state before

@@ -535,3 +535,59 @@ fn the_volume_of_a_removed_pod_is_retained() {
         "etcd-1 has left agent agent-1.example, where its volume is retained because it was removed"
     );
 }
+
+/// The executor's last report stays the newest for as long as the master's acknowledgement does not reach the agent.
+#[test]
+fn an_agent_that_registers_again_repeats_no_crash() {
+    let picture = |state: TaskState, words: &str| {
+        let mut model = samples::healthy_model();
+        let seen = model
+            .seen_mut(ONE)
+            .and_then(|seen| seen.task.as_mut())
+            .unwrap();
+        (seen.state, seen.words) = (state, words.to_owned());
+        let phase = Phase::Crashed {
+            exit: "killed by signal 9".into(),
+            last_log_lines: Vec::new(),
+            crashes: 1,
+            restart_in_ms: 1000,
+        };
+        seen.report = Some(Report {
+            format: FORMAT,
+            pod: ONE,
+            generation: etcd_launch::PodGeneration(2),
+            phase,
+        });
+        samples::published(&model)
+    };
+    let crash =
+        "etcd ended (killed by signal 9), crash 1 in a row, starts again in 1.0 s";
+    let pictures = [
+        samples::published(&samples::healthy_model()),
+        picture(TaskState::Running, &format!("TASK_RUNNING: {crash}")),
+        picture(TaskState::Unreachable, "TASK_UNREACHABLE"),
+        picture(
+            TaskState::Running,
+            "TASK_RUNNING, REASON_AGENT_REREGISTERED",
+        ),
+        picture(TaskState::Unreachable, "TASK_UNREACHABLE"),
+        picture(TaskState::Running, &format!("TASK_RUNNING: {crash}. More")),
+    ];
+    let mut narrator = narrator();
+    let statuses: Vec<String> = pictures
+        .windows(2)
+        .flat_map(|pair| narrator.tell(&pair[0], &pair[1]))
+        .filter(|event| matches!(event.what, What::TaskStatus { .. }))
+        .map(line)
+        .collect();
+    assert_eq!(
+        statuses,
+        [
+            &format!("etcd-1: TASK_RUNNING, {crash}"),
+            "etcd-1: TASK_UNREACHABLE",
+            "etcd-1: TASK_RUNNING because REASON_AGENT_REREGISTERED",
+            "etcd-1: TASK_UNREACHABLE",
+            "etcd-1: TASK_RUNNING",
+        ]
+    );
+}
