@@ -128,6 +128,14 @@ impl Cared {
         });
     }
 
+    fn left_undone(&self) -> Vec<String> {
+        let mut plans = plans(&self.model, &BTreeMap::new()).into_iter();
+        plans
+            .find(|plan| plan.name == "maintenance")
+            .unwrap()
+            .left_undone
+    }
+
     /// Status of plan, phases and steps, and the errors.
     #[track_caller]
     pub(super) fn check_plan(&self, expected: &str) {
@@ -196,6 +204,7 @@ fn followers_first_and_the_leader_last() {
     cared.done();
     cared.check("");
     cared.check_plan("COMPLETE; agents COMPLETE: COMPLETE COMPLETE COMPLETE; ");
+    assert_eq!(cared.left_undone(), [""; 0]);
     // Once more: the lead is moved again.
     cared.ask(Some(2), None);
     cared.wait(5);
@@ -384,6 +393,8 @@ fn a_smaller_quota_waits_for_a_smaller_database() {
 
 #[test]
 fn stopped_and_passed_over() {
+    let skipped =
+        |pod| format!("etcd-{pod} was not defragmented, because its step was skipped");
     let mut cared = Cared::asked();
     cared.turn();
     cared.tell("stop maintenance");
@@ -391,16 +402,22 @@ fn stopped_and_passed_over() {
     cared.done();
     cared.wait(5);
     cared.check("");
-    cared.check_plan("COMPLETE; agents COMPLETE: COMPLETE; ");
+    cared.check_plan("COMPLETE; agents COMPLETE: COMPLETE COMPLETE COMPLETE; ");
+    assert_eq!(cared.left_undone(), [skipped(0), skipped(2)]);
+    // The next round begins without them.
+    cared.ask(None, None);
+    assert_eq!(cared.left_undone(), [""; 0]);
 
     let mut cared = Cared::asked();
     cared.tell("forceComplete maintenance agents etcd-1");
     let said = cared.turn();
     assert!(said.starts_with("defragment etcd-2"), "{said}");
+    assert_eq!(cared.left_undone(), [skipped(1)]);
     cared.tell("forceComplete maintenance");
     cared.done();
     cared.check("");
-    cared.check_plan("COMPLETE; agents COMPLETE: COMPLETE; ");
+    cared.check_plan("COMPLETE; agents COMPLETE: COMPLETE COMPLETE COMPLETE; ");
+    assert_eq!(cared.left_undone(), [skipped(0), skipped(1)]);
 }
 
 #[test]

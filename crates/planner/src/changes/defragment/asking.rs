@@ -160,13 +160,19 @@ fn begin_anew(record: &mut Record, part: &PlanPart, by: &str, now: Timestamp) {
     }
 }
 
-/// Ends the round after the member that is being defragmented.
+/// Ends the round after the member that is being defragmented. The other steps are skipped, and stay in the round as
+/// its record of what was left undone.
 fn stop(record: &mut Record) {
     let Some(round) = record.maintenance.open_mut() else {
         return;
     };
-    round
-        .steps
-        .retain(|_, step| !matches!(step.stage, Stage::Pending));
     round.space = None;
+    for (pod, step) in &round.steps {
+        if step.stage == Stage::Pending {
+            record.overrides.forced.insert(ForcedStep {
+                plan: PlanName::Maintenance,
+                pod: *pod,
+            });
+        }
+    }
 }

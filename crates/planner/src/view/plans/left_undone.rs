@@ -6,16 +6,37 @@ use std::collections::BTreeSet;
 
 use etcd_launch::PodIndex;
 
-use super::needs_recovery;
+use super::{maintenance, needs_recovery};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
+use crate::model::record::Record;
 
 /// A sentence for each pod.
 pub(super) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
+    if plan == PlanName::Maintenance {
+        return not_defragmented(&model.record);
+    }
     conditions(model, plan)
         .iter()
         .map(ToString::to_string)
         .collect()
+}
+
+/// The skipped steps of the newest round. They are no warnings of `status`, since a fragmented database is no risk
+/// until it nears its quota, which has a warning of its own.
+fn not_defragmented(record: &Record) -> Vec<String> {
+    let Some(round) = &record.maintenance.round else {
+        return Vec::new();
+    };
+    let mut sentences = Vec::new();
+    for (pod, step) in &round.steps {
+        if maintenance::is_skipped(record, round, *pod, step) {
+            sentences.push(format!(
+                "{pod} was not defragmented, because its step was skipped"
+            ));
+        }
+    }
+    sentences
 }
 
 pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Condition> {

@@ -9,7 +9,7 @@ use super::{PhaseView, Status, StepView, Strategy, agents, interruption, step_na
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::record::{Round, Stage, Step};
+use crate::model::record::{Record, Round, Stage, Step};
 use crate::words::WaitingReason;
 
 const PLAN: PlanName = PlanName::Maintenance;
@@ -62,6 +62,18 @@ fn without_steps(name: &str, status: Status) -> PhaseView {
     }
 }
 
+/// Whether a step counts as complete without a defragmentation, as after `plan stop` or `plan force-complete`.
+pub(super) fn is_skipped(
+    record: &Record,
+    round: &Round,
+    pod: PodIndex,
+    step: &Step,
+) -> bool {
+    let has_ended_without_error = round.end.as_ref().is_some_and(|end| end.why.is_none());
+    step.stage == Stage::Pending
+        && (has_ended_without_error || record.overrides.is_forced(PLAN, pod))
+}
+
 fn step_view(
     model: &Model,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
@@ -69,17 +81,14 @@ fn step_view(
     index: PodIndex,
     step: &Step,
 ) -> StepView {
-    let overrides = &model.record.overrides;
     let has_failed = step.failures.in_a_row > 0;
     let interrupted = interruption(model, &PlanPart::step(PLAN, index)).is_some();
     let status = match step.stage {
         Stage::Done { .. } => Status::Complete,
         Stage::Begun { .. } => Status::Starting,
-        // The step was skipped.
-        Stage::Pending if round.end.as_ref().is_some_and(|end| end.why.is_none()) => {
+        Stage::Pending if is_skipped(&model.record, round, index, step) => {
             Status::Complete
         }
-        Stage::Pending if overrides.is_forced(PLAN, index) => Status::Complete,
         Stage::Pending if has_failed && round.end.is_some() => Status::Error,
         Stage::Pending if has_failed => Status::Delayed,
         Stage::Pending if interrupted => Status::Waiting,
