@@ -160,7 +160,10 @@ impl NotAdopted {
             ),
             NotAdopted::AgentsAway(agents) => (
                 format!("agents {agents} are not connected to the new Mesos master yet"),
-                manual("Bring them back, or wait 10 minutes"),
+                manual(&format!(
+                    "Bring back agents {agents}, or wait until the Mesos master marks them unreachable, by default 10 minutes \
+                     after its election. Until then, `agent list` and `agent gone` know no host"
+                )),
             ),
             NotAdopted::VolumesMissing { volumes, running } => {
                 let stop = running.as_ref().map(|framework| teardown(&framework.0));
