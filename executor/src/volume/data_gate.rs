@@ -146,7 +146,7 @@ fn without_guard(identity: &Identity, history: &DataHistory, found: &DataDir) ->
         DataDir::Wal(log) => set_aside_or_refuse(identity, history, owner_of_log(*log)),
         DataDir::Damaged(damage) => damaged(damage),
         DataDir::Empty | DataDir::NoWal if history.was_started => {
-            missing("etcd was started here before, and the volume is empty")
+            missing("etcd was started here before, and none of its files are left")
         }
         DataDir::NoWal => foreign("etcd's files without a WAL and without a guard file"),
         DataDir::Absent => Gate::Refuse(missing_directory()),

@@ -37,7 +37,7 @@ fn an_emptied_volume_of_a_started_member() {
         &sandbox,
         &spec,
         "the member's data is missing on its volume \
-            (etcd was started here before, and the volume is empty)",
+            (etcd was started here before, and none of its files are left)",
     );
     assert!(!sandbox.data().join("member").exists());
     // A missing directory says nothing about the data.
@@ -196,9 +196,30 @@ fn setting_aside_does_not_hide_a_later_loss() {
     check_refused(
         &sandbox,
         &spec,
-        "the member's data is missing on its volume \
-            (etcd's WAL was there before, and is gone)",
+        &format!(
+            "the member's data is missing on its volume (etcd's WAL was there before, and is gone; \
+             the volume has only a former member's data, in {})",
+            aside_name(&old.identity)
+        ),
     );
+}
+
+#[test]
+fn a_disk_that_is_rolled_back_to_a_former_cluster_is_not_called_empty() {
+    let (sandbox, old) = stopped_member("data-rolled-back");
+    let mut spec = sandbox.spec("data-restored");
+    spec.history.superseded = vec![superseded(&old.identity)];
+    spec.history.was_started = true;
+    let expected = format!(
+        "the member's data is missing on its volume (etcd was started here before, and none of its files are left; \
+         the volume has only a former member's data, in {})",
+        aside_name(&old.identity)
+    );
+    // The first launch sets the data aside, and the second one finds it there.
+    for _ in 0..2 {
+        let refusal = Executor::start(&sandbox, &spec).refusal();
+        assert_eq!(refusal.to_string(), expected);
+    }
 }
 
 #[test]

@@ -1,11 +1,14 @@
 //! What happens on the volume before each start of etcd.
 
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use etcd_admin::data_dir;
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
-use etcd_launch::{DataHistory, FORMAT, Guard, LogPosition, Phase, SupersededIdentity};
+use etcd_launch::{
+    DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal, SupersededIdentity,
+};
 
 use super::{Member, MemberError};
 use crate::jobs::error::JobError;
@@ -54,6 +57,10 @@ impl<R: Reporter> Member<'_, R> {
             let found = data_dir::inspect(self.data())?;
             let identity = &self.spec.identity;
             match data_gate::decide(identity, history, guard.as_ref(), &found) {
+                Gate::Refuse(Refusal::DataMissing { what }) => {
+                    let what = what + &describe_former_data(self.data());
+                    return Err(Refusal::DataMissing { what }.into());
+                }
                 Gate::Refuse(refusal) => return Err(refusal.into()),
                 Gate::SetAside(owner) => {
                     if !self.stage_backup().await? {
@@ -247,4 +254,20 @@ impl<R: Reporter> Member<'_, R> {
         };
         volume::write_guard(self.data(), &guard)
     }
+}
+
+/// What a volume without the member's data has instead, as after a rollback of the disk to before a restore.
+fn describe_former_data(data: &Path) -> String {
+    let directories = volume::directories_set_aside(data).unwrap_or_default();
+    let names: Vec<_> = directories
+        .iter()
+        .filter_map(|directory| directory.file_name()?.to_str())
+        .collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        "; the volume has only a former member's data, in {}",
+        names.join(", ")
+    )
 }
