@@ -281,8 +281,12 @@ async fn answer(client: &client::Connection) -> Result<MemberAnswer, NoAnswer> {
         return Ok(answer);
     }
     let is_refused = matches!(error, EtcdError::Permission { .. });
+    let why = match Box::pin(client.http_error_behind(&error)).await {
+        Some(status) => format!("HTTP {status} on the client port, instead of gRPC"),
+        None => describe(&error),
+    };
     Err(NoAnswer {
-        why: describe(&error),
+        why,
         wants_user: is_refused && client.serves().await.is_ok(),
     })
 }
@@ -341,7 +345,30 @@ async fn read_answer(client: &client::Connection) -> Result<MemberAnswer, EtcdEr
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_error_of_a_probe_has_the_status_of_a_proxy() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let proxy = tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let response = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+                let _ = stream.read(&mut [0; 4096]).await;
+                let _ = stream.write_all(response).await;
+                // Closing with unread data would reset the connection.
+                tokio::spawn(async move { stream.read_to_end(&mut Vec::new()).await });
+            }
+        });
+        let round = ask(Client::default(), PodIndex(0), url, None, false).await;
+        proxy.abort();
+        assert_eq!(
+            round.probe.answer.unwrap_err().why,
+            "HTTP 503 Service Unavailable on the client port, instead of gRPC"
+        );
+    }
 
     #[tokio::test]
     async fn answers_come_together_and_none_waits_for_a_member_that_hangs() {

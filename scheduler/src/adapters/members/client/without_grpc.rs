@@ -16,6 +16,7 @@ use super::requests::V2_PUT;
 use crate::adapters::members::tls::MemberTls;
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
+const STATUS_WITHIN: Duration = Duration::from_millis(500);
 const V2_PUT_WITHIN: Duration = Duration::from_secs(8);
 
 /// `None` if the scheduler's certificate cannot be used.
@@ -68,6 +69,27 @@ pub(crate) async fn certificate_of(
 }
 
 impl Connection {
+    /// The error status with which the port answers HTTP/1.1, if `error` is a violation of HTTP/2. A proxy in the member's
+    /// place answers gRPC that way too, but the HTTP/2 client reports only an invalid frame.
+    pub(crate) async fn http_error_behind(
+        &self,
+        error: &EtcdError,
+    ) -> Option<reqwest::StatusCode> {
+        let EtcdError::Unreachable { detail, .. } = error else {
+            return None;
+        };
+        if !detail.contains("h2 protocol error") {
+            return None;
+        }
+        let http = http_client(&self.client.tls, self.url(), STATUS_WITHIN).await?;
+        let response = http
+            .get(format!("{}/version", self.url()))
+            .send()
+            .await
+            .ok()?;
+        response.error_for_status().err()?.status()
+    }
+
     /// Creates keys and directories through the v2 API. None of them may exist.
     pub(crate) async fn create_v2_keys(&self, nodes: &[V2Node]) -> Result<(), EtcdError> {
         let failed = |message: &str| EtcdError::Other {
