@@ -157,7 +157,7 @@ fn awaits_launch(model: &Model, seat: &Seat) -> bool {
 /// Whether the member has not served since this launch, and its start makes progress.
 fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
     let (seen, evidence) = (model.seen(pod), model.history(pod));
-    let is_inherited = model.started.is_some_and(|started| launch.issued < started);
+    let is_inherited = model.started.is_none_or(|started| launch.issued < started);
     if evidence.served_in == Some(launch.generation)
         || is_inherited && seen.probe.is_none()
     {

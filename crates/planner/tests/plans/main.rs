@@ -34,6 +34,7 @@ mod moving;
 mod next_step;
 mod older_state;
 mod only_voter;
+mod outage_messages;
 mod planned_maintenance;
 mod refused_operations;
 mod removals;

@@ -1,0 +1,43 @@
+//! What `status` says while the scheduler, the master or the hosts come back.
+
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::{Code, Verdict};
+use etcd_planner::commands::judging::Command;
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::observed::{TaskEnd, VolumeSeen};
+
+use super::ticking::{ONE, Service, Sources, only, refused};
+use super::*;
+
+fn is_off(_: PodIndex, sources: &mut Sources) {
+    refused(sources);
+    sources.executor = None;
+}
+
+fn set_all_tasks(service: &mut Service, verdict: TaskVerdict) {
+    for pod in (0..3).map(PodIndex) {
+        let task_id = service.seat(pod).launch.as_ref().unwrap().task_id.clone();
+        service.apply(Event::TaskStatus(TaskStatus {
+            task_id,
+            agent_id: None,
+            verdict,
+            words: String::new(),
+            report: None,
+        }));
+    }
+}
+
+/// The API shows this model until the event loop has had its first turn.
+#[test]
+fn a_new_scheduler_does_not_call_the_members_down() {
+    let old = Service::healthy(3).model;
+    let model = Model::new(old.target_id, old.target, old.record);
+    let waiting = BTreeMap::new();
+    let conditions =
+        etcd_planner::conditions::all(&model, &waiting, None, &plans(&model, &waiting));
+    assert_eq!(
+        Verdict::of(&conditions),
+        Verdict::Changing,
+        "{conditions:?}"
+    );
+}
