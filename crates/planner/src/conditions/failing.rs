@@ -58,13 +58,20 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<Str
             logged_error(model, pod, model.restarts(pod).last_at).filter(|_| is_running);
         return Some(error.unwrap_or_else(|| last_crash(model, pod)));
     }
+    let is_silent = model.status(pod).gap() == Some(Gap::NoAnswer);
+    let probe_error = serving::probe_error(model, pod).filter(|_| is_silent);
     if model.finding(pod).reason == Reason::ServesExecutor {
-        return Some("its executor sees it serve".to_owned());
+        let quoted = probe_error.map(|error| format!("{error}; "));
+        return Some(quoted.unwrap_or_default() + "its executor sees it serve");
     }
     // A new member logs errors until its peers know it. If it gets stuck, it has another symptom.
     if model.status(pod).symptom() == Some(Symptom::Recovering(Operation::Join)) {
         return None;
     }
+    logged_error(model, pod).or(probe_error.map(str::to_owned))
+}
+
+fn logged_error(model: &Model, pod: PodIndex) -> Option<String> {
     // What etcd logged before the fault is not its cause.
     logged_error(model, pod, model.history(pod).unavailable_since)
 }

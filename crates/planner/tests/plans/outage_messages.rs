@@ -41,3 +41,14 @@ fn a_new_scheduler_does_not_call_the_members_down() {
         "{conditions:?}"
     );
 }
+
+#[test]
+fn a_member_that_does_not_answer_quotes_the_probe() {
+    let mut service = Service::healthy(3);
+    let proxy = |sources: &mut Sources| {
+        (sources.answer, sources.client_check) = (Some(Err("HTTP 503")), None);
+        sources.serves_executor = Some(true);
+    };
+    service.pass(40, only(ONE, proxy));
+    service.assert_next_step(Code::Degraded, "HTTP 503");
+}
