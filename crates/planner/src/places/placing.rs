@@ -302,9 +302,10 @@ pub(crate) fn why_no_place(draft: &Draft<'_>, index: PodIndex) -> WaitingReason 
 }
 
 /// The most members that agents, constraints and fixed ports allow, whatever the agents' resources.
-/// `None` if the agents are not known.
+/// `None` if the agents are not known. A new master lists none until they have registered again.
 pub fn room_for_members(model: &Model) -> Option<usize> {
-    Some(room_on(model, model.observed.agents.as_ref()?.values()))
+    let agents = model.observed.agents.as_ref()?;
+    (!agents.is_empty()).then(|| room_on(model, agents.values()))
 }
 
 fn room_on<'a>(model: &Model, agents: impl Iterator<Item = &'a AgentFacts>) -> usize {

@@ -37,7 +37,8 @@ fn assert_holds(run: &mut Run, code: Code) {
 #[test]
 fn too_few_agents_are_a_warning() {
     let mut run = Run::new(|_| {});
-    run.model.observed.agents = Some(BTreeMap::new());
+    let agent = facts(0);
+    run.model.observed.agents = Some([(agent.id.clone(), agent)].into());
     assert_holds(&mut run, Code::NoSpareAgent);
 }
 

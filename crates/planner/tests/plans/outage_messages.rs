@@ -52,3 +52,16 @@ fn a_member_that_does_not_answer_quotes_the_probe() {
     service.pass(40, only(ONE, proxy));
     service.assert_next_step(Code::Degraded, "HTTP 503");
 }
+
+#[test]
+fn a_master_without_registered_agents_proves_no_lack_of_agents() {
+    let mut service = Service::healthy(3);
+    let mut warns_with = |agents: u16| {
+        service.apply(Event::Agents((0..agents).map(lost_hosts::facts).collect()));
+        service.pass(1, |_, _| {});
+        let mut conditions = service.conditions.iter();
+        conditions.any(|condition| condition.code == Code::NoSpareAgent)
+    };
+    assert!(!warns_with(0));
+    assert!(warns_with(2));
+}

@@ -270,7 +270,12 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::CannotBePlaced, |scenario| {
         scenario.clear_state();
         scenario.subscribe();
-        scenario.list_agents(Vec::clear);
+        scenario.list_agents(|agents| {
+            agents.truncate(2);
+            agents
+                .iter_mut()
+                .for_each(|agent| agent.reservations.clear());
+        });
     }),
     (Code::CollectingOffers, |scenario| {
         scenario.clear_state();
