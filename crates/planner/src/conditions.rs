@@ -270,7 +270,7 @@ fn with_resume(model: &Assessment<'_>, mut outage: Condition) -> Condition {
     if model.pods().any(is_away) {
         // With a quorum, service.replace_after would replace a member whose host is only late.
         let text = format!(
-            "Stopped members start only after {resume}. Run that once all agents are back or given up"
+            "Stopped members start only after {resume}. Run that once all agents are back, or if one is permanently lost"
         );
         outage
             .remedies

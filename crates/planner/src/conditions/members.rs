@@ -238,7 +238,7 @@ pub(super) fn bring_back_host(
     // Without a quorum, any member may have the last copy of a write.
     let give_up = if model.has_quorum() && !seat.is_to_be_replaced() {
         Action::replace(pod)
-    } else if is_gone {
+    } else if is_gone && !quorum_loss::is_recovery_paused(model) {
         Action::AgentGone { host: host.clone() }
     } else {
         return vec![Remedy::manual(format!("Bring back agent {host}"))];

@@ -15,6 +15,7 @@ use crate::model::assessment::Assessment;
 use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing};
 use crate::model::member_status::{Gap, Symptom};
 use crate::model::offer::Hostname;
+use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::record::{Record, Seat, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::words::WaitingReason;
@@ -485,8 +486,17 @@ pub(crate) fn is_host_away(model: &Model, pod: PodIndex) -> bool {
 pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
     let placement = model.placement(pod)?;
     let answers = answers::current(model, pod).is_some();
-    (is_host_away(model, pod) && !answers && !placement.notes.host_gone)
-        .then(|| declare_gone(&placement.hostname))
+    (is_host_away(model, pod)
+        && !answers
+        && !placement.notes.host_gone
+        && !is_recovery_paused(model))
+    .then(|| declare_gone(&placement.hostname))
+}
+
+/// An operator pauses the whole plan before switching hosts off, so their absence is no reason to give them up.
+pub(crate) fn is_recovery_paused(model: &Model) -> bool {
+    let recovery = PlanPart::plan(PlanName::Recovery);
+    model.record.overrides.interruption(&recovery).is_some()
 }
 
 /// The advice for a host that may never return.

@@ -65,3 +65,20 @@ fn a_master_without_registered_agents_proves_no_lack_of_agents() {
     assert!(!warns_with(0));
     assert!(warns_with(2));
 }
+
+#[test]
+fn no_host_is_to_be_given_up_while_recovery_is_paused() {
+    let mut service = Service::healthy(3);
+    set_all_tasks(&mut service, TaskVerdict::Alive(TaskState::Unreachable));
+    let mut advises_after = |verb| {
+        let part = PlanPart::plan(PlanName::Recovery);
+        let command = Command::TellPlan { verb, part };
+        let (event, _) = command.judge(&service.model, "alice".into()).unwrap();
+        service.apply(event);
+        service.pass(40, is_off);
+        let mut conditions = service.conditions.iter();
+        conditions.any(|condition| condition.to_string().contains("agent gone"))
+    };
+    assert!(!advises_after(PlanVerb::Interrupt));
+    assert!(advises_after(PlanVerb::Continue));
+}
