@@ -252,10 +252,7 @@ pub(super) fn bring_back_host(
 
 /// It holds also while the pod is launched again, when no waiting reason names it.
 fn volume_fault(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
-    let fault = model
-        .record
-        .volume_fault(pod)
-        .or_else(|| is_missing_in_offers(model, pod).then_some(VolumeFault::Missing))?;
+    let fault = quorum_loss::volume_fault(model, pod)?;
     let seat = &model.record.seats[pod];
     let cause = match &seat.failures.last {
         Some(last) if fault == VolumeFault::Unusable => {
@@ -266,7 +263,7 @@ fn volume_fault(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
     let condition = |code| Condition::new(code, pod, cause);
     Some(match fault {
         VolumeFault::Missing => {
-            condition(Code::DataMissing).with(quorum_loss::repairs(model, pod))
+            condition(Code::DataMissing).with(quorum_loss::repairs(model, [pod]))
         }
         _ if seat.is_to_be_replaced() || seat.membership.enrolled().is_none() => {
             return None;
@@ -278,18 +275,4 @@ fn volume_fault(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
             waiting::with_remedies(model, pod, condition(Code::VolumeUnusable))
         }
     })
-}
-
-/// The record has the fault only after some minutes, since it may then give the member up.
-fn is_missing_in_offers(model: &Model, pod: PodIndex) -> bool {
-    let seat = &model.record.seats[pod];
-    let offered = model
-        .record
-        .reservation_of(pod)
-        .and_then(|id| model.observed.volumes_seen.get(id));
-    !seat.runs()
-        && seat.votes()
-        && offered.is_some_and(|volume| {
-            !volume.present && volume.newest.since(volume.since) >= ADVISED_AFTER
-        })
 }

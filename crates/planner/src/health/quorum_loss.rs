@@ -16,7 +16,7 @@ use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing};
 use crate::model::member_status::{Gap, Symptom};
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::record::{Record, Seat, VolumeFault};
+use crate::model::record::{Placement, Record, Seat, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::words::WaitingReason;
 
@@ -25,6 +25,9 @@ const DEADLOCKED_AFTER: Duration = Duration::from_secs(300);
 
 /// After a task has ended, its agent's first offers may still lack the volume.
 const VOLUME_IS_OFFERED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Operators are told of a volume that offers have lacked for this long.
+const VOLUME_IS_MISSED_AFTER: Duration = Duration::from_secs(30);
 
 /// Advises what to do if too few voters can come back.
 type Recovery = fn(&Model) -> Vec<Remedy>;
@@ -146,7 +149,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
             serving::describe(model, pod, model.finding(pod)),
         );
         match model.finding(pod).reason {
-            _ if let Some(fault) = record.volume_fault(pod) => {
+            _ if let Some(fault) = volume_fault(model, pod) => {
                 down.push((pod, fault.as_str().to_owned()))
             }
             Reason::RejectsScheduler => {
@@ -199,11 +202,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
         return without_leader(model, &left, needed);
     }
     down.extend(silent);
-    let mut remedies: Vec<Remedy> = record
-        .seats
-        .names()
-        .flat_map(|pod| repairs(model, pod))
-        .collect();
+    let mut remedies = repairs(model, model.pods());
     if with_data.len() >= needed && !is_deadlocked || is_being_restored(model) {
         remedies.push(Remedy::manual(format!(
             "Bring back {} of: {}. The cluster then continues by itself",
@@ -307,7 +306,7 @@ fn without_leader(
         "Check port {port} between the members' hosts, and their disks. Then read {logs}"
     );
     let mut remedies = vec![Remedy::new(check, [Action::CheckNetwork, logs])];
-    remedies.extend(model.pods().flat_map(|pod| repairs(model, pod)));
+    remedies.extend(repairs(model, model.pods()));
     let running = model.pods().filter(|pod| runs_within_reach(model, *pod));
     remedies.extend(links::restart_remedy(model, running));
     let cause = format!(
@@ -343,8 +342,60 @@ fn is_being_restored(model: &Assessment<'_>) -> bool {
     })
 }
 
-/// How the data on a pod's volume may become usable again.
-pub(crate) fn repairs(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
+/// The fault of a pod's volume, for operators. The record has a missing volume only later, since the member may then be given up.
+pub(crate) fn volume_fault(model: &Model, pod: PodIndex) -> Option<VolumeFault> {
+    let seat = model.record.seats.get(pod)?;
+    let is_missed = !seat.runs()
+        && seat.votes()
+        && is_not_offered(model, pod, VOLUME_IS_MISSED_AFTER);
+    model
+        .record
+        .volume_fault(pod)
+        .or(is_missed.then_some(VolumeFault::Missing))
+}
+
+/// Whether the offers of a pod's agent have lacked its volume for so long.
+fn is_not_offered(model: &Model, pod: PodIndex, duration: Duration) -> bool {
+    let reservation = model.record.reservation_of(pod);
+    let offered = reservation.and_then(|id| model.observed.volumes_seen.get(id));
+    offered.is_some_and(|volume| {
+        !volume.present && volume.newest.since(volume.since) >= duration
+    })
+}
+
+/// How the data on the volumes of these pods may become usable again.
+pub(crate) fn repairs(
+    model: &Assessment<'_>,
+    pods: impl IntoIterator<Item = PodIndex>,
+) -> Vec<Remedy> {
+    let (mut remedies, mut forgotten) = (Vec::new(), Vec::new());
+    for pod in pods {
+        let Some(placement) = placement_with_data(model, pod) else {
+            continue;
+        };
+        let task = match volume_fault(model, pod) {
+            None | Some(VolumeFault::Damaged) => continue,
+            Some(VolumeFault::Unwritable | VolumeFault::Unusable) => "Repair the volume",
+            Some(VolumeFault::Missing) if is_being_restored(model) => {
+                remedies
+                    .push(Remedy::manual(format!("The restore gives {pod} new data")));
+                continue;
+            }
+            Some(VolumeFault::Missing)
+                if is_not_offered(model, pod, VOLUME_IS_OFFERED_WITHIN) =>
+            {
+                forgotten.push((pod, placement));
+                "If only a disk is missing, mount it"
+            }
+            Some(VolumeFault::Missing) => "Mount the disk with the missing data",
+        };
+        remedies.push(repair(model, pod, &placement.hostname, task));
+    }
+    salvage(&forgotten).into_iter().chain(remedies).collect()
+}
+
+/// The placement of a member that may have voted, unless its host is given up.
+fn placement_with_data(model: &Model, pod: PodIndex) -> Option<&Placement> {
     let may_vote = |seat: &&Seat| {
         let has_started = seat
             .membership
@@ -353,65 +404,57 @@ pub(crate) fn repairs(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
         !seat.notes().host_gone && (seat.votes() || has_started)
     };
     let seat = model.record.seats.get(pod).filter(may_vote);
-    let Some(placement) = seat.and_then(|seat| seat.placement.as_ref()) else {
-        return Vec::new();
-    };
-    let host = &placement.hostname;
-    let repair = |task: &str| {
-        // The refusal of a restart would hide the remedies that follow.
-        if model.is_unreachable(pod) {
-            return Remedy::manual(format!(
-                "{task} on agent {host}, and bring the agent back"
-            ));
-        }
-        let restart = Action::RestartPod { pod: Pod(pod) };
-        let text = format!("{task} on agent {host}, then run {restart}");
-        Remedy::new(
-            text,
-            [
-                Action::RepairHost {
-                    host: host.0.clone(),
-                },
-                restart,
-            ],
-        )
-    };
-    let offered = model.observed.volumes_seen.get(&placement.reservation_id);
-    match model.record.volume_fault(pod) {
-        None | Some(VolumeFault::Damaged) => Vec::new(),
-        Some(VolumeFault::Unwritable | VolumeFault::Unusable) => {
-            vec![repair("Repair the volume")]
-        }
-        Some(VolumeFault::Missing) if is_being_restored(model) => {
-            vec![Remedy::manual(format!("The restore gives {pod} new data"))]
-        }
-        Some(VolumeFault::Missing)
-            if offered.is_some_and(|volume| {
-                !volume.present
-                    && volume.newest.since(volume.since) >= VOLUME_IS_OFFERED_WITHIN
-            }) =>
-        {
-            // Mesos writes the slashes of a role as spaces.
-            let role = placement
-                .role
-                .as_deref()
-                .unwrap_or("ROLE")
-                .replace('/', " ");
-            vec![
-                Remedy::manual(format!(
-                    "Agent {host} no longer knows the reservation of {pod}. The data may still be in \
-                         WORK_DIR/volumes/roles/{role}/{} there. Start etcd with `--force-new-cluster` on a copy \
-                         of each member's, and restore the snapshot with the highest revision. Keep the \
-                         originals, since that drops the last writes that a member did not know as committed",
-                    placement.volume_id
-                )),
-                repair("If only a disk is missing, mount it"),
-            ]
-        }
-        Some(VolumeFault::Missing) => {
-            vec![repair("Mount the disk with the missing data")]
-        }
+    seat?.placement.as_ref()
+}
+
+fn repair(model: &Model, pod: PodIndex, host: &Hostname, task: &str) -> Remedy {
+    // The refusal of a restart would hide the remedies that follow.
+    if model.is_unreachable(pod) {
+        return Remedy::manual(format!(
+            "{task} on agent {host}, and bring the agent back"
+        ));
     }
+    let restart = Action::RestartPod { pod: Pod(pod) };
+    let text = format!("{task} on agent {host}, then run {restart}");
+    let host = host.0.clone();
+    Remedy::new(text, [Action::RepairHost { host }, restart])
+}
+
+/// How to get at the data of reservations that their agents have forgotten.
+fn salvage(forgotten: &[(PodIndex, &Placement)]) -> Option<Remedy> {
+    let directory = |placement: &Placement| {
+        // Mesos writes the slashes of a role as spaces.
+        let role = placement
+            .role
+            .as_deref()
+            .unwrap_or("ROLE")
+            .replace('/', " ");
+        format!("{role}/{}", placement.volume_id)
+    };
+    let whereabouts = match forgotten {
+        [] => return None,
+        [(pod, placement)] => format!(
+            "Agent {} no longer knows the reservation of {pod}. The data may still be in WORK_DIR/volumes/roles/{} there",
+            placement.hostname,
+            directory(placement)
+        ),
+        several => {
+            let directories: Vec<String> = several
+                .iter()
+                .map(|(_, placement)| {
+                    format!("{} on {}", directory(placement), placement.hostname)
+                })
+                .collect();
+            format!(
+                "The agents no longer know the reservations. The data may still be under WORK_DIR/volumes/roles: {}",
+                directories.join(", ")
+            )
+        }
+    };
+    Some(Remedy::manual(format!(
+        "{whereabouts}. Start etcd with `--force-new-cluster` on a copy of each member's, and restore the snapshot with \
+         the highest revision. Keep the originals, since that drops the last writes that a member did not know as committed"
+    )))
 }
 
 fn runs_within_reach(model: &Assessment<'_>, pod: PodIndex) -> bool {

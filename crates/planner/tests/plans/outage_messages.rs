@@ -82,3 +82,32 @@ fn no_host_is_to_be_given_up_while_recovery_is_paused() {
     assert!(!advises_after(PlanVerb::Interrupt));
     assert!(advises_after(PlanVerb::Continue));
 }
+
+#[test]
+fn hosts_that_return_with_empty_disks_get_one_explanation() {
+    let mut service = Service::healthy(3);
+    set_all_tasks(&mut service, TaskVerdict::Over(TaskEnd::Gone));
+    let since = service.now;
+    service.pass(35, is_off);
+    for volume in service.model.observed.volumes_seen.values_mut() {
+        *volume = VolumeSeen {
+            present: false,
+            since,
+            offers: 5,
+            newest: service.now,
+        };
+    }
+    service.pass(1, is_off);
+    assert!(service.faults().contains(&Code::DataMissing));
+
+    let step = most_urgent(&service.conditions).unwrap().to_string();
+    assert!(!step.contains("not running"), "{step}");
+    assert_eq!(step.matches("--force-new-cluster").count(), 1, "{step}");
+    for pod in 0..3 {
+        assert!(step.contains(&format!("/v-{pod}")), "{step}");
+        assert!(
+            step.contains(&format!("etcd-{pod} (data missing)")),
+            "{step}"
+        );
+    }
+}

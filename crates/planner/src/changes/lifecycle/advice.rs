@@ -64,10 +64,7 @@ fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
             format!("too few volumes of cluster {found} can be read for a quorum")
         }
     };
-    let repairs = model
-        .pods()
-        .flat_map(|pod| quorum_loss::repairs(model, pod));
-    let repairs: Vec<Remedy> = repairs.collect();
+    let repairs = quorum_loss::repairs(model, model.pods());
     let mut recovery = remedies(model);
     if !repairs.is_empty() {
         recovery = quorum_loss::as_last_resort(recovery);
