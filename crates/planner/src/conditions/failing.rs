@@ -68,12 +68,9 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<Str
     if model.status(pod).symptom() == Some(Symptom::Recovering(Operation::Join)) {
         return None;
     }
-    logged_error(model, pod).or(probe_error.map(str::to_owned))
-}
-
-fn logged_error(model: &Model, pod: PodIndex) -> Option<String> {
     // What etcd logged before the fault is not its cause.
     logged_error(model, pod, model.history(pod).unavailable_since)
+        .or(probe_error.map(str::to_owned))
 }
 
 /// The error that etcd keeps logging, by a report from after `since`.
