@@ -171,9 +171,18 @@ impl Job {
         part: impl Future<Output = Result<T, NoBackup>>,
     ) -> Result<T, NoBackup> {
         tokio::select! {
-            result = part => result,
+            biased;
             error = self.interruption() => Err(error),
+            result = part => result,
         }
+    }
+
+    /// For the end of a part that must not be interrupted.
+    pub(crate) fn check_cancelled(&self) -> Result<(), NoBackup> {
+        if self.0.cancellation.is_cancelled() {
+            return Err(NoBackup::Canceled);
+        }
+        Ok(())
     }
 
     fn idle_time(&self) -> Duration {
@@ -207,6 +216,7 @@ impl Job {
 }
 
 /// A job's entry in [`Jobs`]. It ends with the job's future, whereas children and threads may keep the handle.
+#[derive(Debug)]
 struct RunningJob {
     kind: JobKind,
     handle: Job,
@@ -215,6 +225,39 @@ struct RunningJob {
 impl RunningJob {
     fn is_overdue(&self) -> bool {
         self.handle.idle_time() >= self.kind.deadline()
+    }
+}
+
+/// A job that has yet to get its work.
+#[derive(Debug)]
+pub(crate) struct RegisteredJob(Arc<RunningJob>);
+
+impl RegisteredJob {
+    /// Fails if the job is cancelled or abandoned.
+    pub(crate) fn run<W, F>(
+        self,
+        work: W,
+    ) -> impl Future<Output = Result<F::Output, NoBackup>> + use<W, F>
+    where
+        W: FnOnce(Job) -> F,
+        F: Future,
+    {
+        let RegisteredJob(job) = self;
+        let work = Box::pin(work(job.handle.clone()));
+        async move {
+            let interrupted = async {
+                let error = job.handle.interruption().await;
+                if matches!(job.kind, JobKind::Backup(_)) {
+                    sleep(CLEAN_UP_WITHIN).await;
+                }
+                error
+            };
+            tokio::select! {
+                biased;
+                output = work => Ok(output),
+                error = interrupted => Err(error),
+            }
+        }
     }
 }
 
@@ -241,27 +284,18 @@ impl Jobs {
         W: FnOnce(Job) -> F,
         F: Future,
     {
+        self.register(kind, parent).run(work)
+    }
+
+    /// Adds a child of `parent` whose work begins later. It can be cancelled from now on.
+    pub(crate) fn register(&self, kind: JobKind, parent: &Job) -> RegisteredJob {
         let handle =
             Job::new(Some(kind.clone()), Some(parent.clone()), parent.initiator());
-        let work = Box::pin(work(handle.clone()));
         let job = Arc::new(RunningJob { kind, handle });
         let mut running = lock(&self.running);
         running.retain(|job| job.strong_count() > 0);
         running.push(Arc::downgrade(&job));
-        async move {
-            let interrupted = async {
-                let error = job.handle.interruption().await;
-                if matches!(job.kind, JobKind::Backup(_)) {
-                    sleep(CLEAN_UP_WITHIN).await;
-                }
-                error
-            };
-            tokio::select! {
-                biased;
-                output = work => Ok(output),
-                error = interrupted => Err(error),
-            }
-        }
+        RegisteredJob(job)
     }
 
     /// Runs work that has to reach its end even if its caller does not wait. The receiver fails if the work panics.

@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::adapters::members::reading::Readers;
 use crate::adapters::store::Store;
-use crate::controllers::backups::full::FullBackups;
+use crate::controllers::backups::full::{BackupRequest, FullBackups};
 use crate::controllers::backups::monitor::Monitor;
 use crate::controllers::backups::newest::NewestFinder;
 use crate::controllers::backups::recorder::{Progress, Recorder};
@@ -35,6 +35,7 @@ use crate::controllers::keyspace::KeyReader;
 use crate::controllers::keyspace::comparing::MemberComparison;
 use crate::controllers::keyspace::usage::UsageMeter;
 use crate::controllers::prefix_restore::PrefixRestore;
+use crate::state::clock;
 use crate::state::commands::Actor;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::EventLog;
@@ -209,7 +210,13 @@ impl Backups {
 impl Backups {
     /// Starts a backup in the background for an operator, even if a member failed during the last one.
     pub fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
-        self.full.begin(by)
+        self.context.readers.client.breaker.reset();
+        self.context.jobs.cancel_overdue();
+        let request = BackupRequest {
+            parent: self.context.operator_request(self.context.clock.now().0),
+            ..BackupRequest::regular(by)
+        };
+        Ok(self.full.submit(request)?.backup)
     }
 
     /// Takes a backup before members get another etcd.
@@ -217,7 +224,18 @@ impl Backups {
         &self,
         target: TargetId,
     ) -> Result<SnapshotTaken, NoBackup> {
-        self.full.before_update(target).await
+        let request = BackupRequest {
+            verify: false,
+            ..BackupRequest::regular("an update of etcd")
+        };
+        let stored = self.full.submit(request)?.result().await?;
+        Ok(SnapshotTaken {
+            target,
+            path: stored.location,
+            revision: stored.manifest.revision,
+            bytes: stored.manifest.archive_bytes,
+            at: clock::monotonic(),
+        })
     }
 
     /// Stores a snapshot as a backup, or a copy of `member/snap/db`. That has no checksum, so only

@@ -66,6 +66,8 @@ pub(crate) enum DeleteRequest {
     Expired(Keep),
     /// `backup delete`.
     ByOperator(Box<Manifest>),
+    /// What a backup has written before it failed or was cancelled.
+    Failed(Box<Manifest>),
 }
 
 /// Consecutive attempts, for a backoff.
@@ -132,6 +134,7 @@ pub(crate) struct BackupPermit {
 enum Ground {
     Expired,
     Operator,
+    Failed,
 }
 
 impl BackupPermit {
@@ -240,6 +243,13 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             };
             let permit = permit.revalidate(&decision.pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);
+        }
+        // Nobody was told that it is complete, so no pin or reader can rely on it.
+        Some(DeleteRequest::Failed(manifest)) => {
+            decision.backups_to_delete.push(BackupPermit {
+                manifest: Manifest::clone(manifest),
+                ground: Ground::Failed,
+            });
         }
     }
     decision

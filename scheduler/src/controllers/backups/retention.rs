@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use etcd_api::What;
 use etcd_api::backups::Backup;
 use etcd_backup::catalog::Warning;
-use etcd_backup::{Keep, Store};
+use etcd_backup::{Keep, Manifest, Store};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -178,6 +178,19 @@ impl Retention {
             deletion_cost,
             ..self.repository.describe(manifest, &store)
         })
+    }
+
+    /// Deletes the files of a backup that has failed or was cancelled.
+    pub(crate) async fn discard_failed(
+        &self,
+        manifest: Manifest,
+    ) -> Result<(), NoBackup> {
+        let store = self.repository.store().await?;
+        let decision = self.decide(DeleteRequest::Failed(Box::new(manifest)));
+        for permit in decision.backups_to_delete {
+            self.repository.delete_backup(&store, permit).await?;
+        }
+        Ok(())
     }
 
     async fn delete_backup(

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::attempts::AttemptCounter;
 use super::decision::{Requests, Take, TakeRequests};
-use super::full::FullBackups;
+use super::full::{BackupRequest, FullBackups};
 use super::recorder::{Recorder, describe_due};
 use super::repository::Repository;
 use super::snapshots::Snapshots;
@@ -152,18 +152,17 @@ impl BackupSchedule {
     }
 
     fn start_scheduled(self: &Arc<Self>) {
-        let Ok(backup) = self.full.enter("the schedule") else {
+        let Ok(running) = self.full.submit(BackupRequest::regular("the schedule")) else {
             return;
         };
         self.state().is_scheduled_running = true;
         let schedule = Arc::clone(self);
         self.context.jobs.spawn(async move {
-            let result =
-                caught(schedule.full.take_and_verify(&backup, &Job::default())).await;
+            let result = running.result().await;
             let mut state = schedule.state();
             state.is_scheduled_running = false;
             match result {
-                Ok(()) => state.scheduled_failures = AttemptCounter::default(),
+                Ok(_) => state.scheduled_failures = AttemptCounter::default(),
                 Err(_) => state.scheduled_failures.add(),
             }
         });
@@ -172,7 +171,7 @@ impl BackupSchedule {
     fn start_for_continuous(&self, due: Due) {
         if self
             .full
-            .start("the continuous backup", Job::default())
+            .submit(BackupRequest::regular("the continuous backup"))
             .is_ok()
         {
             let (code, reason) = describe_due(due);

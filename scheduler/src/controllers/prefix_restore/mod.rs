@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use crate::adapters::members::snapshots::{self, Donors, can_be_taken};
 use crate::adapters::store::Store;
-use crate::controllers::backups::full::FullBackups;
+use crate::controllers::backups::full::{BackupRequest, FullBackups, RetentionMode};
 use crate::controllers::backups::repository::Repository;
 
 use crate::controllers::backups::snapshots::Snapshots;
@@ -252,11 +252,16 @@ impl PrefixRestore {
                 && warnings
                     .iter()
                     .any(|warning| matches!(warning, Warning::Worse { .. }))
-                && let Ok(backup) =
-                    this.full.enter_next("the end of a prefix restore").await
             {
-                // A failure is an event and a warning.
-                let _ = this.full.take_unrequested(&backup).await;
+                // Neither an operator nor an option has asked for it, so it deletes no other one.
+                let request = BackupRequest {
+                    retention: RetentionMode::Never,
+                    ..BackupRequest::regular("the end of a prefix restore")
+                };
+                if let Ok(running) = this.full.submit_when_idle(request).await {
+                    // A failure is an event and a warning.
+                    let _ = running.result().await;
+                }
             }
         });
     }
@@ -325,15 +330,10 @@ impl PrefixRestore {
         }
         self.doing.set("saving the current data as a backup");
         let restored = format!("a prefix of {}", restore.order.backup);
-        let (this, job) = (Arc::clone(self), job.clone());
+        let request = BackupRequest::safety(&restored, job);
         // A backup comes to its end also if the restore is stopped.
-        let saved = self
-            .context
-            .jobs
-            .spawn(async move { this.full.take_safety_backup(&restored, &job).await })
-            .await;
-        let saved = saved.unwrap_or(Err(NoBackup::Crashed));
-        let saved = saved.map_err(NoKeys::NotSaved)?;
+        let saved = async { self.full.submit_when_idle(request).await?.result().await };
+        let saved = saved.await.map_err(NoKeys::NotSaved)?.manifest;
         if saved.revision < restore.order.revision {
             return Err(NoKeys::Ahead(restore.order.revision, saved.revision));
         }

@@ -1,6 +1,7 @@
 //! The workers together on paused time, with a real etcd and store. The test stands in for the verifying agent.
 
 mod prefix_restore;
+mod store_faults;
 mod weeks;
 
 use std::future::pending;
@@ -207,9 +208,9 @@ async fn a_backup_whose_io_never_returns_is_overdue_and_then_cancelled_or_abando
         let state = tempfile::tempdir().unwrap();
         let backups =
             samples::backups(state.path(), samples::published(&samples::healthy_model()));
-        let backup = backups.full.enter("alice").unwrap();
-        let root = Job::default();
-        let copy = backups.full.follow_copy(&backup, &root, |job| async move {
+        let reservation = backups.full.reserve("alice", &Job::default()).unwrap();
+        let backup = reservation.backup.clone();
+        let copy = backups.full.supervise(reservation, |_, job| async move {
             sleep(4 * MINUTE).await;
             job.progress();
             pending().await
@@ -230,6 +231,9 @@ async fn a_backup_whose_io_never_returns_is_overdue_and_then_cancelled_or_abando
         let error = tokio::join!(copy, operator).0.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
         assert_eq!(backups.context.jobs.overdue().count(), 0);
-        backups.full.enter("the next one").unwrap();
+        backups
+            .full
+            .reserve("the next one", &Job::default())
+            .unwrap();
     }
 }

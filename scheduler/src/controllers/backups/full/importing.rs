@@ -237,22 +237,23 @@ impl FullBackups {
         is_plain_copy: bool,
     ) -> Result<Backup, NoBackup> {
         let by = format!("import by {by}");
-        let entered = tokio::time::timeout(BUSY_TIMEOUT, self.enter_next(&by)).await;
-        let backup = entered.unwrap_or_else(|_| self.enter(&by))?;
+        let reserve = || self.reserve(&by, &Job::default());
+        let reserved = tokio::time::timeout(BUSY_TIMEOUT, self.when_idle(reserve)).await;
+        let reservation = reserved.unwrap_or_else(|_| reserve())?;
         let this = Arc::clone(self);
         // It comes to an end also if nobody waits for it any more.
         let task = self.context.jobs.spawn(async move {
-            let (this, backup) = (&this, &backup);
-            let copy = |job| async move {
-                this.copy(backup, upload, is_plain_copy, imported(), &job)
+            let id = reservation.backup.id.clone();
+            let copy = async |backup, job| {
+                this.copy(&backup, upload, is_plain_copy, imported(), &job)
                     .await
             };
-            let imported = this.follow_copy(backup, &Job::default(), copy).await;
+            let imported = this.supervise(reservation, copy).await;
             if let Err(why) = &imported
                 && !matches!(why, NoBackup::Canceled)
             {
                 // Whoever sent it is told.
-                this.forget(&backup.id);
+                this.forget(&id);
             }
             Ok(this
                 .repository
@@ -271,15 +272,15 @@ impl FullBackups {
         url: &str,
         by: &str,
     ) -> Result<Backup, NoBackup> {
-        let begun = self.enter(&format!("import by {by}"))?;
-        let (this, backup, url) = (Arc::clone(self), begun.clone(), url.to_owned());
+        let reservation = self.reserve(&format!("import by {by}"), &Job::default())?;
+        let begun = reservation.backup.clone();
+        let (this, url) = (Arc::clone(self), url.to_owned());
         self.context.jobs.spawn(async move {
-            let (this, backup) = (&this, &backup);
-            let copy = |job: Job| async move {
+            let copy = async |backup, job: Job| {
                 let upload = job.interruptible(open_url(&url)).await?;
-                this.copy(backup, upload, false, imported(), &job).await
+                this.copy(&backup, upload, false, imported(), &job).await
             };
-            this.follow_copy(backup, &Job::default(), copy).await
+            this.supervise(reservation, copy).await
         });
         Ok(begun)
     }
@@ -390,7 +391,7 @@ impl FullBackups {
             database_bytes: length,
             ..known
         };
-        Ok(writing.finish(manifest).await?)
+        self.commit(&store, writing, manifest).await
     }
 }
 

@@ -123,16 +123,14 @@ impl FullBackups {
             manifest,
         } = expected;
         let saved = caught(async {
-            let backup = self.enter_next(&manifest.by).await?;
-            let (this, backup) = (&self, &backup);
-            let stored = |job| async move {
-                let manifest = this.copy(backup, upload, true, manifest, &job).await?;
-                this.repository
-                    .check(&manifest, &job)
-                    .await
-                    .map(|_| manifest)
+            let reserve = || self.reserve(&manifest.by, &Job::default());
+            let reservation = self.when_idle(reserve).await?;
+            let stored = async |backup, job| {
+                let manifest = self.copy(&backup, upload, true, manifest, &job).await?;
+                self.repository.check(&manifest, &job).await?;
+                Ok(manifest)
             };
-            self.follow_copy(backup, &Job::default(), stored).await
+            self.supervise(reservation, stored).await
         });
         let result = saved.await.map_err(|why| match why {
             NoBackup::NotImported(why) => why,

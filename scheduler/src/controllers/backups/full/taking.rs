@@ -1,12 +1,11 @@
-//! Copies a snapshot from a member to the store.
+//! The steps of a backup that read from a member or from earlier backups. `procedure` calls them.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use etcd_admin::CallLimits;
-use etcd_api::backups::Backup;
-use etcd_backup::catalog::{BackupKind, DeletionSearch};
-use etcd_backup::manifest::{Auth, Content, FORMAT};
+use etcd_backup::catalog::DeletionSearch;
+use etcd_backup::manifest::{Auth, Content};
 use etcd_backup::{Manifest, Store, Writing};
 use futures_util::StreamExt;
 use tokio::time::timeout;
@@ -15,118 +14,28 @@ use tracing::warn;
 use super::FullBackups;
 use crate::adapters::members;
 use crate::adapters::members::snapshots;
-use crate::adapters::members::snapshots::{Begun, Donors, Source};
+use crate::adapters::members::snapshots::{Begun, Source};
 use crate::controllers::backups::recorder::{FLUSHED_WITHIN, auth_of};
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
 use crate::state::published::Published;
 
-/// What a backup does if the scheduler's own disk has no space for it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WhenFull {
-    DeleteOld,
-    Fail,
-}
-
-/// Takes a backup.
-pub(crate) async fn take(
+/// Sets the doubt of a new backup, and the revision before the loss that causes it.
+pub(super) async fn assess_doubt(
     backups: &FullBackups,
     store: &Store,
-    backup: &Backup,
-    kind: BackupKind,
-    when_full: WhenFull,
-    job: &Job,
-) -> Result<Manifest, NoBackup> {
-    // A store that cannot be read is found out before a member is asked for all its data.
-    if backups.repository.listing_age().is_none() {
-        job.wait_for(backups.repository.look()).await?;
-    }
-    // They only refine the doubt, and must not prevent a backup.
-    let _ = backups.repository.know_segments().await;
-    let published = snapshots::source_candidates(&backups.context.published).await;
-    let donors = match kind == BackupKind::Safety {
-        true => Donors::Left,
-        false => Donors::Healthy,
-    };
-    // Asked first: a change after it must cause another backup.
-    let auth = auth(backups, &published).await;
-    let begun = snapshots::begin_any(
-        &published,
-        &backups.context.readers,
-        donors,
-        job.initiator(),
-    )
-    .await;
-    let (source, begun, _reading) = begun.map_err(NoBackup::NoSource)?;
-    if let Some(directory) = store.directory()
-        && let Err(full) = backups
-            .context
-            .check_store_space(directory, begun.length)
-            .await
-    {
-        if when_full == WhenFull::Fail {
-            return Err(full);
-        }
-        let keep = backups
-            .repository
-            .catalog()
-            .keep_to_make_room()
-            .ok_or(full)?;
-        backups.retention.delete_old(keep, job).await;
-        backups
-            .context
-            .check_store_space(directory, begun.length)
-            .await?;
-    }
-    let cluster_id = source.cluster_id.to_string();
-    let manifest = Manifest {
-        format: FORMAT,
-        id: backup.id.clone(),
-        service: backups.context.service.clone(),
-        cluster_id: cluster_id.clone(),
-        pod: source.pod.to_string(),
-        etcd_version: begun.version.clone(),
-        revision: begun.revision,
-        by: backup.by.clone(),
-        begun_at_ms: backup.begun_at_ms,
-        database_bytes: begun.length,
-        auth,
-        kind: Some(kind),
-        timeline: backups.repository.catalog().info(&cluster_id).cloned(),
-        ..Manifest::default()
-    };
-    let mut writing = store.begin(&cluster_id, backup.begun_at_ms, begun.length)?;
-    let copy = job.interruptible(copy(backups, begun, &mut writing, job));
-    let content = content(backups, &published, &source, manifest.revision);
-    let (copied, content) = tokio::join!(copy, content);
-    if let Err(why) = copied {
-        writing.abort().await;
-        return Err(why);
-    }
-    let mut manifest = Manifest {
-        ended_at_ms: backups.context.clock.now().0,
-        content,
-        ..manifest
-    };
-    manifest.doubt = backups.repository.catalog().doubt(&manifest);
-    if timeout(
-        SEARCH_TIMEOUT,
-        Box::pin(is_explained_by_leases(backups, &manifest)),
-    )
-    .await
-        == Ok(Some(true))
-    {
+    manifest: &mut Manifest,
+) {
+    manifest.doubt = backups.repository.catalog().doubt(manifest);
+    let is_explained = Box::pin(is_explained_by_leases(backups, manifest));
+    if timeout(SEARCH_TIMEOUT, is_explained).await == Ok(Some(true)) {
         manifest.doubt = None;
     }
-    manifest.intact_revision =
-        timeout(SEARCH_TIMEOUT, intact_revision(backups, store, &manifest))
-            .await
-            .ok()
-            .flatten();
-    Ok(writing.finish(manifest).await?)
+    let search = timeout(SEARCH_TIMEOUT, intact_revision(backups, store, manifest));
+    manifest.intact_revision = search.await.ok().flatten();
 }
 
-async fn auth(backups: &FullBackups, published: &Published) -> Option<Auth> {
+pub(super) async fn auth(backups: &FullBackups, published: &Published) -> Option<Auth> {
     for source in snapshots::watchable(published) {
         let asked = async {
             backups
@@ -146,7 +55,7 @@ async fn auth(backups: &FullBackups, published: &Published) -> Option<Auth> {
 
 /// All keys of a member, to compare them with those of the backup. Those of a large database are only
 /// counted, since a member serves no client while it hashes.
-async fn content(
+pub(super) async fn content(
     backups: &FullBackups,
     published: &Published,
     source: &Source,
@@ -172,7 +81,7 @@ async fn content(
 }
 
 /// Copies all of a snapshot. The end comes only when the checksum is right.
-async fn copy(
+pub(super) async fn copy(
     backups: &FullBackups,
     mut begun: Begun,
     writing: &mut Writing,

@@ -2,8 +2,10 @@ use std::io::Write;
 use std::sync::Mutex;
 
 use etcd_api::backup_id::LATEST;
-use etcd_backup::{Keep, Store};
+use etcd_api::backups::BackupState;
+use etcd_backup::{Keep, Manifest, Store, store};
 use etcd_config::Schedule;
+use etcd_planner::record::TargetId;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
@@ -11,9 +13,12 @@ use futures_util::{StreamExt, stream};
 use super::importing::Upload;
 use super::*;
 use crate::controllers::backups::config::OWN_DIRECTORY;
+use crate::controllers::errors::NoBackup;
+use crate::controllers::jobs::Job;
 use crate::controllers::workers::Backups;
 use crate::samples;
 use crate::samples::backups;
+use crate::state::clock;
 
 #[tokio::test]
 async fn nobody_gives_a_snapshot() {
@@ -40,8 +45,12 @@ async fn never_two_at_once() {
     let state = tempfile::tempdir().unwrap();
     let published = samples::published(&samples::healthy_model());
     let backups = backups(state.path(), published);
-    let first = backups.full.enter("one").unwrap();
-    let why = backups.full.enter("two").unwrap_err().to_string();
+    let first = backups.full.reserve("one", &Job::default()).unwrap().backup;
+    let why = backups
+        .full
+        .reserve("two", &Job::default())
+        .unwrap_err()
+        .to_string();
     assert_eq!(why, format!("backup {} is in progress", first.id));
     assert_eq!(backups.show(&first.id).await.unwrap().by, "one");
     let why = backups.show("latest").await.unwrap_err().to_string();
@@ -52,7 +61,7 @@ async fn never_two_at_once() {
 async fn an_upload_waits_for_the_running_backup() {
     let state = tempfile::tempdir().unwrap();
     let backups = backups(state.path(), samples::published(&samples::healthy_model()));
-    backups.full.enter("one").unwrap();
+    backups.full.reserve("one", &Job::default()).unwrap();
     let upload = Upload {
         data: stream::empty().boxed(),
         length: None,
@@ -114,14 +123,17 @@ async fn a_panic_is_the_end_of_a_backup() {
     let state = tempfile::tempdir().unwrap();
     let published = samples::published(&samples::healthy_model());
     let backups = backups(state.path(), published);
-    let begun = backups.full.enter("alice").unwrap();
+    let begun = backups.full.reserve("alice", &Job::default()).unwrap();
     let ended = backups
         .full
-        .follow_copy(&begun, &Job::default(), |_| async { panic!("a defect") })
+        .supervise(begun, |_, _| async { panic!("a defect") })
         .await;
     assert!(matches!(ended, Err(NoBackup::Crashed)));
     assert!(backups.warnings()[0].contains("an internal error"));
-    backups.full.enter("the next one").unwrap();
+    backups
+        .full
+        .reserve("the next one", &Job::default())
+        .unwrap();
 }
 
 /// What the metrics say is wrong.

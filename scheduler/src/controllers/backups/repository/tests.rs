@@ -5,6 +5,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::controllers::backups::full::tests::write;
 use crate::controllers::backups::inventory::{ListingResult, Scope};
+use crate::controllers::jobs::Job;
 use crate::controllers::workers::Backups;
 use crate::samples;
 use crate::samples::backups;
@@ -55,7 +56,11 @@ async fn a_backup_that_ends_during_a_look_is_listed() {
     let state = tempfile::tempdir().unwrap();
     let published = samples::published(&samples::healthy_model());
     let backups = backups(state.path(), published);
-    let begun = backups.full.enter("alice").unwrap();
+    let begun = backups
+        .full
+        .reserve("alice", &Job::default())
+        .unwrap()
+        .backup;
     let look = backups.repository.listing_backups.lock().await;
     let ends = async {
         backups.full.forget(&begun.id);

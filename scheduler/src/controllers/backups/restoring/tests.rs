@@ -24,12 +24,20 @@ async fn a_restore_waits_for_the_end_of_another_backup() {
     let state = tempfile::tempdir().unwrap();
     let published = samples::published(&samples::healthy_model());
     let backups = samples::backups(state.path(), published);
-    let running = backups.full.enter("the schedule").unwrap();
-    let mut next = std::pin::pin!(backups.full.enter_next("a restore"));
+    let running = backups
+        .full
+        .reserve("the schedule", &Job::default())
+        .unwrap()
+        .backup;
+    let mut next = std::pin::pin!(
+        backups
+            .full
+            .when_idle(|| backups.full.reserve("a restore", &Job::default()))
+    );
     let early = timeout(Duration::from_millis(50), &mut next).await;
     assert!(early.is_err(), "{early:?}");
     backups.full.forget(&running.id);
-    assert_eq!(next.await.unwrap().by, "a restore");
+    assert_eq!(next.await.unwrap().backup.by, "a restore");
 }
 
 /// Nothing has stopped then, and nothing was asked for.

@@ -125,10 +125,10 @@ fn pins_of_format_1_are_read_whole() {
 async fn another_host_lists_the_earlier_store() {
     let site = Site::new();
     let first = site.scheduler("a");
-    let backup = first.full.enter("alice").unwrap();
+    let backup = first.full.reserve("alice", &Job::default()).unwrap();
     first
         .full
-        .follow_copy(&backup, &Job::default(), |_| async {
+        .supervise(backup, async |backup, _| {
             Ok(upload(&first, &backup.id).await)
         })
         .await
@@ -143,7 +143,12 @@ async fn an_interrupted_backup_has_failed_unless_the_store_has_it() {
     for expected in [BackupState::Failed, BackupState::Complete] {
         let site = Site::new();
         let first = site.scheduler("a");
-        let id = first.full.enter("alice").unwrap().id;
+        let id = first
+            .full
+            .reserve("alice", &Job::default())
+            .unwrap()
+            .backup
+            .id;
         first.persist().await;
         if expected == BackupState::Complete {
             upload(&first, &id).await;

@@ -7,6 +7,7 @@ use etcd_api::keys::PartialState;
 use tokio::task::JoinHandle;
 
 use super::*;
+use crate::controllers::backups::full::RetentionMode;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -21,7 +22,7 @@ struct Site {
     _state_directory: TempDir,
 }
 
-fn etcdctl(etcd: &Etcd, arguments: &[&str]) -> String {
+pub(super) fn etcdctl(etcd: &Etcd, arguments: &[&str]) -> String {
     let binaries = std::env::var_os("ETCD_TEST_BIN_DIR").map(PathBuf::from);
     let output = Command::new(binaries.unwrap_or_default().join("etcdctl"))
         .arg(format!("--endpoints=127.0.0.1:{}", etcd.port))
@@ -48,14 +49,11 @@ async fn start_scheduler(
 }
 
 async fn back_up(service: &Service) -> String {
-    let backup = service.backups.full.enter_next("alice").await.unwrap();
-    service
+    let running = service
         .backups
         .full
-        .take_and_verify(&backup, &Job::default())
-        .await
-        .unwrap();
-    backup.id
+        .submit_when_idle(BackupRequest::regular("alice"));
+    running.await.unwrap().result().await.unwrap().manifest.id
 }
 
 async fn wait_until(what: &str, holds: impl Fn() -> bool) {
@@ -152,23 +150,18 @@ async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
         etcdctl(&site.etcd, &["put", key, "value"]);
     }
     let full = &site.service.backups.full;
-    let backup = full.enter("alice").unwrap();
-    full.take(
-        &backup,
-        etcd_backup::catalog::BackupKind::Regular,
-        &Job::default(),
-    )
-    .await
-    .unwrap();
+    let request = BackupRequest {
+        retention: RetentionMode::WhenFull,
+        verify: false,
+        ..BackupRequest::regular("alice")
+    };
+    full.submit(request.clone())
+        .unwrap()
+        .result()
+        .await
+        .unwrap();
     etcdctl(&site.etcd, &["del", "--prefix", "/"]);
-    let backup = full.enter("alice").unwrap();
-    full.take(
-        &backup,
-        etcd_backup::catalog::BackupKind::Regular,
-        &Job::default(),
-    )
-    .await
-    .unwrap();
+    full.submit(request).unwrap().result().await.unwrap();
     assert!(site.warns_of_loss());
 
     let before = site.service.ids();

@@ -1,0 +1,318 @@
+//! The backup in progress: its ID, its progress, its cancellation, and how it ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::What;
+use etcd_api::backups::{Backup, BackupState};
+use etcd_backup::catalog::Catalog;
+use etcd_backup::{Manifest, Store, Writing, order, store};
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::FullBackups;
+use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::jobs::{Job, JobKind, RegisteredJob};
+use crate::told::events::NewEvent;
+
+/// How long a copy may go on when nobody wants it any more.
+const CANCELED_WITHIN: Duration = Duration::from_secs(20);
+/// How long the report of a failure waits for the removal of the backup's files, which then continues.
+const DISCARDED_WITHIN: Duration = Duration::from_secs(5);
+
+/// The backup that is under way, or the last one if it failed.
+#[derive(Default)]
+pub(super) struct Attempt {
+    pub(super) backup: Option<Backup>,
+    /// When the last one was begun.
+    pub(super) begun_at_ms: u64,
+    /// The previous scheduler's, until the store shows whether it is complete.
+    interrupted: Option<Backup>,
+    /// The manifest of the backup in progress, once the store may have it.
+    committed: Option<Manifest>,
+}
+
+/// An ID, and the right to write a backup. Its job is registered, so the backup can be cancelled before it runs.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    pub(crate) backup: Backup,
+    job: RegisteredJob,
+}
+
+impl FullBackups {
+    /// The backup that is under way, or the last one if it failed.
+    pub(crate) fn attempt(&self) -> Option<Backup> {
+        self.attempt.borrow().backup.clone()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.attempt()
+            .is_some_and(|backup| backup.state == BackupState::Running)
+    }
+
+    /// # Errors
+    ///
+    /// If another backup is in progress.
+    pub(crate) fn reserve(
+        &self,
+        by: &str,
+        parent: &Job,
+    ) -> Result<Reservation, NoBackup> {
+        let (catalog, now_ms) = (self.repository.catalog(), self.context.clock.now().0);
+        let mut reserved = Err(NoBackup::Crashed);
+        // Nobody can read the ID before this closure has returned.
+        self.attempt.send_modify(|attempt| {
+            reserved = attempt
+                .enter(by, &catalog, now_ms)
+                .map(|backup| Reservation {
+                    job: self
+                        .context
+                        .jobs
+                        .register(JobKind::Backup(backup.id.clone()), parent),
+                    backup,
+                });
+        });
+        reserved
+    }
+
+    /// Calls `start` again whenever the backup that it was refused for has ended.
+    pub(crate) async fn when_idle<T>(
+        &self,
+        start: impl Fn() -> Result<T, NoBackup>,
+    ) -> Result<T, NoBackup> {
+        loop {
+            match start() {
+                Err(NoBackup::Busy(id)) => {
+                    info!(id, "waiting for the end of a backup");
+                    self.copy_ended(&id).await;
+                }
+                started => return started,
+            }
+        }
+    }
+
+    /// Runs `write` as the job of a reservation, and records how it has ended. A backup that does not succeed leaves no
+    /// manifest, or a later listing would show it as complete.
+    pub(crate) async fn supervise<F: Future<Output = Result<Manifest, NoBackup>>>(
+        &self,
+        reservation: Reservation,
+        write: impl FnOnce(Backup, Job) -> F,
+    ) -> Result<Manifest, NoBackup> {
+        let Reservation { backup, job } = reservation;
+        let id = backup.id.clone();
+        self.context.persist().await;
+        let written = job.run(|job| {
+            self.context.fence.run(async move {
+                let manifest = write(backup, job.clone()).await?;
+                job.check_cancelled()?;
+                Ok(manifest)
+            })
+        });
+        let result = caught(async { written.await?? }).await;
+        let mut committed = None;
+        self.attempt.send_if_modified(|attempt| {
+            committed = attempt.committed.take();
+            false
+        });
+        let event = match &result {
+            Ok(manifest) => {
+                let (revision, bytes) = (manifest.revision, manifest.archive_bytes);
+                info!(id, revision, bytes, "the backup is complete");
+                self.repository.add(manifest.clone());
+                self.forget(&id);
+                NewEvent::of_service(What::BackupComplete { id })
+            }
+            Err(why) => {
+                if let Some(manifest) = committed {
+                    self.discard(manifest).await;
+                }
+                let error = self.explain_failure(why);
+                self.attempt.send_modify(|attempt| {
+                    if let Some(backup) = &mut attempt.backup {
+                        backup.state = BackupState::Failed;
+                        backup.error = Some(error);
+                    }
+                });
+                self.failure_event(id, why)
+            }
+        };
+        self.context
+            .events
+            .add(vec![event], self.context.clock.now());
+        self.repository.notify();
+        self.context.persist().await;
+        result
+    }
+
+    /// Completes the archive, and writes the manifest.
+    pub(super) async fn commit(
+        &self,
+        store: &Store,
+        writing: Writing,
+        manifest: Manifest,
+    ) -> Result<Manifest, NoBackup> {
+        // A write that fails or is dropped may have reached the store all the same.
+        self.attempt.send_if_modified(|attempt| {
+            attempt.committed = Some(Manifest {
+                is_encrypted: !store.key_ids().is_empty(),
+                ..manifest.clone()
+            });
+            false
+        });
+        Ok(writing.finish(manifest).await?)
+    }
+
+    async fn discard(&self, manifest: Manifest) {
+        let retention = Arc::clone(&self.retention);
+        let discarded = self.context.jobs.spawn(async move {
+            let id = manifest.id.clone();
+            if let Err(error) = retention.discard_failed(manifest).await {
+                warn!(id, %error, "cannot delete the files of a failed backup");
+            }
+        });
+        let _ = timeout(DISCARDED_WITHIN, discarded).await;
+    }
+
+    /// Retention makes no space by deleting a pinned backup, so the operator has to know of that way.
+    fn explain_failure(&self, why: &NoBackup) -> String {
+        let catalog = self.repository.catalog();
+        let pins = self.repository.pins().listed(&catalog);
+        let is_full = matches!(why, NoBackup::NoRoom { .. } | NoBackup::DiskLimit { .. });
+        if is_full && !pins.is_empty() {
+            return format!(
+                "{why}. `backup list` shows pinned backups, which only `backup delete` removes"
+            );
+        }
+        why.to_string()
+    }
+
+    fn failure_event(&self, id: String, why: &NoBackup) -> NewEvent {
+        warn!(id, %why, "the backup failed");
+        self.context.metrics.note_failed_backup();
+        NewEvent::of_service(What::BackupFailed { id }).because(Some(why.to_string()))
+    }
+
+    /// Notes how much was copied.
+    pub(crate) fn note_progress(&self, copied: u64, length: u64, job: &Job) {
+        job.progress();
+        self.attempt.send_if_modified(|attempt| {
+            if let Some(backup) = &mut attempt.backup {
+                (backup.copied_bytes, backup.database_bytes) = (copied, length);
+            }
+            // Nobody waits for it.
+            false
+        });
+    }
+
+    /// Forgets a backup that is complete, or has failed.
+    pub(crate) fn forget(&self, id: &str) {
+        self.attempt.send_modify(|attempt| {
+            attempt.backup.take_if(|it| it.id == id);
+        });
+    }
+
+    /// Waits until nobody copies this backup any more. Returns what is left of it if it failed.
+    pub(crate) async fn copy_ended(&self, id: &str) -> Option<Backup> {
+        let runs = |it: &Backup| it.id == id && it.state == BackupState::Running;
+        let mut attempt = self.attempt.subscribe();
+        let ended = attempt.wait_for(|it| !it.backup.as_ref().is_some_and(runs));
+        let ended = ended.await.ok()?;
+        ended.backup.clone().filter(|it| it.id == id)
+    }
+
+    /// Cancels or forgets the attempt with this ID, and returns it. `None` if the backup is complete.
+    pub(crate) async fn abort(&self, id: &str) -> Result<Option<Backup>, NoBackup> {
+        if self.attempt().is_none_or(|attempt| attempt.id != id) {
+            return Ok(None);
+        }
+        self.context.jobs.cancel(&JobKind::Backup(id.to_owned()));
+        let failed = timeout(CANCELED_WITHIN, self.copy_ended(id))
+            .await
+            .map_err(|_| NoBackup::Busy(id.to_owned()))?;
+        self.forget(id);
+        Ok(failed)
+    }
+
+    pub(crate) fn export(&self) -> Option<Backup> {
+        let attempt = self.attempt.borrow();
+        let backup = attempt.backup.as_ref().or(attempt.interrupted.as_ref())?;
+        Some(Backup {
+            copied_bytes: 0,
+            ..backup.clone()
+        })
+    }
+
+    /// Takes over the attempt of the previous scheduler, unless this one has started another.
+    pub(crate) fn resume(&self, backup: Backup) {
+        self.attempt.send_modify(|attempt| {
+            let slot = if backup.state == BackupState::Running {
+                &mut attempt.interrupted
+            } else {
+                &mut attempt.backup
+            };
+            slot.get_or_insert(backup);
+        });
+    }
+
+    /// Reports the previous scheduler's attempt as failed, once the store is known to lack it.
+    pub(crate) fn settle_interrupted(&self, catalog: &Catalog) {
+        let mut interrupted = None;
+        self.attempt.send_if_modified(|attempt| {
+            interrupted = attempt
+                .interrupted
+                .take_if(|_| catalog.listing().has_backups_listed);
+            false
+        });
+        if let Some(backup) = interrupted
+            && catalog
+                .get(&backup.id)
+                .is_none_or(|entry| entry.manifest.is_placeholder())
+        {
+            let error = NoBackup::BrokenOff(
+                "the scheduler restarted, or a standby took over".to_owned(),
+            );
+            self.context.events.add(
+                vec![self.failure_event(backup.id.clone(), &error)],
+                self.context.clock.now(),
+            );
+            self.resume(Backup {
+                state: BackupState::Failed,
+                error: Some(error.to_string()),
+                ..backup
+            });
+        }
+    }
+}
+
+impl Attempt {
+    fn enter(
+        &mut self,
+        by: &str,
+        catalog: &Catalog,
+        now_ms: u64,
+    ) -> Result<Backup, NoBackup> {
+        if let Some(last) = &self.backup
+            && last.state == BackupState::Running
+        {
+            return Err(NoBackup::Busy(last.id.clone()));
+        }
+        // IDs have whole seconds. The clock may have been ahead for the last one.
+        let mut begun_at_ms = if order::is_ahead(self.begun_at_ms, now_ms) {
+            now_ms
+        } else {
+            now_ms.max(self.begun_at_ms + 1000)
+        };
+        while catalog.get(&store::id(begun_at_ms)).is_some() {
+            begun_at_ms += 1000;
+        }
+        self.begun_at_ms = begun_at_ms;
+
+        let backup = Backup {
+            id: store::id(begun_at_ms),
+            by: by.to_owned(),
+            begun_at_ms,
+            ..Backup::default()
+        };
+        Ok(self.backup.insert(backup).clone())
+    }
+}

@@ -1,0 +1,240 @@
+//! The one way to take a backup of the cluster: a [`BackupRequest`], and the steps that carry it out.
+
+use std::sync::Arc;
+
+use etcd_api::backups::Backup;
+use etcd_backup::catalog::BackupKind;
+use etcd_backup::manifest::FORMAT;
+use etcd_backup::{Manifest, Store};
+use tokio::sync::oneshot;
+
+use super::attempt::Reservation;
+use super::{FullBackups, taking};
+use crate::adapters::members::snapshots::{self, Donors};
+use crate::controllers::errors::NoBackup;
+use crate::controllers::jobs::Job;
+
+#[derive(Clone)]
+pub(crate) struct BackupRequest {
+    /// Who asks, as `backup list` shows it.
+    pub(crate) by: String,
+    /// The job that asks, or a root. It tells the breaker whether an operator has asked.
+    pub(crate) parent: Job,
+    pub(crate) kind: BackupKind,
+    pub(crate) retention: RetentionMode,
+    /// Whether `backup.verify` applies to it.
+    pub(crate) verify: bool,
+}
+
+/// When a backup lets retention delete other ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RetentionMode {
+    Never,
+    /// Only if the store is the scheduler's own disk, and has no space for the backup.
+    WhenFull,
+    /// After the backup, and as with `WhenFull` before it.
+    Always,
+}
+
+impl BackupRequest {
+    /// A regular backup by the scheduler, which retention and a verification follow.
+    pub(crate) fn regular(by: &str) -> Self {
+        BackupRequest {
+            by: by.to_owned(),
+            parent: Job::default(),
+            kind: BackupKind::Regular,
+            retention: RetentionMode::Always,
+            verify: true,
+        }
+    }
+
+    /// Saves the current data before `restored` is restored.
+    pub(crate) fn safety(restored: &str, parent: &Job) -> Self {
+        BackupRequest {
+            by: format!("{} {restored}", BackupKind::SAFETY_PREFIX),
+            parent: parent.clone(),
+            kind: BackupKind::Safety,
+            retention: RetentionMode::WhenFull,
+            verify: false,
+        }
+    }
+}
+
+/// A backup that has an ID. It runs to its end also if this is dropped.
+pub(crate) struct RunningBackup {
+    pub(crate) backup: Backup,
+    result: oneshot::Receiver<Result<StoredBackup, NoBackup>>,
+}
+
+impl RunningBackup {
+    /// Waits for the backup, and for the retention after it.
+    pub(crate) async fn result(self) -> Result<StoredBackup, NoBackup> {
+        self.result.await.unwrap_or(Err(NoBackup::Crashed))
+    }
+}
+
+pub(crate) struct StoredBackup {
+    pub(crate) manifest: Manifest,
+    /// The path or URL of its archive.
+    pub(crate) location: String,
+}
+
+impl FullBackups {
+    /// Starts a backup in the background.
+    ///
+    /// # Errors
+    ///
+    /// If another one is in progress.
+    pub(crate) fn submit(
+        self: &Arc<Self>,
+        request: BackupRequest,
+    ) -> Result<RunningBackup, NoBackup> {
+        let reservation = self.reserve(&request.by, &request.parent)?;
+        Ok(RunningBackup {
+            backup: reservation.backup.clone(),
+            result: self
+                .context
+                .jobs
+                .spawn(Arc::clone(self).run(request, reservation)),
+        })
+    }
+
+    /// Starts a backup as soon as no other one is in progress.
+    pub(crate) async fn submit_when_idle(
+        self: &Arc<Self>,
+        request: BackupRequest,
+    ) -> Result<RunningBackup, NoBackup> {
+        let submitted = self.when_idle(|| self.submit(request.clone()));
+        request.parent.wait_for(submitted).await
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        request: BackupRequest,
+        reservation: Reservation,
+    ) -> Result<StoredBackup, NoBackup> {
+        let (repository, context) = (&self.repository, &self.context);
+        let mut location = String::new();
+        let steps = async |backup: Backup, job: Job| {
+            // 1. Open the store. One that cannot be read is found out before a member is asked for all its data.
+            let store = job.interruptible(self.open_listed_store(&job)).await?;
+
+            // 2. Ask a member for a snapshot.
+            let donors = match request.kind {
+                BackupKind::Safety => Donors::Left,
+                BackupKind::Regular | BackupKind::Import => Donors::Healthy,
+            };
+            let snapshot = job.interruptible(async {
+                let published = snapshots::source_candidates(&context.published).await;
+                // Asked first: a change after it must cause another backup.
+                let auth = taking::auth(&self, &published).await;
+                let begun = snapshots::begin_any(
+                    &published,
+                    &context.readers,
+                    donors,
+                    job.initiator(),
+                );
+                let begun = begun.await.map_err(NoBackup::NoSource)?;
+                Ok((published, auth, begun))
+            });
+            let (published, auth, (source, snapshot, _reading)) = snapshot.await?;
+            let cluster_id = source.cluster_id.to_string();
+            let mut manifest = Manifest {
+                format: FORMAT,
+                id: backup.id,
+                service: context.service.clone(),
+                timeline: repository.catalog().info(&cluster_id).cloned(),
+                cluster_id,
+                pod: source.pod.to_string(),
+                etcd_version: snapshot.version.clone(),
+                revision: snapshot.revision,
+                by: backup.by,
+                begun_at_ms: backup.begun_at_ms,
+                database_bytes: snapshot.length,
+                auth,
+                kind: Some(request.kind),
+                ..Manifest::default()
+            };
+
+            // 3. Check that the store has space for it.
+            self.ensure_space(&store, snapshot.length, request.retention, &job)
+                .await?;
+
+            let mut writing = store.begin(
+                &manifest.cluster_id,
+                manifest.begun_at_ms,
+                snapshot.length,
+            )?;
+            let copied = job.interruptible(async {
+                // 4. Copy the snapshot, while the member counts its keys.
+                let (copied, content) = tokio::join!(
+                    taking::copy(&self, snapshot, &mut writing, &job),
+                    taking::content(&self, &published, &source, manifest.revision)
+                );
+                copied?;
+                manifest.content = content;
+                manifest.ended_at_ms = context.clock.now().0;
+
+                // 5. Compare it with the earlier backups, which it must not displace if it lacks their data.
+                taking::assess_doubt(&self, &store, &mut manifest).await;
+                Ok(())
+            });
+            if let Err(error) = Box::pin(copied).await {
+                writing.abort().await;
+                return Err(error);
+            }
+
+            // 6. Complete the archive, and write the manifest.
+            let manifest = self.commit(&store, writing, manifest).await?;
+            location = store.location(&manifest);
+            Ok(manifest)
+        };
+
+        // 7. Record and report the result. After a failure or a cancellation, remove what step 6 has written.
+        let manifest = self.supervise(reservation, steps).await?;
+
+        // 8. Delete the backups that it displaces.
+        if request.retention == RetentionMode::Always {
+            let keep = repository.config().keep;
+            self.retention.delete_old(keep, &request.parent).await;
+        }
+
+        // 9. Have it verified.
+        if request.verify {
+            self.verifier.add_new_backup(&manifest);
+        }
+        Ok(StoredBackup { manifest, location })
+    }
+
+    async fn open_listed_store(&self, job: &Job) -> Result<Store, NoBackup> {
+        let store = self.repository.store().await?;
+        if self.repository.listing_age().is_none() {
+            job.wait_for(self.repository.look()).await?;
+        }
+        // They only refine the doubt, and must not prevent a backup.
+        let _ = self.repository.know_segments().await;
+        Ok(store)
+    }
+
+    async fn ensure_space(
+        &self,
+        store: &Store,
+        bytes: u64,
+        retention: RetentionMode,
+        job: &Job,
+    ) -> Result<(), NoBackup> {
+        let Some(directory) = store.directory() else {
+            return Ok(());
+        };
+        let Err(full) = self.context.check_store_space(directory, bytes).await else {
+            return Ok(());
+        };
+        match self.repository.catalog().keep_to_make_room() {
+            Some(keep) if retention != RetentionMode::Never => {
+                self.retention.delete_old(keep, job).await;
+                self.context.check_store_space(directory, bytes).await
+            }
+            _ => Err(full),
+        }
+    }
+}

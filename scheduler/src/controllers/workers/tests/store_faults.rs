@@ -1,0 +1,314 @@
+//! Backups with a store that fails or hangs at one request.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use async_trait::async_trait;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::prefix_restore::etcdctl;
+use super::*;
+use crate::controllers::backups::full::RetentionMode;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Refused,
+    /// The store carries out a write, and then reports an error.
+    AnswerLost,
+    /// The request continues once the backup has been cancelled.
+    Slow,
+    /// The store carries out a write, and never answers. It never answers a read either.
+    Hangs,
+}
+
+#[derive(Debug)]
+struct Injection {
+    fault: Fault,
+    /// Counts from 0.
+    at_request: usize,
+    requests: AtomicUsize,
+    is_reached: CancellationToken,
+    is_released: CancellationToken,
+}
+
+impl Injection {
+    fn new(fault: Fault, at_request: usize) -> Arc<Self> {
+        Arc::new(Injection {
+            fault,
+            at_request,
+            requests: AtomicUsize::new(0),
+            is_reached: CancellationToken::new(),
+            is_released: CancellationToken::new(),
+        })
+    }
+
+    async fn around<T>(
+        self: Arc<Self>,
+        request: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        if self.requests.fetch_add(1, Ordering::Relaxed) != self.at_request {
+            return request.await;
+        }
+        if self.fault == Fault::Slow {
+            self.is_reached.cancel();
+            self.is_released.cancelled().await;
+            return request.await;
+        }
+        if self.fault != Fault::Refused {
+            drop(request.await);
+        }
+        self.is_reached.cancel();
+        if self.fault == Fault::Hangs {
+            pending::<()>().await;
+        }
+        Err(Error::Generic {
+            store: "stand-in",
+            source: "the connection was reset".into(),
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Layer {
+    inner: Arc<dyn ObjectStore>,
+    injection: Arc<Injection>,
+}
+
+impl Layer {
+    fn injection(&self) -> Arc<Injection> {
+        Arc::clone(&self.injection)
+    }
+}
+
+impl fmt::Display for Layer {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(formatter)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Layer {
+    async fn put_opts(
+        &self,
+        path: &Path,
+        payload: PutPayload,
+        options: PutOptions,
+    ) -> Result<PutResult> {
+        self.injection()
+            .around(self.inner.put_opts(path, payload, options))
+            .await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        path: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.injection()
+            .around(self.inner.put_multipart_opts(path, options))
+            .await
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.injection()
+            .around(self.inner.get_opts(path, options))
+            .await
+    }
+
+    fn delete_stream(
+        &self,
+        paths: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
+        self.inner.delete_stream(paths)
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let files = std::future::ready(Ok(self.inner.list(prefix)));
+        self.injection().around(files).try_flatten_stream().boxed()
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.inner.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(
+        &self,
+        from: &Path,
+        to: &Path,
+        options: CopyOptions,
+    ) -> Result<()> {
+        self.inner.copy_opts(from, to, options).await
+    }
+}
+
+async fn service_with(
+    etcd: &Etcd,
+    store: &TempDir,
+    injection: &Arc<Injection>,
+) -> Service {
+    let mut service = Service::new(etcd, store, 60 * MINUTE).await;
+    service.options.backup.verify = false;
+    let mut context = Context::clone(&service.backups.context);
+    let injection = Arc::clone(injection);
+    context.store_layer = Arc::new(move |store| {
+        store.with_layer(|inner| {
+            Arc::new(Layer {
+                inner,
+                injection: Arc::clone(&injection),
+            })
+        })
+    });
+    service.backups = Arc::new(Backups::with_context(&service.options, context));
+    service
+}
+
+fn request() -> BackupRequest {
+    BackupRequest {
+        retention: RetentionMode::Never,
+        verify: false,
+        ..BackupRequest::regular("alice")
+    }
+}
+
+async fn back_up(service: &Service) -> Manifest {
+    let running = service.backups.full.submit(request()).unwrap();
+    let stored = timeout(MINUTE, running.result()).await.unwrap();
+    stored.unwrap().manifest
+}
+
+fn files_of(service: &Service, store: &TempDir, id: &str) -> Vec<PathBuf> {
+    let context = &service.backups.context;
+    let folder = store
+        .path()
+        .join(&context.service)
+        .join(context.cluster_id());
+    let entries = std::fs::read_dir(folder.join(id)).into_iter().flatten();
+    entries.map(|entry| entry.unwrap().path()).collect()
+}
+
+/// Cancels a backup that waits for the faulty request.
+async fn cancel(service: &Service, id: &str, injection: &Injection) {
+    let mut deletion = Box::pin(service.backups.delete(id));
+    assert!((&mut deletion).now_or_never().is_none());
+    injection.is_released.cancel();
+    if injection.fault == Fault::Hangs {
+        // The time that a job gets to end by itself.
+        tokio::task::yield_now().await;
+        tokio::time::pause();
+        advance(Duration::from_secs(11)).await;
+        tokio::time::resume();
+    }
+    deletion.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    // Each later backup is doubted, and so has to read this one.
+    for number in 0..10 {
+        etcdctl(&etcd, &["put", &format!("/{number}"), "value"]);
+    }
+    let first = back_up(&Service::new(&etcd, &store, Duration::ZERO).await).await;
+    etcdctl(&etcd, &["del", "--prefix", "/"]);
+
+    for fault in [Fault::Refused, Fault::AnswerLost, Fault::Slow, Fault::Hangs] {
+        let mut failures = 0;
+        for at_request in 0..50 {
+            let injection = Injection::new(fault, at_request);
+            let service = service_with(&etcd, &store, &injection).await;
+            let running = service.backups.full.submit(request()).unwrap();
+            let id = running.backup.id.clone();
+            let is_cancelled = matches!(fault, Fault::Slow | Fault::Hangs);
+            let mut ended = Box::pin(timeout(MINUTE, running.result()));
+            let result = tokio::select! {
+                result = &mut ended => result,
+                () = injection.is_reached.cancelled(), if is_cancelled => {
+                    cancel(&service, &id, &injection).await;
+                    ended.await
+                }
+            };
+            let (result, case) = (
+                result.unwrap(),
+                format!("{fault:?} at request {at_request}"),
+            );
+            if !injection.is_reached.is_cancelled() {
+                // The backup has made fewer requests, and the fault is not for later ones.
+                injection.requests.store(at_request + 1, Ordering::Relaxed);
+                assert!(result.unwrap().manifest.doubt.is_some());
+                service.backups.delete(&id).await.unwrap();
+                break;
+            }
+            match result {
+                // A backup does without the segments, and without the keys of the earlier one.
+                Ok(_) => {
+                    assert!(!is_cancelled, "{case}");
+                    assert_eq!(files_of(&service, &store, &id).len(), 2, "{case}");
+                    service.backups.delete(&id).await.unwrap();
+                }
+                Err(error) => {
+                    assert_eq!(
+                        matches!(error, NoBackup::Canceled),
+                        is_cancelled,
+                        "{case}: {error}"
+                    );
+                    failures += 1;
+                }
+            }
+            assert_eq!(
+                files_of(&service, &store, &id),
+                [] as [PathBuf; 0],
+                "{case}"
+            );
+
+            let next = back_up(&service).await;
+            let repository = &service.backups.repository;
+            repository.check(&next, &Job::default()).await.unwrap();
+            repository.look().await.unwrap();
+            assert_eq!(service.ids(), [first.id.as_str(), &next.id], "{case}");
+            service.backups.delete(&next.id).await.unwrap();
+        }
+        // At least the listing, the archive, the manifest and the search for both.
+        assert!(failures >= 4, "{fault:?}: {failures}");
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_cancelled_before_its_task_has_run() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let injection = Injection::new(Fault::Refused, usize::MAX);
+    let service = service_with(&etcd, &store, &injection).await;
+    let running = service.backups.full.submit(request()).unwrap();
+    service.backups.delete(&running.backup.id).await.unwrap();
+    assert!(matches!(running.result().await, Err(NoBackup::Canceled)));
+    assert_eq!(injection.requests.load(Ordering::Relaxed), 0);
+    let next = back_up(&service).await;
+    assert_eq!(service.ids(), [next.id]);
+}
+
+#[tokio::test]
+async fn a_listing_that_hangs_does_not_hold_up_the_next_store() {
+    let etcd = Etcd::start("ours").await;
+    let [former, next] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let injection = Injection::new(Fault::Hangs, 0);
+    let mut service = service_with(&etcd, &former, &injection).await;
+    let repository = Arc::clone(&service.backups.repository);
+    let listing = tokio::spawn(async move { repository.look().await });
+    timeout(MINUTE, injection.is_reached.cancelled())
+        .await
+        .unwrap();
+
+    service.options.backup.store = url(&next);
+    service.backups.reconfigure(&service.options).await;
+    let within = etcd_backup::store::SILENT_FOR / 2;
+    let backup = timeout(within, back_up(&service)).await.unwrap();
+    assert_eq!(files_of(&service, &next, &backup.id).len(), 2);
+    listing.await.unwrap().unwrap();
+}
