@@ -58,6 +58,30 @@ impl BackupOverview {
             in_use: Vec::new(),
         }
     }
+
+    /// One sentence for each pin. Those that end together after a state loss share one, since there may be hundreds.
+    /// `format_time` gets milliseconds since 1970.
+    pub fn describe_pins(&self, format_time: impl Fn(u64) -> String) -> Vec<String> {
+        let (shared, single): (Vec<_>, Vec<_>) = self.pins.iter().partition(|pin| {
+            pin.reason == PinReason::StateLoss && pin.ends_at_ms.is_some()
+        });
+        let mut sentences: Vec<String> = single
+            .iter()
+            .map(|pin| pin.describe(&format_time))
+            .collect();
+        match shared[..] {
+            [] => {}
+            [pin] => sentences.push(pin.describe(&format_time)),
+            [first, .., last] => sentences.push(format!(
+                "{} backups from {} to {} are pinned until {}: they are from before the scheduler lost its state.",
+                shared.len(),
+                first.backup,
+                last.backup,
+                format_time(last.ends_at_ms.unwrap_or_default())
+            )),
+        }
+        sentences
+    }
 }
 
 /// Protects a backup from retention for a time. `backup delete` still deletes it.
@@ -68,8 +92,8 @@ pub struct BackupPin {
     pub backup: String,
     /// Why it is kept.
     pub reason: PinReason,
-    /// When the pin ends, in milliseconds since 1970. Absent while `status` warns of the lost keys, and while the
-    /// volume of the backup is retained.
+    /// When the pin ends, in milliseconds since 1970. Absent while `status` warns of the lost keys, while the
+    /// volume of the backup is retained, and for the backup of a volume from before a state loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_at_ms: Option<u64>,
     /// For a recovery point: the segments from the backup up to this revision are pinned too.
@@ -96,6 +120,8 @@ pub enum PinReason {
     BeforeKeyLoss,
     /// The backup is of a volume that is still retained.
     RetainedVolume = 4,
+    /// The backup is from before an adoption, so the lost state may have pinned it.
+    StateLoss = 5,
     /// A reason of a later release.
     // serde needs it last, and the discriminant that it was released with has to stay.
     #[serde(other)]
@@ -123,6 +149,9 @@ impl BackupPin {
             None if self.reason == PinReason::RetainedVolume => {
                 "until the volume is deleted".to_owned()
             }
+            None if self.reason == PinReason::StateLoss => {
+                "until you delete it".to_owned()
+            }
             None => "while `status` warns of lost keys".to_owned(),
         };
         let reason = match (self.reason, &self.etcd_version) {
@@ -136,6 +165,10 @@ impl BackupPin {
             (PinReason::RetainedVolume, _) => {
                 "it has the data of a retained volume".to_owned()
             }
+            (PinReason::StateLoss, _) if self.ends_at_ms.is_none() => {
+                "it has the data of a retained volume, from before the scheduler lost its state".to_owned()
+            }
+            (PinReason::StateLoss, _) => "it is from before the scheduler lost its state".to_owned(),
             _ => "the scheduler needs it".to_owned(),
         };
         let segments = match self.revision {

@@ -49,7 +49,7 @@ fn table(overview: &BackupOverview, scope: Who, now: u64) -> Markup {
                 None => "None is scheduled.",
             }
         }
-        @for pin in &overview.pins { p.faint { (pin.describe(utc)) } }
+        @for sentence in overview.describe_pins(utc) { p.faint { (sentence) } }
         @for note in &list.notes { p.faint { (note) } }
         (super::timeline::render(list, now))
         @if !list.recoverable.is_empty() {

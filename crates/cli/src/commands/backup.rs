@@ -531,9 +531,9 @@ pub(crate) fn listed(overview: &BackupOverview, paint: Paint) -> String {
     }
     text.extend(
         overview
-            .pins
-            .iter()
-            .map(|pin| pin.describe(utc::text) + "\n"),
+            .describe_pins(utc::text)
+            .into_iter()
+            .map(|sentence| sentence + "\n"),
     );
     text.extend(list.notes.iter().map(|note| format!("{note}\n")));
     if list.backups.is_empty() {

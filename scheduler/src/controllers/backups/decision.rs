@@ -38,6 +38,8 @@ pub(crate) struct Requests {
     pub(crate) upgrade: Option<SnapshotTaken>,
     /// The backups of volumes that are still retained.
     pub(crate) of_retained_volumes: BTreeSet<String>,
+    /// When a scheduler that had lost its state last took over the service.
+    pub(crate) adopted_at_ms: Option<u64>,
 }
 
 #[derive(Clone, Default)]
@@ -146,7 +148,7 @@ impl BackupPermit {
     /// and a restore may begin meanwhile.
     pub(crate) fn revalidate(self, pins: &Pins, in_use: &InUse) -> Option<Self> {
         let id = &self.manifest.id;
-        let is_pinned = self.ground == Ground::Expired && pins.has_backup(id);
+        let is_pinned = self.ground == Ground::Expired && pins.has_backup(&self.manifest);
         if is_pinned || in_use.contains(id) {
             return None;
         }
@@ -221,6 +223,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             catalog,
             requests.upgrade.as_ref(),
             &requests.of_retained_volumes,
+            requests.adopted_at_ms,
         ),
         ..Decision::default()
     };

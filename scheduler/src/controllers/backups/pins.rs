@@ -3,12 +3,17 @@
 //! The counts of the retention know nothing of what an operator is doing. A safety backup, or one that the schedule takes
 //! in the middle of a repair, would displace the very backup that the repair needs. Pins are persisted, so they outlast
 //! the scheduler. They never stop `backup delete`, so they cannot keep a store full.
+//!
+//! A scheduler that has lost its state does not know what was pinned. It therefore pins all that the store had at the
+//! adoption, for as long as the longest pin could have lasted. That follows from the time of the adoption, which the planner
+//! persists, so these pins are not stored.
 
 use std::collections::BTreeSet;
 
 use etcd_api::backup_id::{self, Point};
 use etcd_api::backups::{BackupPin, PinReason};
-use etcd_backup::catalog::{Catalog, Entry, TimelineId};
+use etcd_backup::Manifest;
+use etcd_backup::catalog::{BackupKind, Catalog, Entry, Location, TimelineId};
 use etcd_backup::store::Segment;
 use etcd_planner::record::SnapshotTaken;
 use serde::{Deserialize, Serialize};
@@ -20,10 +25,52 @@ const AFTER_RESTORE_MS: u64 = DAY_MS;
 const AFTER_KEY_LOSS_MS: u64 = DAY_MS;
 /// An older etcd cannot read the backups of a newer one, and the faults of a new version may take days to show.
 const AFTER_UPGRADE_MS: u64 = 14 * DAY_MS;
+/// No pin with an end lasts longer.
+const AFTER_ADOPTION_MS: u64 = AFTER_UPGRADE_MS;
+
+/// How `by` starts in the backup of a retained volume. Manifests have no other sign of that.
+pub(super) const RETAINED_VOLUME_PREFIX: &str = "the retained volume on";
 
 /// The value of the store entry `backup-pins`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Pins(Vec<BackupPin>);
+#[serde(transparent)]
+pub(crate) struct Pins {
+    stored: Vec<BackupPin>,
+    #[serde(skip)]
+    adoption: Option<Adoption>,
+}
+
+/// The last time that a scheduler without state took over the service.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Adoption {
+    at_ms: u64,
+    /// Whether [`AFTER_ADOPTION_MS`] has yet to pass.
+    is_recent: bool,
+}
+
+impl Adoption {
+    /// The pin of a backup that the lost state may have pinned.
+    ///
+    /// That of a retained volume has no end. The volume may stay for longer than any fixed time, and an adoption does not
+    /// even find it while its agent is away, when the backup is the only copy that can be read.
+    fn pin_of(self, manifest: &Manifest) -> Option<BackupPin> {
+        if manifest.begun_at_ms > self.at_ms {
+            return None;
+        }
+        let is_of_volume = BackupKind::of(manifest) == BackupKind::Safety
+            && manifest.by.starts_with(RETAINED_VOLUME_PREFIX);
+        let ends_at_ms = match (is_of_volume, self.is_recent) {
+            (true, _) => None,
+            (false, true) => Some(self.at_ms + AFTER_ADOPTION_MS),
+            (false, false) => return None,
+        };
+        Some(BackupPin::new(
+            &manifest.id,
+            PinReason::StateLoss,
+            ends_at_ms,
+        ))
+    }
+}
 
 impl Pins {
     /// Pins a backup or recovery point for a day from now.
@@ -44,21 +91,22 @@ impl Pins {
     }
 
     pub(crate) fn remove(&mut self, is_meant: impl Fn(&BackupPin) -> bool) {
-        self.0.retain(|pin| !is_meant(pin));
+        self.stored.retain(|pin| !is_meant(pin));
     }
 
     fn replace(&mut self, new: BackupPin) {
-        let existing = self.0.iter_mut().find(|pin| {
+        let existing = self.stored.iter_mut().find(|pin| {
             (&pin.backup, pin.reason, pin.revision)
                 == (&new.backup, new.reason, new.revision)
         });
         match existing {
             Some(pin) => *pin = new,
-            None => self.0.push(new),
+            None => self.stored.push(new),
         }
     }
 
-    /// The pins at the catalog's time, with those that follow from the catalog, the last upgrade and the retained volumes.
+    /// The pins at the catalog's time, with those that follow from the catalog, the last upgrade, the retained volumes and
+    /// the last adoption.
     ///
     /// A pin stays although the catalog lacks its backup, since that may be a store that cannot be listed now.
     pub(super) fn updated(
@@ -66,8 +114,13 @@ impl Pins {
         catalog: &Catalog,
         upgrade: Option<&SnapshotTaken>,
         of_retained_volumes: &BTreeSet<String>,
+        adopted_at_ms: Option<u64>,
     ) -> Pins {
         let mut pins = self.clone();
+        pins.adoption = adopted_at_ms.map(|at_ms| Adoption {
+            at_ms,
+            is_recent: catalog.now_ms() < at_ms + AFTER_ADOPTION_MS,
+        });
         pins.remove(|pin| pin.reason == PinReason::RetainedVolume);
         if let Some(snapshot) = upgrade {
             pins.follow_upgrade(catalog, snapshot);
@@ -102,7 +155,7 @@ impl Pins {
     }
 
     fn follow_key_loss(&mut self, catalog: &Catalog) {
-        for pin in &mut self.0 {
+        for pin in &mut self.stored {
             pin.ends_at_ms
                 .get_or_insert(catalog.now_ms() + AFTER_KEY_LOSS_MS);
         }
@@ -115,8 +168,13 @@ impl Pins {
         }
     }
 
-    pub(super) fn has_backup(&self, id: &str) -> bool {
-        self.0.iter().any(|pin| pin.backup == id)
+    pub(super) fn has_backup(&self, manifest: &Manifest) -> bool {
+        self.stored.iter().any(|pin| pin.backup == manifest.id)
+            || self.after_state_loss(manifest).is_some()
+    }
+
+    fn after_state_loss(&self, manifest: &Manifest) -> Option<BackupPin> {
+        self.adoption?.pin_of(manifest)
     }
 
     /// Removes the segments that pinned recovery points need. Later ones are not pinned, so that a warning which nobody
@@ -127,7 +185,10 @@ impl Pins {
         timeline: &TimelineId,
         segments: &mut Vec<Segment>,
     ) {
-        for pin in &self.0 {
+        if let Some(adoption) = self.adoption.filter(|adoption| adoption.is_recent) {
+            segments.retain(|segment| segment.from_ms > adoption.at_ms);
+        }
+        for pin in &self.stored {
             if let Some(revision) = pin.revision
                 && let Some(base) = catalog.get(&pin.backup)
                 && base.timeline.as_ref() == Some(timeline)
@@ -142,10 +203,18 @@ impl Pins {
     /// The pins whose backups the catalog has.
     pub(crate) fn listed(&self, catalog: &Catalog) -> Vec<BackupPin> {
         let listed = self
-            .0
+            .stored
             .iter()
             .filter(|pin| catalog.get(&pin.backup).is_some());
-        listed.cloned().collect()
+        let after_state_loss = catalog
+            .listing()
+            .backups
+            .iter()
+            .filter(|entry| {
+                entry.location == Location::Current && !entry.manifest.is_placeholder()
+            })
+            .filter_map(|entry| self.after_state_loss(&entry.manifest));
+        listed.cloned().chain(after_state_loss).collect()
     }
 }
 

@@ -1,6 +1,6 @@
-use etcd_api::backups::PinReason;
+use etcd_api::backups::{BackupList, BackupOverview, PinReason};
 use etcd_backup::Doubt;
-use etcd_backup::catalog::{Cluster, Origin, Policy, Service};
+use etcd_backup::catalog::{BackupKind, Cluster, Origin, Policy, Service};
 use etcd_planner::Timestamp;
 use etcd_planner::record::TargetId;
 
@@ -150,6 +150,48 @@ fn the_backup_of_a_volume_stays_as_long_as_that_is_retained() {
     assert_eq!(deleted(&retained), "b 11 16 21 26");
     let released = decide(&catalog, &retention(), &retained.pins);
     assert_eq!(deleted(&released), "a b 11 16 21 26");
+}
+
+#[test]
+fn what_the_store_had_at_an_adoption_stays_for_two_weeks_and_a_volumes_backup_for_good() {
+    let of_volume = |id, revision| Manifest {
+        kind: Some(BackupKind::Safety),
+        by: "the retained volume on agent-1".to_owned(),
+        ..backup(id, revision)
+    };
+    let backups = [
+        backup("a", 10),
+        of_volume("v", 10),
+        backup("b", 20),
+        backup("c", 30),
+        of_volume("w", 30),
+        backup("d", 40),
+        of_volume("x", 40),
+    ];
+    let adopted_at_ms = 2 * HOUR_MS + 1;
+    let requests = Requests {
+        adopted_at_ms: Some(adopted_at_ms),
+        ..retention()
+    };
+    let of_volume = "v is pinned until you delete it: it has the data of a retained volume, from before the scheduler \
+        lost its state.";
+    let of_others = "2 backups from a to b are pinned until hour 338: they are from before the scheduler lost its state.";
+    for (age_ms, expected, sentences) in [
+        (14 * DAY_MS - 1, "c w", &[of_volume, of_others][..]),
+        (14 * DAY_MS, "a b c w 11 16 21 26", &[of_volume]),
+    ] {
+        let catalog = catalog(&backups, adopted_at_ms + age_ms);
+        // No stored pin is needed, so a restart changes nothing.
+        let decision = decide(&catalog, &requests, &Pins::default());
+        assert_eq!(deleted(&decision), expected);
+        assert_eq!(serde_json::to_string(&decision.pins).unwrap(), "[]");
+        let overview =
+            BackupOverview::new(BackupList::default(), decision.pins.listed(&catalog));
+        assert_eq!(
+            overview.describe_pins(|at_ms| format!("hour {}", at_ms / HOUR_MS)),
+            sentences
+        );
+    }
 }
 
 #[test]

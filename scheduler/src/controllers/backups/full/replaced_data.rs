@@ -12,6 +12,7 @@ use etcd_planner::model::retained::VolumeBackup;
 
 use super::FullBackups;
 use super::importing::Upload;
+use crate::controllers::backups::pins::RETAINED_VOLUME_PREFIX;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::Job;
 use crate::state::clock;
@@ -86,7 +87,7 @@ impl FullBackups {
         } else {
             ""
         };
-        let by = format!("the retained volume on {}{limit}", volume.host);
+        let by = format!("{RETAINED_VOLUME_PREFIX} {}{limit}", volume.host);
         let version = self.context.published.borrow().target.program.version;
         let manifest =
             self.safety_manifest(export.owner.cluster_id, volume.pod, version, by);

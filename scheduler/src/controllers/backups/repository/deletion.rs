@@ -47,11 +47,7 @@ impl Repository {
     /// Decides on the requests, and keeps the pins that follow.
     pub(crate) fn decide(&self, requests: Requests) -> Decision {
         let catalog = self.catalog();
-        let requests = Requests {
-            upgrade: self.upgrade_snapshot(),
-            of_retained_volumes: self.context.volume_backups(),
-            ..requests
-        };
+        let requests = self.with_reasons_to_pin(requests);
         let mut pins = self.pins();
         let decision = decide(&catalog, &requests, &pins);
         pins.clone_from(&decision.pins);
@@ -61,18 +57,22 @@ impl Repository {
     /// A later retention run with these counts. Today's readers will have ended by then.
     pub(crate) fn dry_run(&self, keep: Keep) -> DryRun {
         DryRun {
-            requests: Requests {
+            requests: self.with_reasons_to_pin(Requests {
                 delete: Some(DeleteRequest::Expired(keep)),
-                upgrade: self.upgrade_snapshot(),
-                of_retained_volumes: self.context.volume_backups(),
                 ..Requests::default()
-            },
+            }),
             pins: self.decide(Requests::default()).pins,
         }
     }
 
-    fn upgrade_snapshot(&self) -> Option<SnapshotTaken> {
-        self.context.published.borrow().record.snapshot.clone()
+    fn with_reasons_to_pin(&self, requests: Requests) -> Requests {
+        let published = self.context.published.borrow().clone();
+        Requests {
+            upgrade: published.record.snapshot.clone(),
+            of_retained_volumes: self.context.volume_backups(),
+            adopted_at_ms: published.record.adopted.map(|at| at.0),
+            ..requests
+        }
     }
 
     /// Whether the stores are known to lack the backup that the planner has recorded before an upgrade.
