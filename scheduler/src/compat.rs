@@ -29,6 +29,7 @@ use crate::start::command_line::CommandLine;
 use crate::start::masters;
 use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
+use crate::state::task::spawn_detached;
 use crate::told::history::History;
 
 /// Probes until the loop is gone.
@@ -109,7 +110,7 @@ pub fn look_and_subscribe<E: std::fmt::Display + Send>(
 ) -> mpsc::Receiver<SessionEvent> {
     let lost = watch::channel(LostState::NotRestored).1;
     let (sender, session) = mpsc::channel(EVENT_QUEUE);
-    tokio::spawn(async move {
+    spawn_detached(async move {
         let record = match looker.record_to_begin_with(lost, &Client::default()).await {
             Ok(record) => record,
             Err(NoStart::LoopEnded) => return,
@@ -265,7 +266,7 @@ impl ServiceAccount {
     #[deprecated(note = "nothing supervises its task; use `start::run`")]
     pub async fn log_in(self) -> Result<Credential, ServiceAccountError> {
         let login = self.first_login().await?;
-        tokio::spawn(login.clone().keep_renewed());
+        spawn_detached(login.clone().keep_renewed());
         Ok(login.credential)
     }
 }
@@ -281,7 +282,7 @@ impl ServiceAccount {
 pub fn find(option: &[String], scheme: Scheme) -> Result<Masters, Unusable> {
     let (masters, discovery) = masters::parse(option, scheme)?;
     if let Some(discovery) = discovery {
-        tokio::spawn(discovery.run());
+        spawn_detached(discovery.run());
     }
     Ok(masters)
 }

@@ -9,28 +9,11 @@
     )
 )]
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the tasks of streams and of the lock have owners"
-)]
 mod adapters;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "requests have tasks of their own"
-)]
 mod api;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "released functions have no supervisor"
-)]
 mod compat;
 mod controllers;
-#[expect(clippy::disallowed_methods, reason = "effects have tasks of their own")]
 pub mod cycle;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "connections have tasks of their own"
-)]
 pub mod http;
 pub mod start;
 mod state;

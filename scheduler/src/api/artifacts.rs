@@ -19,6 +19,7 @@ use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::artifacts::broadcast::seal;
 use crate::controllers::workers::Upload;
+use crate::state::task::spawn_detached;
 
 /// The backup that is being restored, if its snapshot is at this path. The path is valid until all
 /// members that begin with it have started.
@@ -161,7 +162,8 @@ pub(crate) async fn receive(
         data: stream::poll_fn(move |context| receiver.poll_recv(context)).boxed(),
         length: None,
     };
-    let saving = tokio::spawn(Arc::clone(&state.backups.full).receive(expected, upload));
+    let saving =
+        spawn_detached(Arc::clone(&state.backups.full).receive(expected, upload));
     let (mut body, mut opening) = (
         body.into_data_stream(),
         state.artifacts.key.open_upload(&request),

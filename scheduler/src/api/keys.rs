@@ -25,6 +25,7 @@ use super::snapshot::NO_BUFFERING;
 use super::{ApiState, answer, arguments};
 use crate::controllers::workers::{Doing, NoBackup, NoKeys, aside};
 use crate::state::commands::Actor;
+use crate::state::task::spawn_detached;
 
 const WAITING_EVERY: Duration = Duration::from_secs(1);
 /// Lines are sent together up to so many bytes.
@@ -113,7 +114,7 @@ where
     let doing = Doing::default();
     let lines = Lines { sender, doing };
     let work = Box::pin(work(lines.clone()));
-    tokio::spawn(async move {
+    spawn_detached(async move {
         let last = tokio::select! {
             ended = work => match ended {
                 Ok(()) => KeyLine::End {},
@@ -294,7 +295,8 @@ async fn restore(
         }));
     }
     // What is stored has to begin, also if the client goes.
-    let begun = tokio::spawn(state.backups.begin_partial_restore(state.store, order, by));
+    let begun =
+        spawn_detached(state.backups.begin_partial_restore(state.store, order, by));
     let begun = begun.await.map_err(|_| NoBackup::Crashed)??;
     Ok(answer::json(StatusCode::ACCEPTED, &begun))
 }

@@ -39,6 +39,7 @@ use crate::state::clock;
 use crate::state::commands::{Actor, Order, SaveOrder};
 use crate::state::observer::ObservationReceiver;
 use crate::state::published::Published;
+use crate::state::task::spawn_detached;
 use crate::told::events::Journal;
 use crate::told::metrics::Metrics;
 use crate::told::offer_history::OfferHistory;
@@ -441,12 +442,12 @@ impl EventLoop {
         );
         if is_of_backups {
             let backups = Arc::clone(&self.wiring.backups);
-            tokio::spawn(effects::ask_backups(id, effect, backups, results, metrics));
+            spawn_detached(effects::ask_backups(id, effect, backups, results, metrics));
             return;
         }
         let urls = self.client_urls(&effect);
         let backups = Arc::clone(&self.wiring.backups);
-        tokio::spawn(async move {
+        spawn_detached(async move {
             if matches!(effect, Effect::Compact { .. }) {
                 backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
             }

@@ -24,6 +24,7 @@ use crate::api::routes::Routes;
 use crate::api::{self, programs};
 pub use crate::api::{ApiState, access, admin_router, snapshot};
 pub use crate::controllers::certificates::api_tls as tls;
+use crate::state::task::spawn_detached;
 use crate::told::metrics::Metrics;
 use crate::web_ui;
 use tls::Tls;
@@ -103,7 +104,7 @@ pub(crate) async fn serve_api(
     tls: Option<Arc<Tls>>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> std::io::Result<()> {
-    tokio::spawn(async move { access.announce().await });
+    spawn_detached(async move { access.announce().await });
     let address = listener.local_addr()?;
     tracing::info!(%address, "the API listens");
     let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();

@@ -29,6 +29,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::drain::DrainOnDrop;
 use super::silence::Watched;
 use crate::controllers::certificates::api_tls::{Shown, Tls};
+use crate::state::task::spawn_detached;
 
 /// A dashboard, an operator with several commands, and an agent that fetches programs.
 const PER_ADDRESS: usize = 64;
@@ -69,7 +70,7 @@ pub(crate) async fn serve(
             Ok((stream, address)) => {
                 let (seats, tls) = (Arc::clone(&seats), tls.clone());
                 let (router, watcher) = (router.clone(), graceful.watcher());
-                tokio::spawn(async move {
+                spawn_detached(async move {
                     // Who takes too much is cut off without an answer.
                     if let Some(taken) = Seats::wait(&seats, address.ip()).await {
                         converse(stream, tls, taken, router, watcher).await;

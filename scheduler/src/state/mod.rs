@@ -5,3 +5,4 @@ pub mod commands;
 pub(crate) mod freshness;
 pub(crate) mod observer;
 pub mod published;
+pub(crate) mod task;

@@ -14,6 +14,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::warn;
 
+use crate::state::task::spawn_detached;
+
 /// How long the first executor waits for the others. A later one gets a stream of its own.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// An executor that holds up the others for so long is dropped, and asks again. They give up after 60 s.
@@ -54,7 +56,7 @@ impl Broadcaster {
             let (key, begin, sealing) = StreamKey::generate(&request.path)?;
             let sealed_key = key.seal_for(request)?;
             let (subscribers, joining) = mpsc::unbounded_channel();
-            tokio::spawn(async move {
+            spawn_detached(async move {
                 let subscribers = gather(subscriber, joining, expected).await;
                 forward(seal(archive, begin, sealing).boxed(), subscribers).await;
             });

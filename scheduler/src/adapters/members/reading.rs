@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::client::Client;
+use crate::state::task::spawn_detached;
 
 /// Counts readers by pod. Clones count together.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +80,7 @@ mod tests {
         drop(first);
         assert!(!readers.have_ended(pod, Duration::from_millis(1)).await);
         assert!(readers.have_ended(PodIndex(2), Duration::ZERO).await);
-        let ended = tokio::spawn({
+        let ended = spawn_detached({
             let readers = readers.clone();
             async move { readers.have_ended(pod, within).await }
         });

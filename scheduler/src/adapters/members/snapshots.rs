@@ -18,6 +18,7 @@ use crate::adapters::members::probing::running_members;
 use crate::adapters::members::reading::{Readers, Reading};
 use crate::state::freshness;
 use crate::state::published::{Published, PublishedReceiver};
+use crate::state::task::spawn_detached;
 
 /// How long a member may take to send the first data. Two members can be tried before
 /// the client gives up.
@@ -212,7 +213,7 @@ impl GuardedStream {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
         let url = member.url().to_owned();
         let length = stream.length();
-        tokio::spawn(async move {
+        spawn_detached(async move {
             let (sender, url) = (&sender, member.url());
             let forward = async move {
                 while let Some(piece) = stream.next().await? {

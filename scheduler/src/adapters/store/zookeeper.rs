@@ -32,6 +32,7 @@ use tokio::task::AbortHandle;
 use zookeeper_client::{Acls, Client, CreateMode, Error, OwnedLockClient};
 
 use super::{Fence, StoreError, Table};
+use crate::state::task::spawn_detached;
 pub(crate) use credentials::StateAccess;
 use credentials::{Credentials, Line};
 use election::{Lock, Readiness, keep, lock_of, take};
@@ -204,11 +205,11 @@ impl ZooKeeper {
         Self::with_session(place, async move {
             let lock = Arc::new(Lock(Mutex::new(take(&at, standby).await?)));
 
-            let task = tokio::spawn(keep(at, Arc::clone(&lock)));
+            let task = spawn_detached(keep(at, Arc::clone(&lock)));
             let (keeping, has_crashed) =
                 (task.abort_handle(), Arc::<AtomicBool>::default());
             let crash = Arc::clone(&has_crashed);
-            tokio::spawn(async move {
+            spawn_detached(async move {
                 let has_panicked = task.await.is_err_and(|error| error.is_panic());
                 crash.store(has_panicked, Ordering::Relaxed);
             });

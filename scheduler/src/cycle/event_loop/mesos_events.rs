@@ -19,6 +19,7 @@ use crate::adapters::mesos::translate::{agents, offers, operations, statuses};
 use crate::controllers::certificates::{Certificates, NoCertificates};
 use crate::cycle::effects::{self, MesosJob};
 use crate::state::clock;
+use crate::state::task::spawn_detached;
 
 impl EventLoop {
     pub(super) fn take_session_event(
@@ -224,7 +225,7 @@ impl EventLoop {
         let certificates = Arc::clone(&self.wiring.certificates);
         let results = self.wiring.results_sender.clone();
         let mesos_jobs = self.wiring.mesos_jobs.clone();
-        tokio::spawn(async move {
+        spawn_detached(async move {
             let Some(signed) = certificates.sign(&wanted).await else {
                 return;
             };

@@ -1,0 +1,69 @@
+//! Tasks that belong to a request, a connection, a stream or an effect, and so need no supervisor.
+
+use tokio::task::JoinHandle;
+
+/// Starts a task whose end nobody has to notice. Controllers use `Jobs::spawn` or the supervisor instead.
+///
+/// Clippy has one lint for all banned methods. A module that waived it for `tokio::spawn` could also delete a backup without
+/// a permit, so this is the only place that does.
+#[expect(clippy::disallowed_methods, reason = "its callers own their tasks")]
+pub(crate) fn spawn_detached<F>(task: F) -> JoinHandle<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    tokio::spawn(task)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    fn source_files(path: PathBuf) -> Vec<PathBuf> {
+        match fs::read_dir(&path) {
+            Ok(entries) => entries
+                .flat_map(|entry| source_files(entry.unwrap().path()))
+                .collect(),
+            Err(_) => vec![path],
+        }
+    }
+
+    /// The path of a file for each time that it has this text, apart from this file.
+    fn occurrences(text: &str) -> Vec<String> {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        let mut found = Vec::new();
+        for file in source_files(root.clone()) {
+            let path = file.strip_prefix(&root).unwrap().display().to_string();
+            let source = fs::read(&file).unwrap();
+            if path != "state/task.rs" {
+                let source = String::from_utf8_lossy(&source);
+                found.extend(source.matches(text).map(|_| path.clone()));
+            }
+        }
+        found.sort();
+        found
+    }
+
+    #[test]
+    fn only_permitted_deletions_the_cache_and_tests_waive_the_banned_methods() {
+        assert_eq!(
+            occurrences("disallowed_methods"),
+            [
+                "controllers/backups/repository/deletion.rs",
+                "controllers/backups/repository/deletion.rs",
+                "controllers/backups/snapshots.rs",
+                "lib.rs",
+            ]
+        );
+    }
+
+    #[test]
+    fn long_lived_work_is_not_detached() {
+        let mut callers = occurrences("spawn_detached");
+        callers.retain(|path| {
+            let owners = ["adapters/", "api/", "compat.rs", "cycle/", "http/"];
+            !owners.iter().any(|owner| path.starts_with(owner))
+        });
+        assert_eq!(callers, [""; 0]);
+    }
+}
