@@ -52,6 +52,23 @@ impl Etcd {
             Etcd::run(&self.token, self.port, &self.directory).await;
     }
 
+    /// Replaces the process by that of a new cluster, which has the data of a snapshot.
+    pub(crate) async fn restore(&mut self, snapshot: &[u8], token: &str) {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("snapshot"), snapshot).unwrap();
+        let binaries = std::env::var_os("ETCD_TEST_BIN_DIR").map(PathBuf::from);
+        let restored = Command::new(binaries.unwrap_or_default().join("etcdutl"))
+            .args(["snapshot", "restore", "snapshot", "--mark-compacted"])
+            .args(["--bump-revision", "1000", "--initial-cluster-token", token])
+            .current_dir(directory.path())
+            .output();
+        let restored = restored.await.unwrap();
+        assert!(restored.status.success(), "{restored:?}");
+        self.process.kill().await.unwrap();
+        (self.process, self.client) = Etcd::run(token, self.port, &directory).await;
+        (self.token, self.directory) = (token.to_owned(), directory);
+    }
+
     async fn run(token: &str, port: u16, directory: &TempDir) -> (Child, MemberClient) {
         let url = format!("http://127.0.0.1:{port}");
         let binaries = std::env::var_os("ETCD_TEST_BIN_DIR").map(PathBuf::from);

@@ -159,3 +159,31 @@ impl FullBackups {
         }
     }
 }
+
+#[cfg(test)]
+impl FullBackups {
+    /// The upload of a retained volume of this cluster, or else of its replaced data, without a planner that waits for it.
+    pub(crate) fn expect_upload(
+        &self,
+        cluster_id: ClusterId,
+        volume_host: Option<&str>,
+    ) -> Expected {
+        let (source, by) = match volume_host {
+            Some(host) => (
+                Source::RetainedVolume {
+                    is_database_only: false,
+                },
+                format!("{RETAINED_VOLUME_PREFIX} {host}"),
+            ),
+            None => (
+                Source::Replaced(cluster_id),
+                format!("{} a backup", BackupKind::SAFETY_PREFIX),
+            ),
+        };
+        Expected {
+            secret: String::new(),
+            source,
+            manifest: self.safety_manifest(cluster_id, PodIndex(0), None, by),
+        }
+    }
+}

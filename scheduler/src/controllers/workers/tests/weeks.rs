@@ -1,14 +1,16 @@
 //! Weeks in the life of the backup controllers, on paused time.
 //!
-//! The controllers, their supervisor, etcd and both stores are real. The agent that verifies, the slow line and the store's
+//! The controllers, their supervisor, etcd and both stores are real. The planner, the executors, the slow line and the store's
 //! faults are stand-ins. A seed shuffles the episodes and chooses the pauses between them. The operator knows only what
 //! `status` and `backup list` say, and `world.rs` checks after each step that all of that still holds.
 //!
 //! `ETCD_BACKUP_SEEDS=1..20` runs other seeds.
 
+mod recovery;
 mod stand_ins;
 mod world;
 
+use etcd_api::backups::PinReason;
 use etcd_api::keys::PartialState;
 use etcd_backup::catalog::Warning;
 use etcd_planner::{Effect, EffectId, Outcome};
@@ -33,9 +35,13 @@ enum Episode {
     SlowStore,
     FullStore,
     RestartDuringRestore,
+    RetainVolume,
+    RestoreCluster,
+    RestoreClusterAfterLoss,
+    LoseState,
 }
 
-const EPISODES: [Episode; 11] = [
+const EPISODES: [Episode; 15] = [
     Episode::Upgrade,
     Episode::RestoreEachPrefixAfterLoss,
     Episode::RestoreAllKeysAfterLoss,
@@ -47,6 +53,10 @@ const EPISODES: [Episode; 11] = [
     Episode::SlowStore,
     Episode::FullStore,
     Episode::RestartDuringRestore,
+    Episode::RetainVolume,
+    Episode::RestoreCluster,
+    Episode::RestoreClusterAfterLoss,
+    Episode::LoseState,
 ];
 
 #[test]
@@ -82,10 +92,21 @@ async fn live_for_weeks(seed: u64) {
         world.pass(hours * HOUR).await;
     }
 
-    // All pins end, and then only the counts of the retention are left.
+    // All pins end, and then only the counts of the retention are left. The operator has to end those of a volume that
+    // the lost state had saved.
     for pause in [2 * DAY, 14 * DAY, 5 * HOUR] {
         world.write_all_keys().await;
         world.pass(pause).await;
+    }
+    let backups = world.backups();
+    let pins = backups
+        .repository
+        .pins()
+        .listed(&backups.repository.catalog());
+    assert_ne!(pins, []);
+    for pin in pins {
+        assert_eq!((pin.reason, pin.ends_at_ms), (PinReason::StateLoss, None));
+        world.run(backups.delete(&pin.backup)).await.unwrap();
     }
     let catalog = world.backups().repository.catalog();
     let segments: usize = catalog.listing().segments.values().map(Vec::len).sum();
@@ -162,6 +183,29 @@ impl World {
                 self.begin_restore(&source, shop).await;
                 self.restart_scheduler().await;
                 self.finish_restore(&source, shop).await;
+            }
+            Episode::RetainVolume => {
+                let saved = self.save_retained_volume().await;
+                // Its safety backup would displace that of the volume.
+                self.restore(&self.newest_backup(), shop).await;
+                self.restart_scheduler().await;
+                self.pass(2 * DAY).await;
+                self.release_volume(&saved);
+            }
+            Episode::RestoreCluster => self.restore_cluster(&self.newest_backup()).await,
+            Episode::RestoreClusterAfterLoss => {
+                let advised = self.lose_keys().await;
+                self.restore_cluster(&advised).await;
+            }
+            Episode::LoseState => {
+                self.save_retained_volume().await;
+                let source = self.newest_backup();
+                self.restore(&source, shop).await;
+                self.lose_state().await;
+                self.pass(5 * HOUR).await;
+                self.restart_scheduler().await;
+                self.pass(5 * HOUR).await;
+                self.restore(&source, billing).await;
             }
         }
     }

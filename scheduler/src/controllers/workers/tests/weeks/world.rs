@@ -8,9 +8,11 @@ use std::fmt::Debug;
 use std::pin::pin;
 
 use etcd_api::backup_id::{self, Point};
+use etcd_api::backups::PinReason;
 use etcd_backup::catalog::View;
 use etcd_client::{DeleteOptions, GetOptions, KvClient};
 use etcd_planner::Timestamp;
+use etcd_planner::changes::restore::retained::RetainedVolume;
 
 use super::stand_ins::{FaultyStore, Line};
 use super::*;
@@ -30,7 +32,8 @@ const TICK: Duration = Duration::from_millis(4);
 const PIECE_TIME: Duration = Duration::from_secs(20);
 /// Real time.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Retention keeps one backup of each kind and one base for the window. The others are pinned.
+/// Retention keeps one backup of each kind and one base for the window. The others are pinned. What a lost state has
+/// left behind does not count.
 const MOST_BACKUPS: usize = 12;
 
 pub(super) struct World {
@@ -53,7 +56,9 @@ struct Site {
     options: Options,
     published: watch::Sender<Arc<Published>>,
     state: Arc<Store>,
-    _directories: [TempDir; 2],
+    /// As the planner knows them.
+    volumes: Vec<RetainedVolume>,
+    directories: Vec<TempDir>,
 }
 
 struct Scheduler {
@@ -96,6 +101,7 @@ impl Site {
             Arc::default(),
         );
         context.clock = self.clock.clone();
+        context.retained_volumes.send_replace(self.volumes.clone());
         let faults = Arc::clone(store);
         context.store_layer = Arc::new(move |store| faults.around(store));
         let backups =
@@ -158,7 +164,8 @@ impl World {
             options,
             published: watch::Sender::new(Arc::new(published)),
             state: Arc::new(Store::open(state.path()).unwrap()),
-            _directories: [state, backups],
+            volumes: Vec::new(),
+            directories: vec![state, backups],
         };
         let store = Arc::<FaultyStore>::default();
         World {
@@ -182,6 +189,33 @@ impl World {
         Arc::clone(&self.site.state)
     }
 
+    pub(super) fn now(&self) -> Timestamp {
+        self.site.clock.now()
+    }
+
+    pub(super) fn etcd(&self) -> &Etcd {
+        self.etcd.as_ref().unwrap()
+    }
+
+    pub(super) fn change_volumes(
+        &mut self,
+        change: impl FnOnce(&mut Vec<RetainedVolume>),
+    ) {
+        change(&mut self.site.volumes);
+        let context = &self.scheduler.backups.context;
+        context
+            .retained_volumes
+            .send_replace(self.site.volumes.clone());
+    }
+
+    /// The next scheduler gets an empty state directory and state store.
+    pub(super) fn discard_state(&mut self) {
+        let directory = tempfile::tempdir().unwrap();
+        self.site.state = Arc::new(Store::open(directory.path()).unwrap());
+        self.site.options.scheduler.state_dir = directory.path().to_owned();
+        self.site.directories.push(directory);
+    }
+
     pub(super) fn age(&self) -> Duration {
         self.site.clock.now().since(samples::NOW)
     }
@@ -192,11 +226,15 @@ impl World {
             .send_modify(|published| change(Arc::make_mut(published)));
     }
 
-    /// As a kill does. The next scheduler has the same state store.
-    pub(super) async fn restart_scheduler(&mut self) {
+    pub(super) async fn kill_scheduler(&mut self) {
         self.scheduler.supervisor = Supervisor::default();
         self.scheduler.backups.context.jobs.abort_all();
         tokio::task::yield_now().await;
+    }
+
+    /// The next scheduler has the same state store.
+    pub(super) async fn restart_scheduler(&mut self) {
+        self.kill_scheduler().await;
         self.scheduler = self.site.start_scheduler(&self.store).await;
         let repository = Arc::clone(&self.scheduler.backups.repository);
         self.run_until("the first listing", || repository.listing_age().is_some())
@@ -207,6 +245,22 @@ impl World {
         let mut etcd = self.etcd.take().unwrap();
         self.run(etcd.crash()).await;
         self.etcd = Some(etcd);
+    }
+
+    /// Starts a new cluster with the data of a snapshot, and publishes its IDs.
+    pub(super) async fn restore_member(&mut self, snapshot: &[u8]) {
+        let mut etcd = self.etcd.take().unwrap();
+        let token = format!("restored-{}", self.now().0);
+        self.run(etcd.restore(snapshot, &token)).await;
+        let restored = published_on(&etcd, self.line.port, self.now()).await;
+        let member_id = MemberId(etcd.client.status().await.unwrap().member_id);
+        self.etcd = Some(etcd);
+        self.publish(|published| {
+            published.record.cluster = restored.record.cluster;
+            for probe in published.probes.values_mut() {
+                probe.answer.as_mut().unwrap().member_id = member_id;
+            }
+        });
     }
 
     async fn keys(&self) -> KvClient {
@@ -372,7 +426,7 @@ impl World {
         });
     }
 
-    /// The operator has deleted this backup.
+    /// The operator has deleted this backup, or its volume.
     pub(super) fn forget(&mut self, backup: &str) {
         self.promises
             .retain(|promise| backup_id::split(&promise.id).0 != backup);
@@ -432,8 +486,20 @@ impl World {
                 "`status` names it while it exists"
             );
         }
+        let adopted = self.site.published.borrow().record.adopted;
+        let mut left_behind = 0;
+        for pin in &overview.pins {
+            if pin.reason == PinReason::StateLoss {
+                let backup = catalog.get(&pin.backup).unwrap();
+                assert!(
+                    Some(Timestamp(backup.manifest.begun_at_ms)) <= adopted,
+                    "{pin:?}"
+                );
+                left_behind += 1;
+            }
+        }
         assert!(
-            catalog.listing().backups.len() <= MOST_BACKUPS,
+            catalog.listing().backups.len() - left_behind <= MOST_BACKUPS,
             "{overview:#?}"
         );
     }

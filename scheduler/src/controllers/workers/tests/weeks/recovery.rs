@@ -1,0 +1,172 @@
+//! Stands in for the planner and the executors: retained volumes, full restores and adoptions.
+
+use etcd_backup::unpacking::Unpacker;
+use etcd_planner::changes::restore::retained;
+use etcd_planner::model::retained::{VolumeBackup, VolumeState};
+use etcd_planner::record::{AbandonedPlacement, Fate, Restore, RestoreStage};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::*;
+
+impl World {
+    async fn archive_of(&self, id: &str) -> Vec<Bytes> {
+        let backups = self.backups();
+        self.retry("a download", async || {
+            let (_, pieces) = backups.read(id, 0).await?;
+            Ok::<_, NoBackup>(pieces.try_collect().await?)
+        })
+        .await
+    }
+
+    /// Uploads a database as an executor does, and returns the ID of its backup.
+    async fn upload(
+        &self,
+        archive: Vec<Bytes>,
+        cluster_id: ClusterId,
+        volume_host: Option<&str>,
+    ) -> String {
+        let backups = self.backups();
+        let safety_backups = || {
+            let catalog = backups.repository.catalog();
+            let all = catalog.listing().backups.iter();
+            all.filter(|entry| entry.kind == etcd_backup::catalog::BackupKind::Safety)
+                .map(|entry| entry.manifest.id.clone())
+                .max()
+        };
+        let newest_before = safety_backups();
+        let upload = Upload {
+            data: stream::iter(archive).map(Ok).boxed(),
+            length: None,
+        };
+        let expected = backups.full.expect_upload(cluster_id, volume_host);
+        self.run(Arc::clone(&backups.full).receive(expected, upload))
+            .await;
+        let newest = safety_backups();
+        assert!(newest > newest_before, "{:?}", backups.warnings());
+        newest.unwrap()
+    }
+
+    async fn current_cluster(&self) -> ClusterId {
+        ClusterId(self.etcd().client.status().await.unwrap().cluster_id)
+    }
+
+    /// A pod leaves a volume, and the operator saves it. Returns the ID of the backup.
+    pub(super) async fn save_retained_volume(&mut self) -> String {
+        let mut model = samples::healthy_model();
+        let pod = etcd_launch::PodIndex(0);
+        let seat = model.record.seats.get_mut(pod).unwrap();
+        let placement = seat.placement.take().unwrap();
+        model.record.abandoned.push(AbandonedPlacement {
+            pod,
+            placement,
+            since: self.now(),
+            why: "the pod was replaced".to_owned(),
+            fate: Fate::Keep,
+            superseded: Default::default(),
+            partial_since: None,
+            absent_since: None,
+        });
+        let mut volume = retained::volumes(&model).remove(0);
+        let archive = self.archive_of(&self.newest_backup()).await;
+        let cluster_id = self.current_cluster().await;
+        let id = self.upload(archive, cluster_id, Some(&volume.host.0)).await;
+        volume.state = VolumeState::Saved(vec![VolumeBackup::new(id.clone(), false)]);
+        self.change_volumes(|volumes| volumes.push(volume));
+        self.expect_kept(&id, 1000 * DAY, "its volume is retained");
+        id
+    }
+
+    pub(super) fn release_volume(&mut self, backup: &str) {
+        self.change_volumes(|volumes| {
+            volumes.retain(|volume| {
+                volume
+                    .state
+                    .backups()
+                    .iter()
+                    .all(|saved| saved.id != backup)
+            });
+        });
+        self.forget(backup);
+    }
+
+    /// Replaces the cluster by one with the data of a backup or recovery point, and saves the replaced data.
+    pub(super) async fn restore_cluster(&mut self, source: &str) {
+        self.settle().await;
+        let (backups, since) = (self.backups(), self.now());
+        let set_stage = |world: &World, stage| {
+            world.publish(|published| {
+                published.record.restore = Some(Restore {
+                    what: source.to_owned(),
+                    by: "alice".to_owned(),
+                    number: 1,
+                    deletes_old: false,
+                    without_saving: false,
+                    is_saved: false,
+                    fenced: Vec::new(),
+                    refused: None,
+                    since,
+                    stage,
+                    before: Vec::new(),
+                    otherwise: None,
+                    unchecked: None,
+                    saved_newer_data_at: None,
+                });
+            });
+        };
+        set_stage(self, RestoreStage::Preparing);
+        let (from, _) = self
+            .retry("the check of a restore", async || {
+                backups.prepare_restore(source, true, false).await
+            })
+            .await;
+        let replaced = self.current_cluster().await;
+        let replaced_data = self.archive_of(&self.newest_backup()).await;
+        let replaces = Some(replaced);
+        set_stage(self, RestoreStage::Restoring { replaces, from });
+
+        let (mut unpacker, mut snapshot) = (Unpacker::default(), Vec::new());
+        for piece in self.archive_of(source).await {
+            snapshot.extend(unpacker.unpack(&piece).unwrap());
+        }
+        snapshot.extend(unpacker.finish().unwrap());
+        self.restore_member(&snapshot).await;
+        let restored = self.current_cluster().await;
+        assert_ne!(restored, replaced);
+        self.run_until("the new timeline", || {
+            let history = backups.repository.export().history;
+            history
+                .last()
+                .is_some_and(|last| *last.id == restored.to_string())
+        })
+        .await;
+        set_stage(self, RestoreStage::Complete);
+        self.upload(replaced_data, replaced, None).await;
+
+        for (prefix, count) in PREFIXES {
+            assert_eq!(self.count(prefix).await, count, "{prefix} from {source}");
+        }
+        self.expect_kept(source, 23 * HOUR, "a restore has read it");
+    }
+
+    /// The next scheduler has none of the state, and adopts the cluster and its volumes.
+    pub(super) async fn lose_state(&mut self) {
+        self.settle().await;
+        self.kill_scheduler().await;
+        self.discard_state();
+        let now = self.now();
+        self.publish(|published| {
+            let record = &mut published.record;
+            (record.snapshot, record.restore) = (None, None);
+            record.adopted = Some(now);
+            if let Cluster::Formed(cluster) = &mut record.cluster {
+                cluster.since = now;
+            }
+        });
+        self.change_volumes(|volumes| {
+            for volume in volumes {
+                volume.state = VolumeState::Unread;
+            }
+        });
+        self.restart_scheduler().await;
+    }
+}
