@@ -159,6 +159,7 @@ struct CommandRequest {
 
 impl CommandRequest {
     fn arguments(&self, id: CommandId) -> Result<Given, Refused> {
+        arguments::validate_dry_run(id, &self.query)?;
         arguments::from_url(id, &self.path, &self.query)
     }
 }
