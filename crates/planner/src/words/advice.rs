@@ -10,7 +10,14 @@ use crate::model::overrides::PlanName;
 impl WaitingReason {
     pub(super) fn explanation(&self) -> String {
         let (cause, remedies) = self.cause_and_remedies();
-        explanation(&cause, &remedies)
+        let text = explanation(&cause, &remedies);
+        match self {
+            // Only the scheduler knows the previous options, and it corrects only the conditions.
+            WaitingReason::UpdateFailed { .. } => {
+                format!("{text}, or what `status` advises instead")
+            }
+            _ => text,
+        }
     }
 
     /// A reason without advice of its own has its whole text as the cause.

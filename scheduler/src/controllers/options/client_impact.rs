@@ -119,7 +119,7 @@ fn shrink_obstacle(published: &Published, count: u64) -> String {
         return String::new();
     }
     format!(
-        " The shrink keeps {count} healthy voters, so it ends only after the repair or replacement of {}.",
+        " All voters that stay must be healthy, so the shrink ends only after the repair or replacement of {}.",
         missing.join(", ")
     )
 }

@@ -107,6 +107,9 @@ fn describe(choice: Choice, facts: Facts) -> Vec<String> {
                 format!("If it stays down, {if_down}"),
             ]
         }
+        Choice::Wait(Wait::Agent) if facts.is_host_away && !facts.request.allows_other_agent() => vec![
+            "The member's host is unreachable, so a replacement in place waits until it returns".to_owned(),
+        ],
         Choice::Wait(Wait::Agent) if facts.is_host_away => vec![
             "The member's host is unreachable, so the replacement waits for an agent".to_owned(),
         ],

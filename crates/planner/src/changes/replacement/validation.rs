@@ -16,8 +16,8 @@ use crate::words::{WaitingReason, WouldLoseQuorum};
 pub enum ReplaceRefusal {
     /// No other member has the data.
     #[error(
-        "the pod has the only voter, and its data would be lost. Add an agent, so that \
-         the new member can join first, or raise node.count"
+        "the pod has the only voter, and its data would be lost. The new member has to \
+         join first, on another agent that node.placement_constraint allows. Add an agent, or raise node.count"
     )]
     OnlyVoter,
     /// The remaining members would have no quorum.
@@ -99,11 +99,16 @@ pub(crate) fn validate(
     let facts = facts::of_new_request(model, pod, how, cause);
     match strategy::choose(facts) {
         Choice::Refuse(Refusal::SoleVoter) => return Err(ReplaceRefusal::OnlyVoter),
-        Choice::Refuse(Refusal::NoOtherAgent | Refusal::NoCapacity) => {
+        // Its advice, to leave out the flag, would be refused on an excluded host.
+        Choice::Refuse(Refusal::NoOtherAgent | Refusal::NoCapacity)
+            if !facts.request.is_host_excluded =>
+        {
             return Err(ReplaceRefusal::NowhereElse);
         }
         // The released enum cannot gain a variant, and only this one carries a text.
-        Choice::Refuse(Refusal::ExcludedHost) => {
+        Choice::Refuse(
+            Refusal::ExcludedHost | Refusal::NoOtherAgent | Refusal::NoCapacity,
+        ) => {
             let why = preview::excluded_host(model, record, pod);
             let way_out = if can_move_only_by_force(model, pod) {
                 "Another agent is allowed only once the old member has left, so use --force to move it"

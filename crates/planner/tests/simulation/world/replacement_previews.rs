@@ -152,6 +152,9 @@ impl Outcome {
                 self.has_moved() == is_offered
             }
             "The member's host is unreachable, so the replacement waits for an agent" => {
+                self.has_stayed() && self.is_pending && !is_offered
+            }
+            "The member's host is unreachable, so a replacement in place waits until it returns" => {
                 self.has_stayed() && self.is_pending
             }
             "For a moment, both members vote" => {
