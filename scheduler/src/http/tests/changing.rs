@@ -220,7 +220,8 @@ async fn a_change_and_what_is_told_of_it() {
     // The leader is the last.
     assert_eq!(told["restarts_members"], json!(true));
     let order = told["order"].as_array().unwrap();
-    assert_eq!(order.len(), 3);
+    // The sample's members run another etcd, so the added ones join with that, and restart afterwards.
+    assert_eq!(order[3..], [json!("etcd-3"), json!("etcd-4")]);
     let leader = samples::published(&service.model.lock().unwrap())
         .leader
         .unwrap();

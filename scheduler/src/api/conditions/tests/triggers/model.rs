@@ -160,6 +160,12 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             target.placement = "hostname:LIKE:elsewhere".parse().unwrap();
         });
     }),
+    (Code::ReplacementOnHold, |scenario| {
+        scenario.model.target.replace_after_ms = Some(60_000);
+        PODS.into_iter().for_each(|pod| scenario.end_task(pod, TaskEnd::Gone, None));
+        scenario.plan();
+        scenario.advance(20);
+    }),
     (Code::ZoneLost, |scenario| {
         scenario.list_agents(|agents| {
             agents.remove(1);
