@@ -10,7 +10,6 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::client::Client;
-use crate::state::task::spawn_detached;
 
 /// Counts readers by pod. Clones count together.
 #[derive(Clone, Debug, Default)]
@@ -80,7 +79,7 @@ mod tests {
         drop(first);
         assert!(!readers.have_ended(pod, Duration::from_millis(1)).await);
         assert!(readers.have_ended(PodIndex(2), Duration::ZERO).await);
-        let ended = spawn_detached({
+        let ended = tokio::spawn({
             let readers = readers.clone();
             async move { readers.have_ended(pod, within).await }
         });
