@@ -160,9 +160,19 @@ pub(super) fn last_resort(model: &Assessment<'_>, pod: PodIndex) -> Option<Remed
             let since = launch.issued.max(model.started.unwrap_or_default());
             model.clock.since(since) >= ADVISED_AFTER
         });
+    let is_slow_defragmentation = status
+        == MemberStatus::OutOfService {
+            operation: Operation::Defragmentation,
+        }
+        && model.clock.since(model.finding(pod).since) >= ADVISED_AFTER;
     let text = if is_slow_start {
         format!(
             "Read {} to see how far {pod} has started",
+            Action::logs(pod)
+        )
+    } else if is_slow_defragmentation {
+        format!(
+            "Read {} to see whether etcd still defragments {pod}",
             Action::logs(pod)
         )
     } else if status.has_failed_for(ADVISED_AFTER, model.clock) {

@@ -213,11 +213,17 @@ pub(crate) fn full_databases(
         if !seat.votes() || seat.is_to_be_replaced() || seat.wish.paused.is_some() {
             return Some(Condition::of_service(Code::NoSpace, cause));
         }
-        let replace = Action::replace(pod);
-        let remedy = Remedy::command(
-            format!("Writes depend on {pod}: bring it back, or run"),
-            replace,
-        );
+        let remedy = if model.finding(pod).is_only_cut_off() {
+            let check = format!(
+                "Writes depend on {pod}: check the network between it and the scheduler"
+            );
+            Remedy::new(check, [Action::CheckNetwork])
+        } else {
+            Remedy::command(
+                format!("Writes depend on {pod}: bring it back, or run"),
+                Action::replace(pod),
+            )
+        };
         return Some(Condition::of_service(Code::NoSpace, cause).with([remedy]));
     }
     if is_mended {

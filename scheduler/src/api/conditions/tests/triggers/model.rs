@@ -162,7 +162,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::ReplacementOnHold, |scenario| {
         scenario.model.target.replace_after_ms = Some(60_000);
-        PODS.into_iter().for_each(|pod| scenario.end_task(pod, TaskEnd::Gone, None));
+        PODS.into_iter()
+            .for_each(|pod| scenario.end_task(pod, TaskEnd::Gone, None));
         scenario.plan();
         scenario.advance(20);
     }),
