@@ -107,9 +107,7 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         || member_list::is_changing(draft.model);
     let outdated = outdated(draft, index).map(|(it, url)| (it.peer_url.clone(), url));
     let known = known_to_others(draft, index);
-    let is_stale = outdated.is_some()
-        && known.is_some()
-        && !member_list::last_change_has_shown(draft.model);
+    let is_stale = known.is_some() && !member_list::last_change_has_shown(draft.model);
     match outdated {
         // The change may be of this very URL.
         _ if !is_known || has_quorum && changes || !has_quorum && is_stale => {
@@ -124,6 +122,20 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         Some((old_url, _)) => {
             let url = known.unwrap_or(old_url);
             if let Some(recipe) = &mut draft.seat_mut(index).wish.recipe {
+                recipe.tls = recipe.tls.at_peer_url(&url);
+            }
+            false
+        }
+        // The target has been switched back before the state has recorded the change.
+        None if !has_quorum && let Some(url) = known => {
+            let was_changed = draft.model.observed.membership_asked.is_some();
+            if let Some(recipe) = draft
+                .seat_mut(index)
+                .wish
+                .recipe
+                .as_mut()
+                .filter(|_| was_changed)
+            {
                 recipe.tls = recipe.tls.at_peer_url(&url);
             }
             false

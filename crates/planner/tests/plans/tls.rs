@@ -412,3 +412,22 @@ fn without_rollbacks_no_member_skips_a_stage() {
         assert_eq!(next(&model), Some((PodIndex(0), expected)));
     }
 }
+
+/// The same, and TLS has been switched off again meanwhile.
+#[test]
+fn a_member_starts_as_the_others_call_it_although_the_target_has_turned_back() {
+    let zero = PodIndex(0);
+    let mut model = members([Prepared, Peers, Peers], Off);
+    model.observed.membership_asked = Some(Timestamp(NOW.0 - 1));
+    fail(&mut model, 0);
+    fail(&mut model, 2);
+    for probe in model.observed.probes_mut() {
+        let left = probe.answer.as_mut().unwrap();
+        left.linearizable = false;
+        left.members[0].peer_urls = vec!["https://10.0.0.0:2380".to_owned()];
+    }
+    model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
+    let pod = &decide(&model).record.seats[zero];
+    assert_eq!(pod.launch.as_ref().unwrap().end, None);
+    assert_eq!(pod.wish.recipe.as_ref().unwrap().tls, Peers);
+}
