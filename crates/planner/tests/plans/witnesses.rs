@@ -9,7 +9,7 @@ use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
-use etcd_planner::record::HowToReplace;
+use etcd_planner::record::{HowToReplace, MaintenanceRequest, Stage};
 
 use super::ticking::{
     ONE, Service, Sources, answer_of, crashed, no_leader, only, refused,
@@ -370,4 +370,44 @@ fn status_says_why_the_timer_stands_still() {
             _ => panic!("{expected:?} is not in {:#?}", service.conditions),
         }
     }
+}
+
+fn request_maintenance(service: &mut Service, keep_revisions: Option<u64>) {
+    let by = "alice".to_owned();
+    service.apply(Event::MaintenanceAsked(MaintenanceRequest {
+        pod: None,
+        keep_revisions,
+        by,
+    }));
+}
+
+#[test]
+fn a_full_database_gives_up_no_member_that_serves() {
+    let mut service = Service::healthy(3);
+    request_maintenance(&mut service, Some(0));
+    service.pass(40, |pod, sources| {
+        if pod == ONE {
+            return serves_only_executor(sources);
+        }
+        answer_of(sources).errors =
+            vec![format!("memberID:{} alarm:NOSPACE ", member_id(0).0)];
+    });
+    service.assert_next_step(Code::NoSpace, "check the network");
+    assert!(!advises_stop(&service), "{:#?}", service.conditions);
+}
+
+#[test]
+fn a_long_defragmentation_of_the_only_voter_has_a_next_step() {
+    let mut service = Service::healthy(1);
+    request_maintenance(&mut service, None);
+    let round = service.model.record.maintenance.round.as_mut().unwrap();
+    round.steps.get_mut(&LEADER).unwrap().stage = Stage::Begun {
+        at: service.now,
+        size_before: 1 << 30,
+    };
+    service.pass(40, |_, sources| {
+        refused(sources);
+        sources.serves_executor = Some(false);
+    });
+    service.assert_next_step(Code::MemberChanging, "still defragments");
 }
