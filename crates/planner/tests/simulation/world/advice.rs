@@ -46,7 +46,9 @@ impl World {
     /// Applies the first remedy that helps. Returns whether there was one.
     pub(super) fn follow(&mut self, condition: &Condition) -> bool {
         for remedy in advised(condition) {
-            if self.is_true(remedy)
+            let is_futile = matches!(remedy.actions.last(), Some(Action::SaveVolume { pod }) if self.has_unreadable_volume(pod.0));
+            if !is_futile
+                && self.is_true(remedy)
                 && self.permanent.is_worth_trying(remedy)
                 && self.apply_remedy(remedy, condition)
             {

@@ -35,6 +35,8 @@ pub(super) struct Saves {
     stored: Vec<SaveResult>,
     /// What a CLI of 1.6.0 waits for: the volumes of each pod that its request has named.
     awaited: BTreeMap<PodIndex, BTreeSet<ReservationId>>,
+    /// The volumes whose data is too damaged for any backup.
+    unreadable: BTreeSet<ReservationId>,
     /// The kinds of results that the checks have seen.
     seen: BTreeSet<&'static str>,
 }
@@ -80,6 +82,9 @@ impl World {
         verified_at: u64,
     ) {
         let volume = self.tasks[task].placement.reservation_id.clone();
+        if writes.is_none() && !self.faulty() {
+            self.saves.unreadable.insert(volume.clone());
+        }
         let backup = writes.map(|writes| Backup {
             volume,
             member,
@@ -88,6 +93,14 @@ impl World {
         self.saves
             .uploads
             .push((verified_at, secret.to_owned(), backup));
+    }
+
+    /// Whether a save of the pod's volumes has failed without a fault that could end. The operator then gives them up.
+    pub(super) fn has_unreadable_volume(&self, pod: PodIndex) -> bool {
+        let mut volumes = retained::volumes(&self.model).into_iter();
+        volumes.any(|volume| {
+            volume.pod == pod && self.saves.unreadable.contains(&volume.reservation_id)
+        })
     }
 
     /// A scheduler starts, and has only what the state store has.
