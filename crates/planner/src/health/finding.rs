@@ -53,6 +53,9 @@ pub(super) fn derive(table: &WitnessTable) -> Finding {
         reason: reason(table),
         standing: Standing::Unconfirmed(Doubt::NoWitness),
         probe: probe_result(table),
+        fails_executor: table
+            .executor()
+            .is_some_and(|answer| answer != ExecutorAnswer::Served),
         since: table.since,
     };
     finding.standing = standing(table, finding);

@@ -249,7 +249,7 @@ pub(crate) fn restart_remedy(
             .is_some_and(|(launch, since)| launch.issued >= since)
     };
     let pod = silent
-        .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_up())
+        .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_only_cut_off())
         .min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
     Some(restart_if_hanging(pod))
 }

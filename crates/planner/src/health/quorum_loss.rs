@@ -8,7 +8,6 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
 use etcd_launch::PodIndex;
 
-use crate::health::witness_table::{ExecutorAnswer, WitnessTable};
 use crate::health::{answers, certificates, links, member_status, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -275,11 +274,9 @@ fn seen_failing(model: &Assessment<'_>, voters: &[PodIndex]) -> Option<String> {
             _ => None,
         });
     let witnessed = || {
-        let pod = voters.iter().find(|pod| {
-            WitnessTable::of(model, **pod)
-                .executor()
-                .is_some_and(|answer| answer != ExecutorAnswer::Served)
-        })?;
+        let pod = voters
+            .iter()
+            .find(|pod| model.finding(**pod).fails_executor)?;
         Some(format!("{pod} does not serve its own executor"))
     };
     answering

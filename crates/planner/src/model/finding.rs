@@ -9,6 +9,8 @@ pub(crate) struct Finding {
     pub(crate) reason: Reason,
     pub(crate) standing: Standing,
     pub(crate) probe: ProbeResult,
+    /// Whether its own executor's last read has failed.
+    pub(crate) fails_executor: bool,
     /// Since when the scheduler has not seen it as a healthy voter.
     pub(crate) since: Timestamp,
 }
@@ -90,6 +92,7 @@ impl Finding {
         reason: Reason::Stopped(StopReason::NoSlot),
         standing: Standing::Down(Witness::Mesos),
         probe: ProbeResult::NotProbed,
+        fails_executor: false,
         since: Timestamp(0),
     };
 
@@ -131,7 +134,10 @@ impl Finding {
             self.standing,
             Standing::Up(_) | Standing::Unconfirmed(Doubt::PeersConnected)
         );
-        is_reached_by_others && !has_own_fault
+        is_reached_by_others
+            && !has_own_fault
+            && !self.fails_executor
+            && !self.is_ruled_out()
     }
 
     /// `None` unless a witness confirms that it is down.

@@ -411,3 +411,17 @@ fn a_long_defragmentation_of_the_only_voter_has_a_next_step() {
     });
     service.assert_next_step(Code::MemberChanging, "still defragments");
 }
+
+/// Raft goes on, so the others follow it.
+#[test]
+fn a_leader_that_hangs_keeps_its_remedies() {
+    let mut service = Service::healthy(3);
+    service.pass(
+        90,
+        only(LEADER, |sources| {
+            refused(sources);
+            sources.serves_executor = Some(false);
+        }),
+    );
+    assert!(advises_stop(&service), "{:#?}", service.conditions);
+}
