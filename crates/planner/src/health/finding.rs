@@ -146,6 +146,7 @@ fn standing(table: &WitnessTable, finding: Finding) -> Standing {
         (_, Some(PeersAnswer::Connected), _) => {
             Standing::Unconfirmed(Doubt::PeersConnected)
         }
+        (_, Some(PeersAnswer::LinksOpen), _) => Standing::Unconfirmed(Doubt::NoWitness),
         (_, _, Some(MesosAnswer::Unreachable { is_credible: true })) => {
             Standing::Down(Witness::Mesos)
         }

@@ -67,6 +67,8 @@ pub(super) enum PeersAnswer {
     /// A follower serves a linearizable read only after its leader has confirmed it.
     FollowIt,
     Connected,
+    /// Their links are open, but the leader's executor may be too old to report a peer that is frozen.
+    LinksOpen,
     MissIt,
 }
 
@@ -137,7 +139,9 @@ impl WitnessTable {
         let statement = self.peers?;
         let source = match statement.answer {
             PeersAnswer::FollowIt => Source::Probe,
-            PeersAnswer::Connected | PeersAnswer::MissIt => Source::HealthReport,
+            PeersAnswer::Connected | PeersAnswer::LinksOpen | PeersAnswer::MissIt => {
+                Source::HealthReport
+            }
         };
         current(statement, source)
     }
@@ -269,10 +273,20 @@ fn peers(model: &Model, pod: PodIndex) -> Option<Statement<PeersAnswer>> {
             is_frozen |= links::is_silent(model, peer, member_id);
         }
     }
-    let answer = if is_connected && !is_frozen {
+    let has_current_executor = |peer: PodIndex| {
+        let recipe = model.record.seats[peer].launched_recipe();
+        recipe.is_some_and(|recipe| {
+            recipe.program.executor == model.target.program.executor
+        })
+    };
+    let answer = if !is_connected || is_frozen {
+        PeersAnswer::MissIt
+    } else if serving().any(|(peer, _)| {
+        quorum::leads(model, &model.record, peer) && has_current_executor(peer)
+    }) {
         PeersAnswer::Connected
     } else {
-        PeersAnswer::MissIt
+        PeersAnswer::LinksOpen
     };
     Some(said_at(model, oldest?, answer))
 }

@@ -9,6 +9,7 @@ use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
+use etcd_planner::programs::ExecutorProgram;
 use etcd_planner::record::{HowToReplace, MaintenanceRequest, Stage};
 
 use super::ticking::{
@@ -424,4 +425,17 @@ fn a_leader_that_hangs_keeps_its_remedies() {
         }),
     );
     assert!(advises_stop(&service), "{:#?}", service.conditions);
+}
+
+#[test]
+fn a_host_can_be_given_up_while_the_leader_cannot_report_a_frozen_peer() {
+    let mut service = with_policy();
+    service.model.target.program.executor = Some(ExecutorProgram {
+        sha256: "e".repeat(64).parse().unwrap(),
+        uri: None,
+    });
+    set_task_state(&mut service, ONE, TaskState::Unreachable);
+    service.pass(90, lose_return_route);
+    assert!(advises_stop(&service), "{:#?}", service.conditions);
+    assert!(!service.seat(ONE).is_to_be_replaced());
 }

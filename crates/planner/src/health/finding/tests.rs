@@ -40,7 +40,12 @@ fn all_tables() -> Vec<WitnessTable> {
     ]);
     let executors =
         statements(&[Executor::Served, Executor::Failed, Executor::FailedAndIdle]);
-    let peers = statements(&[Peers::FollowIt, Peers::Connected, Peers::MissIt]);
+    let peers = statements(&[
+        Peers::FollowIt,
+        Peers::Connected,
+        Peers::LinksOpen,
+        Peers::MissIt,
+    ]);
     let masters = statements(&[
         Mesos::Stopped(StopReason::NotRunning),
         Mesos::Stopped(StopReason::HostGone),
