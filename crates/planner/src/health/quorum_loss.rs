@@ -388,7 +388,9 @@ pub(crate) fn repairs(
         };
         remedies.push(repair(model, pod, &placement.hostname, task));
     }
-    salvage(&forgotten).into_iter().chain(remedies).collect()
+    // A cluster with a quorum has every write, and a restore would lose the newest ones.
+    let salvage = salvage(&forgotten).filter(|_| !model.has_quorum());
+    salvage.into_iter().chain(remedies).collect()
 }
 
 /// The placement of a member that may have voted, unless its host is given up.

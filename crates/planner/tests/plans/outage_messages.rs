@@ -111,3 +111,38 @@ fn hosts_that_return_with_empty_disks_get_one_explanation() {
         );
     }
 }
+
+#[test]
+fn one_empty_disk_is_no_reason_for_a_restore() {
+    let mut service = Service::healthy(3);
+    let (pod, since) = (PodIndex(1), service.now);
+    let only_this = |other, sources: &mut Sources| {
+        if other == pod {
+            is_off(other, sources);
+        }
+    };
+    fail(&mut service.model, 1);
+    service.pass(35, only_this);
+    let reservation = service
+        .seat(pod)
+        .placement
+        .as_ref()
+        .unwrap()
+        .reservation_id
+        .clone();
+    let volume = VolumeSeen {
+        present: false,
+        since,
+        offers: 5,
+        newest: service.now,
+    };
+    service
+        .model
+        .observed
+        .volumes_seen
+        .insert(reservation, volume);
+    service.pass(1, only_this);
+    assert!(service.faults().contains(&Code::DataMissing));
+    let said = format!("{:?}", service.conditions);
+    assert!(!said.contains("--force-new-cluster"), "{said}");
+}
