@@ -284,11 +284,15 @@ pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: PodIndex) -> b
 
 fn count_downtime(model: &mut Model, pod: PodIndex, counts: bool) {
     let (now, is_unreachable) = (model.clock, model.is_unreachable(pod));
+    let is_reported = model.task(pod).is_some();
     let is_down = model.record.seats[pod].down_since.is_some();
     let Some(history) = model.history_mut(pod) else {
         return;
     };
-    history.agent_losses.record_agent_loss(is_unreachable, now);
+    // After a new subscription, Mesos has yet to repeat what it knows.
+    if is_reported {
+        history.agent_losses.record_agent_loss(is_unreachable, now);
+    }
     if is_unreachable {
         history.unreachable_at = Some(now);
     }

@@ -35,15 +35,17 @@ impl Interruptions {
 
     /// The number of an agent's recent losses, if the next one is to be expected.
     ///
-    /// An agent whose port is closed registers again at once, and is lost again after the master's ping timeout. So
+    /// An agent whose port is closed soon registers again, and is lost again after the master's ping timeout. So
     /// the series lasts until the agent has been reachable for clearly longer than between its last two losses.
     pub(crate) fn recurring_agent_losses(&self, now: Timestamp) -> Option<usize> {
         let [.., before, last] = self.gaps.as_slice() else {
             return None;
         };
         let cycle = last.start.since(before.end);
-        let is_current =
-            cycle <= MAX_AGENT_CYCLE && now.since(last.end) <= cycle + QUIET_PERIOD;
+        let is_recent = now.since(last.end) <= cycle + QUIET_PERIOD;
+        // A loss that lasts much longer is that of the host.
+        let is_brief = last.end.since(last.start) <= cycle + QUIET_PERIOD;
+        let is_current = cycle <= MAX_AGENT_CYCLE && is_recent && is_brief;
         is_current.then_some(self.gaps.len())
     }
 

@@ -439,3 +439,29 @@ fn a_host_can_be_given_up_while_the_leader_cannot_report_a_frozen_peer() {
     assert!(advises_stop(&service), "{:#?}", service.conditions);
     assert!(!service.seat(ONE).is_to_be_replaced());
 }
+
+#[test]
+fn a_host_that_stays_away_is_not_lost_again_and_again() {
+    let keeps_losing = |service: &Service| {
+        service
+            .conditions
+            .iter()
+            .any(|condition| condition.cause.contains("keeps losing"))
+    };
+    let mut service = Service::healthy(1);
+    set_task_state(&mut service, LEADER, TaskState::Unreachable);
+    service.pass(20, |_, sources| silent(sources));
+    let task = service.model.seen_mut(LEADER).unwrap().task.take();
+    service.pass(2, |_, sources| silent(sources));
+    service.model.see(LEADER, |seen| seen.task = task);
+    service.pass(2, |_, sources| silent(sources));
+    assert!(!keeps_losing(&service));
+
+    set_task_state(&mut service, LEADER, TaskState::Running);
+    service.pass(10, |_, _| {});
+    set_task_state(&mut service, LEADER, TaskState::Unreachable);
+    service.pass(10, |_, sources| silent(sources));
+    assert!(keeps_losing(&service));
+    service.pass(60, |_, sources| silent(sources));
+    assert!(!keeps_losing(&service));
+}
