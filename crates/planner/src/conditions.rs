@@ -69,7 +69,7 @@ pub fn all(
         }) if model.inventory.has_restored_cas => {
             Some(adoption::silent_with_restored_cas(framework))
         }
-        reason => unexplained(reason.and_then(of_service), trouble.as_ref()),
+        reason => reason.and_then(of_service),
     });
     if let Some(later) = other_clusters::of_later_cluster(model) {
         // All else follows from a state that may be out of date, and its remedies could destroy the current data.
@@ -182,19 +182,12 @@ fn earlier_members(model: &Model) -> Option<Condition> {
     Some(Condition::of_service(Code::NotManaged, cause))
 }
 
-fn unexplained(
-    outage: Option<Condition>,
-    trouble: Option<&HostTrouble>,
-) -> Option<Condition> {
-    outage
-        .filter(|outage| !trouble.is_some_and(|trouble| trouble.explains_outage(outage)))
-}
-
 /// What keeps the cluster as a whole from taking writes.
 fn of_cluster(model: &Assessment<'_>, trouble: Option<&HostTrouble>) -> Vec<Condition> {
     let outage =
         advice::outage(model).map(|outage| with_resume(model, outage.condition()));
-    let outage = unexplained(outage, trouble);
+    let outage = outage
+        .filter(|outage| !trouble.is_some_and(|trouble| trouble.explains_outage(outage)));
     let mut conditions = Vec::from_iter(outage.map(|outage| match outage.code {
         Code::NoQuorum => candidates::attach(model, outage),
         _ => outage,

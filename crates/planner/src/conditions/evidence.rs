@@ -43,8 +43,11 @@ pub(super) fn conditions(
         .iter()
         .filter_map(|pod| client_check(*pod))
         .collect();
-    let faults = conditions.iter().filter(|condition| condition.is_fault());
-    if faults.count() == serving.len() {
+    // Trouble with a minority does not explain why the checks of the others fail too.
+    let fails = |pod: &PodIndex| {
+        self::client_check(model, *pod).is_some_and(|check| check.is_fault())
+    };
+    if serving.iter().all(fails) && !trouble.is_some_and(HostTrouble::affects_majority) {
         conditions.truncate(1);
         for outage in &mut conditions {
             outage.cause =

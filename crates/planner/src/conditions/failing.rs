@@ -87,7 +87,9 @@ fn logged_error(
 /// The next etcd would wait for the same lock, so no restart is advised.
 fn release_database_lock(model: &Model, pod: PodIndex) -> Option<Remedy> {
     let host = model.record.seats[pod].hostname()?;
-    diagnostics(model, pod)?.awaits_database_lock.then(|| {
+    // etcd logs the same line if the disk hangs.
+    let diagnostics = diagnostics(model, pod).filter(|found| found.process.is_none())?;
+    diagnostics.awaits_database_lock.then(|| {
         Remedy::manual(format!(
             "End the program on agent {host} that locks the file member/snap/db of {pod}; `lslocks` names it. \
              If there is none, etcd is still opening a large database"
@@ -210,9 +212,6 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
     if seat.is_told_to_stop() {
         return Vec::from_iter(on_host(model, pod));
     }
-    if let Some(remedy) = release_database_lock(model, pod) {
-        return vec![remedy];
-    }
     let updating = seat.wish.updating.as_ref();
     if let Some(updating) =
         updating.filter(|updating| launch.generation > updating.generation)
@@ -228,6 +227,9 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
             ),
             Remedy::command("If that is the cause, roll back with", Action::CancelUpdate),
         ];
+    }
+    if let Some(remedy) = release_database_lock(model, pod) {
+        return vec![remedy];
     }
     if waits_for_majority(model, pod) {
         return Vec::new();

@@ -59,6 +59,10 @@ impl HostTrouble {
         self.affected.contains(&pod)
     }
 
+    pub(super) fn affects_majority(&self) -> bool {
+        self.affects_majority
+    }
+
     /// Whether it explains why the scheduler gets no answer from the member, which no other witness misses.
     pub(super) fn explains_silence(&self, model: &Assessment<'_>, pod: PodIndex) -> bool {
         self.affects(pod)

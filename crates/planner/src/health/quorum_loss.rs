@@ -161,7 +161,10 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
             }
             // The advice must not vanish at each attempt.
             Reason::Silent
-                if status.symptom().is_some() || model.is_retrying_launch(pod) =>
+                if status
+                    .symptom()
+                    .is_some_and(|symptom| symptom != Symptom::WrongIdentity)
+                    || model.is_retrying_launch(pod) =>
             {
                 down.push((pod, "starts again after a failure".to_owned()))
             }
