@@ -171,6 +171,11 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
     for (offers, seconds) in [(0, 0), (1, 0), (2, 1), (2, 10)] {
         let mut run = Run::new(|_| {});
         run.ends(1);
+        run.ends(2);
+        run.model
+            .observed
+            .probes_mut()
+            .for_each(|probe| probe.answer = Err("timeout".into()));
         let id = ReservationId("r-1".into());
         let seen = run.model.observed.volumes_seen.get_mut(&id).unwrap();
         seen.offers = offers;
