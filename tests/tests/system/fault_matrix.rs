@@ -1,6 +1,7 @@
 //! The verdict against an observer that writes to each etcd directly.
 //!
-//! `ETCD_MATRIX_SEED` picks the moment of each fault. Three seeds in a row cover all moments.
+//! `ETCD_MATRIX_SEED` picks the moment of each fault, and whether `service.replace_after` is on. Three seeds in a row
+//! cover all moments, and six cover each of them with and without that policy.
 
 /// A test for each fault, which calls the `run` of its module.
 macro_rules! matrix {
@@ -16,6 +17,7 @@ mod faults;
 pub(crate) mod hosts;
 mod intermittent;
 mod permanent;
+mod policy;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,12 +28,10 @@ use etcd_tests::scheduler::PATIENCE;
 
 use self::faults::Fault;
 use self::hosts::Site;
+use self::policy::{DECIDED_WITHIN, MemberWatch};
 
 const REPORTED_WITHIN: Duration = Duration::from_secs(20);
 const ADVISED_WITHIN: Duration = Duration::from_secs(45);
-
-/// From when the members take writes again. Before that, TCP and the executor back off.
-const GONE_WITHIN: Duration = Duration::from_secs(30);
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -93,7 +93,11 @@ impl Sample {
 }
 
 async fn sample(site: &Site, previous: Option<Sample>) -> Sample {
-    let status = site.service.status().await.unwrap();
+    let status = match site.service.status().await {
+        Ok(status) => status,
+        // While a slow command blocks this thread, the scheduler may close our idle connection unnoticed.
+        Err(_) => site.service.status().await.unwrap(),
+    };
     let (after, ()) = tokio::join!(
         site.agents_that_write(),
         tokio::time::sleep(SAMPLE_INTERVAL)
@@ -109,9 +113,56 @@ async fn run(fault: Fault) {
     let seed: usize =
         std::env::var("ETCD_MATRIX_SEED").map_or(1, |seed| seed.parse().unwrap());
     let moments = fault.moments();
-    let moment = moments[(seed + fault as usize) % moments.len()];
-    println!("{fault:?}, {moment:?}, seed {seed}");
-    let mut site = Site::deploy(fault).await;
+    let variant = seed + fault as usize;
+    let moment = moments[variant % moments.len()];
+    let has_policy =
+        fault.always_has_policy() || (variant / moments.len()).is_multiple_of(2);
+    println!("{fault:?}, {moment:?}, replace_after: {has_policy}, seed {seed}");
+    let mut site = Site::deploy_with_policy(fault, has_policy).await;
+    reach(&mut site, moment).await;
+
+    let mut watch = MemberWatch::start(&site, fault, moment).await;
+    let victims = fault.inject(&mut site).await;
+    let injected = Instant::now();
+    let mut last = sample(&site, None).await;
+    loop {
+        fault.sustain(&mut site);
+        let elapsed = injected.elapsed();
+        last = sample(&site, Some(last)).await;
+        watch.observe(&site, &last);
+        if elapsed >= REPORTED_WITHIN {
+            last.check(&victims);
+        }
+        if elapsed >= ADVISED_WITHIN {
+            break;
+        }
+    }
+    assert_advised(&site, fault, &last);
+
+    if has_policy {
+        while !watch.has_seen_replacement() && injected.elapsed() < DECIDED_WITHIN {
+            fault.sustain(&mut site);
+            last = sample(&site, Some(last)).await;
+            watch.observe(&site, &last);
+            assert!(
+                !fault.only_cuts_off() || last.status.verdict > Some(Verdict::Changing),
+                "the fault is no longer reported: {}",
+                last.describe()
+            );
+        }
+        println!("{}", site.shell.run("dcos-etcd status; dcos-etcd events"));
+        watch.assert_decided(&site, &last);
+    }
+
+    if watch.has_seen_replacement() {
+        fault.repair_host(&mut site);
+    } else {
+        fault.repair(&mut site).await;
+    }
+    wait_until_gone(&site, fault, last).await;
+}
+
+async fn reach(site: &mut Site, moment: Moment) {
     match moment {
         Moment::AtRest => {}
         Moment::AfterRollingRestart => {
@@ -128,21 +179,9 @@ async fn run(fault: Fault) {
                 .unwrap();
         }
     }
+}
 
-    let victims = fault.inject(&mut site).await;
-    let injected = Instant::now();
-    let mut last = sample(&site, None).await;
-    loop {
-        fault.sustain(&mut site);
-        let elapsed = injected.elapsed();
-        last = sample(&site, Some(last)).await;
-        if elapsed >= REPORTED_WITHIN {
-            last.check(&victims);
-        }
-        if elapsed >= ADVISED_WITHIN {
-            break;
-        }
-    }
+fn assert_advised(site: &Site, fault: Fault, last: &Sample) {
     println!("{}", site.shell.run("dcos-etcd status"));
     if fault.is_repaired_unasked() {
         let events = site.shell.run("dcos-etcd events");
@@ -166,10 +205,12 @@ async fn run(fault: Fault) {
         let refusal = site.shell.run("! dcos-etcd pod restart etcd-1 2>&1");
         assert!(refusal.contains("could not start again"), "{refusal}");
     }
-    fault.repair(&mut site).await;
+}
+
+async fn wait_until_gone(site: &Site, fault: Fault, mut last: Sample) {
     let (repaired, mut serving) = (Instant::now(), None);
     loop {
-        last = sample(&site, Some(last)).await;
+        last = sample(site, Some(last)).await;
         let are_all_back = last.after.len() >= 3;
         if are_all_back
             && last.faults().iter().all(|fault| {
@@ -179,7 +220,7 @@ async fn run(fault: Fault) {
             break;
         }
         serving = are_all_back.then(|| serving.unwrap_or_else(Instant::now));
-        let is_late = serving.is_some_and(|since| since.elapsed() > GONE_WITHIN);
+        let is_late = serving.is_some_and(|since| since.elapsed() > fault.gone_within());
         assert!(
             !is_late && repaired.elapsed() < PATIENCE,
             "not gone: {}",
@@ -212,4 +253,7 @@ matrix! {
     an_agent_is_suspended: AgentIsSuspended,
     a_renewed_key_does_not_match: KeyDoesNotMatch,
     a_renewed_certificate_names_another_host: CertificateOfAnotherHost,
+    a_host_is_frozen: HostIsFrozen,
+    an_agent_port_is_closed: AgentPortIsClosed,
+    a_connection_is_led_to_another_member: ConnectionIsMisled,
 }

@@ -46,6 +46,9 @@ pub(super) enum Fault {
     AgentIsSuspended,
     KeyDoesNotMatch,
     CertificateOfAnotherHost,
+    HostIsFrozen,
+    AgentPortIsClosed,
+    ConnectionIsMisled,
 }
 
 impl Fault {
@@ -91,9 +94,64 @@ impl Fault {
             Fault::PeerUrlIsChanged => "etcdctl member update",
             Fault::RootPasswordIsChanged => "etcdctl user passwd root",
             Fault::DatabaseIsFull => "no_space",
-            Fault::AgentIsSuspended => "agent_unreachable",
+            Fault::AgentIsSuspended | Fault::HostIsFrozen => "agent_unreachable",
             Fault::KeyDoesNotMatch => "server.key does not match",
             Fault::CertificateOfAnotherHost => "server.crt is not valid for",
+            Fault::AgentPortIsClosed => "Mesos keeps losing agent",
+            Fault::ConnectionIsMisled => "another member",
+        }
+    }
+
+    /// The members work, and only the scheduler or Mesos does not get through.
+    pub(super) fn only_cuts_off(self) -> bool {
+        matches!(
+            self,
+            Fault::SchedulerIsCutOff
+                | Fault::MasterIsSuspended
+                | Fault::AgentIsSuspended
+                | Fault::AgentPortIsClosed
+                | Fault::ConnectionIsMisled
+        )
+    }
+
+    /// The members work, although they refuse the observer's new connections or its writes.
+    pub(super) fn refuses_observer(self) -> bool {
+        matches!(
+            self,
+            Fault::CaExpires
+                | Fault::KeyDoesNotMatch
+                | Fault::CertificateOfAnotherHost
+                | Fault::ClientPortRejects
+                | Fault::DatabaseIsFull
+        )
+    }
+
+    /// The other members keep their quorum, so `service.replace_after` has no reason to wait.
+    pub(super) fn takes_one_member_down(self) -> bool {
+        matches!(
+            self,
+            Fault::PeerPortIsClosed
+                | Fault::DiskHangs
+                | Fault::DatabaseBelongsToRoot
+                | Fault::MemberIsSuspended
+                | Fault::HostIsFrozen
+        )
+    }
+
+    /// The witnesses disagree under these faults, so every seed runs them with `service.replace_after`.
+    pub(super) fn always_has_policy(self) -> bool {
+        matches!(
+            self,
+            Fault::HostIsFrozen | Fault::AgentPortIsClosed | Fault::ConnectionIsMisled
+        )
+    }
+
+    /// From when the members take writes again. Before that, TCP and the executor back off.
+    pub(super) fn gone_within(self) -> Duration {
+        match self {
+            // The agent waits up to 60 s before it registers again, and stays a fault for 45 s more.
+            Fault::AgentPortIsClosed => Duration::from_secs(135),
+            _ => Duration::from_secs(30),
         }
     }
 
@@ -278,6 +336,19 @@ impl Fault {
                     .kill(Signal::STOP)
                     .unwrap();
             }
+            Fault::HostIsFrozen => signal_host(site, victim, Signal::STOP),
+            Fault::AgentPortIsClosed => {
+                let master = *site.service.cluster.master_address().ip();
+                let port = site.service.cluster.agents()[victim]
+                    .config()
+                    .address
+                    .port();
+                site.filter(
+                    victim,
+                    &format!("ip saddr {master} tcp dport {port} reject with tcp reset"),
+                );
+            }
+            Fault::ConnectionIsMisled => site.mislead_scheduler(victim, site.agents[0]),
         }
         vec![victim]
     }
@@ -295,6 +366,16 @@ impl Fault {
                 site.service.signal(etcd, Signal::KILL).unwrap();
             }
         }
+    }
+
+    /// In place of `repair` once the member has been replaced. Its processes and files may be gone.
+    pub(super) fn repair_host(self, site: &mut Site) {
+        let victim = site.agents[1];
+        site.remove_filters();
+        if self == Fault::DiskHangs {
+            assert!(site.disks[victim].set_frozen(false));
+        }
+        signal_host(site, victim, Signal::CONT);
     }
 
     pub(super) async fn repair(self, site: &mut Site) {
@@ -336,6 +417,7 @@ impl Fault {
                     .kill(Signal::CONT)
                     .unwrap();
             }
+            Fault::HostIsFrozen => signal_host(site, victim, Signal::CONT),
             Fault::ClockIsAhead => site.shift_scheduler_clock(0),
             Fault::MemberIsSuspended => site.signal("etcd", victim, Signal::CONT),
             Fault::AllAreSuspended => signal_all_members(site, Signal::CONT),
@@ -435,6 +517,16 @@ fn signal_all_members(site: &Site, signal: Signal) {
     for (etcd, _) in site.service.processes("etcd").unwrap() {
         site.service.signal(etcd, signal).unwrap();
     }
+}
+
+/// Agent, executor and etcd. The host's kernel still acknowledges packets.
+fn signal_host(site: &mut Site, agent: usize, signal: Signal) {
+    // A woken agent or executor may end the processes below it, so those come first.
+    if let Ok(etcd) = site.service.process_on("etcd", agent) {
+        site.service.signal(etcd, signal).unwrap();
+    }
+    signal_executors(site, agent, signal);
+    site.service.cluster.agents()[agent].kill(signal).unwrap();
 }
 
 /// A container's first process may be a copy of the executor that only reaps.

@@ -13,8 +13,10 @@ use etcd_local::cluster::ClusterOptions;
 use etcd_tests::{Service, programs};
 use futures_util::future::join_all;
 use rustix::process::Signal;
+use serde_json::json;
 
 use super::faults::Fault;
+use super::policy::REPLACE_AFTER;
 use crate::shell::Shell;
 
 const AGENTS: u8 = 4;
@@ -29,10 +31,16 @@ pub(super) struct Site {
     pub(super) tls_flags: Option<Vec<String>>,
     /// The agents of `etcd-0`, `etcd-1` and `etcd-2` after the deployment.
     pub(super) agents: Vec<usize>,
+    /// Whether `service.replace_after` is on.
+    pub(super) has_policy: bool,
 }
 
 impl Site {
     pub(super) async fn deploy(fault: Fault) -> Self {
+        Site::deploy_with_policy(fault, false).await
+    }
+
+    pub(super) async fn deploy_with_policy(fault: Fault, has_policy: bool) -> Self {
         let cache = etcd_local::cache_directory().unwrap();
         etcd_local::setup::machine::ensure_firewall(&cache, &|step| eprintln!("{step}"))
             .unwrap();
@@ -46,7 +54,15 @@ impl Site {
             service,
             tls_flags: None,
             agents: Vec::new(),
+            has_policy,
         };
+        if has_policy {
+            site.service.set_option(
+                "service",
+                "replace_after",
+                json!(REPLACE_AFTER.as_secs()),
+            );
+        }
         fault.prepare(&mut site);
         site.service.start_scheduler(None).unwrap();
         let is_healthy =
@@ -117,9 +133,9 @@ impl Site {
         panic!("etcdctl {arguments:?} keeps failing");
     }
 
-    fn nft(&self, agent: usize, script: &str) {
+    fn nft(&self, host: Ipv4Addr, script: &str) {
         let network = self.service.cluster.lease().network().unwrap();
-        let enter = network.enter(self.addresses[agent]);
+        let enter = network.enter(host);
         let status = Command::new(&enter[0])
             .args(&enter[1..])
             .args(["nft", script])
@@ -129,11 +145,24 @@ impl Site {
 
     /// Adds a rule for the packets that reach a host.
     pub(super) fn filter(&self, agent: usize, rule: &str) {
-        self.nft(agent, &format!("table ip faults {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"));
+        self.nft(self.addresses[agent], &format!("table ip faults {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"));
+    }
+
+    fn scheduler_host(&self) -> Ipv4Addr {
+        *self.service.cluster.scheduler_address(0).ip()
+    }
+
+    /// Leads the scheduler's connections to the client port of one agent to that of another.
+    pub(super) fn mislead_scheduler(&self, from: usize, to: usize) {
+        let (from, to) = (self.addresses[from], self.addresses[to]);
+        let rule = format!("ip daddr {from} tcp dport 2379 dnat to {to}");
+        self.nft(self.scheduler_host(), &format!("table ip faults {{ chain output {{ type nat hook output priority -100; {rule}; }}; }}"));
     }
 
     pub(super) fn remove_filters(&self) {
-        (0..self.addresses.len()).for_each(|agent| self.nft(agent, "flush ruleset"));
+        for host in self.addresses.iter().chain([&self.scheduler_host()]) {
+            self.nft(*host, "flush ruleset");
+        }
     }
 
     pub(super) fn signal(&self, program: &str, agent: usize, signal: Signal) {

@@ -1,0 +1,139 @@
+//! What `service.replace_after` and the next step may do to a member, by what the observer sees of it.
+
+use std::time::{Duration, Instant};
+
+use etcd_api::ServiceStatus;
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::Code;
+use etcd_tests::service::pod;
+
+use super::faults::Fault;
+use super::hosts::Site;
+use super::{Moment, Sample};
+
+/// The shortest that the option allows.
+pub(super) const REPLACE_AFTER: Duration = Duration::from_secs(60);
+
+/// The timer starts only when a witness misses the member. Peers take 30 s to miss a frozen one.
+pub(super) const DECIDED_WITHIN: Duration = Duration::from_secs(120);
+
+/// The observer learns of a write up to one sample late, which takes longer on a busy machine.
+const OBSERVER_LAG: Duration = Duration::from_secs(10);
+
+/// A member from before the fault.
+struct Member {
+    name: String,
+    id: Option<String>,
+    agent: usize,
+    last_write: Instant,
+    is_replaced: bool,
+}
+
+/// Follows the members that the test does not replace or remove itself.
+pub(super) struct MemberWatch {
+    fault: Fault,
+    moment: Moment,
+    members: Vec<Member>,
+}
+
+impl MemberWatch {
+    /// Before the fault begins.
+    pub(super) async fn start(site: &Site, fault: Fault, moment: Moment) -> Self {
+        let status = site.service.status().await.unwrap();
+        let untouched: &[usize] = match (fault, moment) {
+            (Fault::LearnerCrashes, _) => &[0],
+            (Fault::SnapshotNeverArrives, _) => &[0, 2],
+            (_, Moment::DuringReplacement) => &[0, 1],
+            _ => &[0, 1, 2],
+        };
+        let member = |index: &usize| {
+            let name = format!("etcd-{index}");
+            Member {
+                id: pod(&status, &name).unwrap().member_id.clone(),
+                name,
+                agent: site.agents[*index],
+                last_write: Instant::now(),
+                is_replaced: false,
+            }
+        };
+        MemberWatch {
+            fault,
+            moment,
+            members: untouched.iter().map(member).collect(),
+        }
+    }
+
+    pub(super) fn has_seen_replacement(&self) -> bool {
+        self.members.iter().any(|member| member.is_replaced)
+    }
+
+    /// No member is replaced while it takes writes, and a cut-off one is not to be stopped.
+    pub(super) fn observe(&mut self, site: &Site, sample: &Sample) {
+        for member in self.members.iter_mut().filter(|member| !member.is_replaced) {
+            let id = pod(&sample.status, &member.name).map(|pod| &pod.member_id);
+            member.is_replaced = id.ok() != Some(&member.id);
+            if member.is_replaced {
+                let silent_for = member.last_write.elapsed();
+                assert!(
+                    site.has_policy
+                        && !self.fault.refuses_observer()
+                        && silent_for + OBSERVER_LAG >= REPLACE_AFTER,
+                    "{} is replaced {silent_for:?} after a write: {}",
+                    member.name,
+                    report(site)
+                );
+            } else if sample.after.contains(&member.agent) {
+                member.last_write = Instant::now();
+                assert!(
+                    !(self.fault.only_cuts_off()
+                        && advises_stop(&sample.status, &member.name)),
+                    "the next step stops {}, which takes writes: {}",
+                    member.name,
+                    sample.describe()
+                );
+            }
+        }
+    }
+
+    /// After [`DECIDED_WITHIN`], each member that is down has been replaced, or `status` says why not.
+    pub(super) fn assert_decided(&self, site: &Site, sample: &Sample) {
+        // The only spare agent is taken then.
+        let may_lack_agent = self.moment == Moment::DuringReplacement;
+        for member in self.members.iter().filter(|member| !member.is_replaced) {
+            let is_down = member.last_write.elapsed() + OBSERVER_LAG >= DECIDED_WITHIN;
+            let now = pod(&sample.status, &member.name).unwrap();
+            if !is_down || self.fault.refuses_observer() && now.healthy {
+                continue;
+            }
+            let is_explained = is_on_hold(&sample.status, &member.name)
+                || may_lack_agent && now.waiting.is_some();
+            assert!(
+                is_explained && (may_lack_agent || !self.fault.takes_one_member_down()),
+                "{} is not replaced: {}",
+                member.name,
+                report(site)
+            );
+        }
+    }
+}
+
+fn report(site: &Site) -> String {
+    site.shell.run("dcos-etcd status; dcos-etcd events")
+}
+
+fn is_on_hold(status: &ServiceStatus, name: &str) -> bool {
+    status.all_conditions().iter().any(|condition| {
+        condition.code == Code::ReplacementOnHold && condition.cause.contains(name)
+    })
+}
+
+fn advises_stop(status: &ServiceStatus, name: &str) -> bool {
+    let conditions = status.all_conditions();
+    let stops = ["restart", "replace"].map(|verb| format!("pod {verb} {name}"));
+    most_urgent(&conditions)
+        .into_iter()
+        .flat_map(|step| &step.remedies)
+        .flat_map(|remedy| &remedy.actions)
+        .filter_map(|action| action.command_line("dcos-etcd"))
+        .any(|command| stops.iter().any(|stop| command.contains(stop)))
+}
