@@ -101,7 +101,7 @@ async fn an_earlier_listing_does_not_undo_an_acceptance() {
     };
     assert!(is_doubted());
 
-    during_listing(repository, stale, repository.accept(&id))
+    during_listing(repository, stale, Box::pin(repository.accept(&id)))
         .await
         .unwrap();
     assert!(!is_doubted());
