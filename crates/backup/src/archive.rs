@@ -55,6 +55,14 @@ impl Packer {
         Ok(self.gzip.take())
     }
 
+    /// Replaces the next piece with what is ready of the archive, without a new buffer.
+    pub(crate) fn pack_in_place(&mut self, piece: &mut Vec<u8>) -> io::Result<()> {
+        self.packed += piece.len() as u64;
+        self.gzip.write(piece)?;
+        self.gzip.take_into(piece);
+        Ok(())
+    }
+
     /// The end of the archive.
     ///
     /// # Errors

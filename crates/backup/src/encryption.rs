@@ -112,6 +112,14 @@ impl Encrypting {
         Ok(self.output.take())
     }
 
+    /// Replaces the data with the ciphertext that is ready, without a new buffer.
+    pub(crate) fn encrypt_in_place(&mut self, data: &mut Vec<u8>) -> io::Result<()> {
+        self.writer.write_all(data)?;
+        data.clear();
+        std::mem::swap(&mut *self.output.lock(), data);
+        Ok(())
+    }
+
     pub(crate) fn finish(self) -> io::Result<Vec<u8>> {
         Ok(self.writer.finish()?.take())
     }

@@ -58,6 +58,12 @@ impl Encoder {
         ready
     }
 
+    /// Exchanges the content of `buffer` for what is ready, and goes on in its memory.
+    pub(crate) fn take_into(&mut self, buffer: &mut Vec<u8>) {
+        buffer.clear();
+        std::mem::swap(&mut self.output, buffer);
+    }
+
     pub(crate) fn finish(&mut self) -> io::Result<Vec<u8>> {
         if !self.block.is_empty() {
             self.end_block()?;

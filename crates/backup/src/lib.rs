@@ -7,6 +7,7 @@
 //! | how is a snapshot unpacked, also one of other tools? | `unpacking.rs` |
 //! | what is known of a backup? | `manifest.rs` |
 //! | where does it lie, and when does it exist? | `store.rs`, `writing.rs` |
+//! | how do compressing, hashing and storing overlap? | `writing.rs`, `writing/stage.rs` |
 //! | how is a store opened, and what is tried again? | `connecting.rs` |
 //! | how is it sent over a slow line? | `sending.rs` |
 //! | which settings does a store take? | `settings.rs` |

@@ -23,6 +23,7 @@ use crate::encryption::{self, Encrypting, Key};
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::settings::Settings;
+use crate::writing::Destination;
 use crate::{Writing, connecting, rclone};
 
 mod forwarding;
@@ -296,10 +297,19 @@ impl Store {
         length: u64,
     ) -> Result<Writing, BackupError> {
         (self.fence)()?;
+        let directory = self.directory.clone().map(|mut directory| {
+            let below_service = folder.parts().skip(self.service.parts().count());
+            directory.extend(below_service.map(|part| part.as_ref().to_owned()));
+            directory
+        });
         Ok(Writing::new(
-            Arc::clone(&self.store),
-            Arc::clone(&self.place),
-            folder,
+            Destination {
+                store: Arc::clone(&self.store),
+                place: Arc::clone(&self.place),
+                folder,
+                fence: Arc::clone(&self.fence),
+            },
+            directory,
             Packer::new(length, begun_at_ms / 1000)?,
             self.keys.last().map(Encrypting::new).transpose()?,
         ))

@@ -1,0 +1,377 @@
+use std::fmt;
+use std::process::Command;
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    UploadPart,
+};
+use sha2::{Digest, Sha256};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+
+use super::*;
+use crate::Store;
+use crate::encryption::tests::KEY;
+use crate::manifest::FORMAT;
+
+const NOW: u64 = 1_797_558_000_000;
+const PIECE_BYTES: usize = 32 << 10;
+
+fn open(directory: &std::path::Path, key: Option<&str>) -> Store {
+    let settings = key.map(|key| ("AGE_SECRET_KEY".to_owned(), key.to_owned()));
+    Store::open(&format!("file://{}", directory.display()), settings, "etcd").unwrap()
+}
+
+fn manifest() -> Manifest {
+    Manifest {
+        format: FORMAT,
+        id: crate::store::id(NOW),
+        cluster_id: "c1".into(),
+        begun_at_ms: NOW,
+        ..Manifest::default()
+    }
+}
+
+/// It does not compress. The period is longer than deflate's window, and is no divisor of a chunk.
+fn random(bytes: usize) -> Vec<u8> {
+    let mut period = vec![0; 100_003];
+    fastrand::Rng::with_seed(1).fill(&mut period);
+    let mut data = period.repeat(bytes / period.len() + 1);
+    data.truncate(bytes);
+    data
+}
+
+async fn write(
+    store: &Store,
+    data: &[u8],
+    piece: usize,
+) -> Result<Manifest, BackupError> {
+    let mut writing = store.begin("c1", NOW, data.len() as u64)?;
+    for piece in data.chunks(piece) {
+        writing.put(piece).await?;
+    }
+    writing.finish(manifest()).await
+}
+
+/// Earlier releases wrote what one `Packer` returns, so they read what equals that.
+#[tokio::test]
+async fn the_archive_is_that_of_a_serial_packer_and_tar_reads_it() {
+    let text = b"{\"phase\":\"Running\"}".repeat(50_000);
+    let mixed = [&text[..], &random(PART_BYTES + 77), &text].concat();
+    for (length, piece, key) in [
+        (0, 1, None),
+        (1, 1, Some(KEY)),
+        (CHUNK_BYTES - 1, 1000, None),
+        (CHUNK_BYTES, PIECE_BYTES, None),
+        (2 * CHUNK_BYTES + 1, usize::MAX, Some(KEY)),
+        (mixed.len(), 33_333, None),
+        (mixed.len(), 1 << 20, Some(KEY)),
+    ] {
+        let (directory, data) = (tempfile::tempdir().unwrap(), &mixed[..length]);
+        let store = open(directory.path(), key);
+        let written = write(&store, data, piece).await.unwrap();
+        let pieces = store.read(&written, 0).await.unwrap();
+        let archive = pieces.try_collect::<Vec<Bytes>>().await.unwrap().concat();
+
+        let mut packer = Packer::new(length as u64, NOW / 1000).unwrap();
+        let serial = [packer.pack(data).unwrap(), packer.finish().unwrap()].concat();
+        assert!(archive == serial, "{length} bytes");
+        assert_eq!(written.archive_sha256, hex::encode(Sha256::digest(&serial)));
+        assert_eq!(written.is_encrypted, key.is_some());
+
+        let file = directory.path().join("archive.tar.gz");
+        std::fs::write(&file, archive).unwrap();
+        let tar = Command::new("tar").arg("-xzOf").arg(file).output().unwrap();
+        assert!(tar.status.success() && tar.stdout == data, "{length} bytes");
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// The store carries the request out, and its answer is an error.
+    Fails,
+    /// The request is carried out only after its caller was dropped.
+    IsLate,
+    /// It and all later ones hang.
+    Hangs,
+}
+
+/// Injects a fault into one of the requests that a backup makes.
+#[derive(Debug)]
+struct Injector {
+    fault: Fault,
+    /// How many requests succeed before it.
+    countdown: AtomicIsize,
+    has_struck: watch::Sender<bool>,
+    is_dropped: Notify,
+}
+
+impl Injector {
+    async fn run<T>(
+        self: Arc<Self>,
+        request: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let countdown = self.countdown.fetch_sub(1, Ordering::SeqCst);
+        if countdown > 0 || countdown < 0 && self.fault != Fault::Hangs {
+            return request.await;
+        }
+        self.has_struck.send_replace(true);
+        match self.fault {
+            Fault::Fails => request.await.and(Err(object_store::Error::Generic {
+                store: "test",
+                source: "injected".into(),
+            })),
+            Fault::IsLate => {
+                self.is_dropped.notified().await;
+                request.await
+            }
+            Fault::Hangs => std::future::pending().await,
+        }
+    }
+}
+
+/// A store or an upload with a fault.
+#[derive(Debug)]
+struct Faulty<T>(T, Arc<Injector>);
+
+fn inject(store: &Store, fault: Fault, after: isize) -> (Store, Arc<Injector>) {
+    let injector = Arc::new(Injector {
+        fault,
+        countdown: after.into(),
+        has_struck: watch::Sender::default(),
+        is_dropped: Notify::new(),
+    });
+    let layer = |inner| Arc::new(Faulty(inner, Arc::clone(&injector))) as _;
+    (store.clone().with_layer(layer), injector)
+}
+
+impl fmt::Display for Faulty<Arc<dyn ObjectStore>> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+#[async_trait]
+impl MultipartUpload for Faulty<Box<dyn MultipartUpload>> {
+    fn put_part(&mut self, data: PutPayload) -> UploadPart {
+        Arc::clone(&self.1).run(self.0.put_part(data)).boxed()
+    }
+
+    async fn complete(&mut self) -> Result<PutResult> {
+        Arc::clone(&self.1).run(self.0.complete()).await
+    }
+
+    async fn abort(&mut self) -> Result<()> {
+        self.0.abort().await
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Faulty<Arc<dyn ObjectStore>> {
+    async fn put_opts(
+        &self,
+        path: &Path,
+        data: PutPayload,
+        options: PutOptions,
+    ) -> Result<PutResult> {
+        Arc::clone(&self.1)
+            .run(self.0.put_opts(path, data, options))
+            .await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        path: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        let upload = Arc::clone(&self.1).run(self.0.put_multipart_opts(path, options));
+        Ok(Box::new(Faulty(upload.await?, Arc::clone(&self.1))))
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let files = self.0.list(prefix);
+        let request = Arc::clone(&self.1).run(async { Ok(files) });
+        request.into_stream().try_flatten().boxed()
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.0.get_opts(path, options).await
+    }
+
+    fn delete_stream(
+        &self,
+        paths: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
+        self.0.delete_stream(paths)
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.0.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(
+        &self,
+        from: &Path,
+        to: &Path,
+        options: CopyOptions,
+    ) -> Result<()> {
+        self.0.copy_opts(from, to, options).await
+    }
+}
+
+async fn wait_until_no_task_is_left() {
+    let began = Instant::now();
+    while Handle::current().metrics().num_alive_tasks() > 0 {
+        assert!(began.elapsed() < Duration::from_secs(30), "a task is left");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// With one thread in the blocking pool, a job that outlives its backup would block all that follows.
+fn with_one_blocking_thread(test: impl Future<Output = ()>) {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder
+        .max_blocking_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
+    let ended = runtime
+        .block_on(async { tokio::time::timeout(Duration::from_secs(120), test).await });
+    runtime.shutdown_background();
+    ended.expect("a thread is left");
+}
+
+#[test]
+fn a_backup_that_fails_or_is_dropped_at_any_request_leaves_no_manifest_and_no_task() {
+    // A small archive is one request, and a large one has a begin, two parts and an end. The manifest and a listing follow.
+    let cases = [(1000, 3), (PART_BYTES + 3 * CHUNK_BYTES, 6)];
+    with_one_blocking_thread(async {
+        for (bytes, requests) in cases {
+            let data = random(bytes);
+            for fault in [Fault::Fails, Fault::IsLate] {
+                let directory = tempfile::tempdir().unwrap();
+                let store = open(directory.path(), None);
+                for request in 0..requests {
+                    let case = format!("request {request} of {requests} {fault:?}");
+                    let (faulty, injector) = inject(&store, fault, request);
+                    let mut has_struck = injector.has_struck.subscribe();
+                    let is_late =
+                        has_struck.wait_for(|has| *has && fault == Fault::IsLate);
+                    tokio::select! {
+                        written = write(&faulty, &data, PIECE_BYTES) => {
+                            assert!(written.is_err() && *injector.has_struck.borrow(), "{case}");
+                        }
+                        _ = is_late => injector.is_dropped.notify_one(),
+                    }
+                    wait_until_no_task_is_left().await;
+                    assert_eq!(store.list().await.unwrap(), [], "{case}");
+                }
+                // There is no further request, and the next backup works.
+                let (faulty, _) = inject(&store, fault, requests);
+                let written = write(&faulty, &data, PIECE_BYTES).await.unwrap();
+                wait_until_no_task_is_left().await;
+                assert_eq!(store.list().await.unwrap(), [written]);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_backup_that_ends_early_leaves_nothing_whichever_stages_are_busy() {
+    let data = random(PART_BYTES + 9 * CHUNK_BYTES);
+    with_one_blocking_thread(async {
+        for bytes in [
+            0,
+            1,
+            CHUNK_BYTES,
+            2 * CHUNK_BYTES,
+            3 * CHUNK_BYTES,
+            data.len() - 1,
+        ] {
+            for end in ["drop", "abort", "finish"] {
+                let directory = tempfile::tempdir().unwrap();
+                let store = open(directory.path(), None);
+                let mut writing = store.begin("c1", NOW, data.len() as u64).unwrap();
+                writing.put(&data[..bytes]).await.unwrap();
+                match end {
+                    "drop" => drop(writing),
+                    "abort" => writing.abort().await,
+                    _ => assert!(writing.finish(manifest()).await.is_err()),
+                }
+                wait_until_no_task_is_left().await;
+                // It queues behind what is left for the only thread.
+                let folder = directory.path().join("etcd/c1").join(manifest().id);
+                let files = tokio::task::spawn_blocking(|| {
+                    std::fs::read_dir(folder).into_iter().flatten().count()
+                });
+                assert_eq!(files.await.unwrap(), 0, "{end} after {bytes} bytes");
+            }
+        }
+    });
+}
+
+#[tokio::test]
+async fn a_store_that_hangs_stops_the_source_and_a_cancelled_put_ends_the_backup() {
+    const LIMIT: usize = PARTS_AT_ONCE * PART_BYTES + 10 * CHUNK_BYTES;
+    let directory = tempfile::tempdir().unwrap();
+    // The upload begins, and none of its parts is taken.
+    let (store, _) = inject(&open(directory.path(), None), Fault::Hangs, 1);
+    let (data, taken) = (random(2 * LIMIT), AtomicUsize::new(0));
+    let mut writing = store.begin("c1", NOW, data.len() as u64).unwrap();
+    // The clock advances only when no stage is busy.
+    tokio::time::pause();
+    let source = async {
+        for piece in data.chunks(PIECE_BYTES) {
+            writing.put(piece).await.unwrap();
+            taken.fetch_add(piece.len(), Ordering::Relaxed);
+        }
+    };
+    assert!(
+        tokio::time::timeout(Duration::from_secs(1), source)
+            .await
+            .is_err()
+    );
+    let taken = taken.into_inner();
+    assert!((PART_BYTES..LIMIT).contains(&taken), "{taken} bytes");
+
+    assert!(writing.put(b"more").await.is_err());
+    assert!(writing.finish(manifest()).await.is_err());
+    wait_until_no_task_is_left().await;
+}
+
+#[tokio::test]
+async fn the_unfinished_file_is_in_the_directory_that_is_flushed() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut writing = open(directory.path(), None)
+        .begin("c1", NOW, u64::MAX)
+        .unwrap();
+    writing
+        .put(&random(PART_BYTES + 8 * CHUNK_BYTES))
+        .await
+        .unwrap();
+    let flushed = &writing.writeback.as_ref().unwrap().directory;
+    assert_eq!(std::fs::read_dir(flushed).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn a_scheduler_that_is_fenced_meanwhile_withdraws_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path(), None);
+    // The manifest is the second request.
+    let (faulty, injector) = inject(&store, Fault::Fails, 1);
+    let fenced = faulty.fenced(move || {
+        if *injector.has_struck.borrow() {
+            return Err(BackupError::Store("fenced".to_owned()));
+        }
+        Ok(())
+    });
+    assert!(write(&fenced, b"data", 1).await.is_err());
+    assert_eq!(store.list().await.unwrap().len(), 1);
+}
