@@ -17,8 +17,6 @@ use etcd_keys::{Database, Wanted};
 use futures_util::future::OptionFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use super::{FullBackups, upload_format};
 use crate::controllers::errors::NoBackup;
@@ -35,9 +33,6 @@ pub struct Upload {
 
 /// A server that says nothing for so long has forgotten us.
 const SILENT_FOR: Duration = Duration::from_secs(60);
-
-/// Pieces that are checked and wait to be packed.
-const PIECES_AHEAD: usize = 4;
 
 const NO_CHECKSUM: &str = "the checksum at its end is missing. If it is a copy of member/snap/db \
                            that was made while etcd did not run, use `backup import --plain-copy`";
@@ -113,24 +108,6 @@ impl Source {
             unpacker,
             first: Some(first),
         })
-    }
-
-    /// Sends each piece on, and validates the whole.
-    async fn forward(
-        mut self,
-        pieces: mpsc::Sender<Vec<u8>>,
-    ) -> Result<Contents, NoBackup> {
-        let is_plain_copy = self.plain.is_some();
-        let (mut sum, mut pages) = (SnapshotSum::default(), Pages::default());
-        while let Some(piece) = self.next().await? {
-            // The checksum of a plain copy has just been computed.
-            if !is_plain_copy {
-                sum.feed(&piece);
-            }
-            pages.feed(&piece);
-            pieces.send(piece).await.map_err(broken)?;
-        }
-        judge(sum, pages.finish(), self.length, is_plain_copy).map_err(broken)
     }
 
     async fn next(&mut self) -> Result<Option<Vec<u8>>, NoBackup> {
@@ -299,7 +276,7 @@ impl FullBackups {
 
     async fn scan(
         &self,
-        source: Source,
+        mut source: Source,
         wanted: Option<Wanted>,
         mut writing: Option<&mut Writing>,
         job: &Job,
@@ -315,12 +292,15 @@ impl FullBackups {
                 )
             })
             .unzip();
-        // The checksum takes as long as packing, so it gets a task of its own.
-        let (checked, mut pieces) = mpsc::channel(PIECES_AHEAD);
-        let mut checksum = JoinSet::new();
-        checksum.spawn(source.forward(checked));
+        let is_plain_copy = source.plain.is_some();
+        let (mut sum, mut pages) = (SnapshotSum::default(), Pages::default());
         let mut received = 0;
-        while let Some(piece) = pieces.recv().await {
+        while let Some(piece) = source.next().await? {
+            // The checksum of a plain copy has just been computed.
+            if !is_plain_copy {
+                sum.feed(&piece);
+            }
+            pages.feed(&piece);
             received += piece.len() as u64;
             if received > length && writing.is_none() {
                 return Err(broken("it is longer than it says"));
@@ -336,11 +316,8 @@ impl FullBackups {
         }
         drop(sender);
         Ok(Scanned {
-            contents: checksum
-                .join_next()
-                .await
-                .and_then(Result::ok)
-                .ok_or(NoBackup::Crashed)??,
+            contents: judge(sum, pages.finish(), length, is_plain_copy)
+                .map_err(broken)?,
             database: OptionFuture::from(parser).await.and_then(Result::ok),
             bytes: length,
         })
