@@ -102,7 +102,12 @@ pub(crate) async fn prepare(
         // The scheduler has not seen it.
         None => judge(spec, &snapshot.0).await?,
     }
-    build(spec, version, directories, &snapshot.0).await
+    build(spec, version, directories, &snapshot.0).await?;
+    // The kernel frees a deleted file's pages and blocks at its last close. etcd's start does not wait for that.
+    let last_handle = File::open(&snapshot.0);
+    drop(snapshot);
+    spawn_blocking(move || drop(last_handle));
+    Ok(())
 }
 
 /// Marks a former data directory whose database has all of its WAL, and may have other members by now.
