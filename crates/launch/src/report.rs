@@ -31,7 +31,7 @@ pub struct ReportDetails {
     /// Whose fault a failure is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
-    /// After a requested stop.
+    /// After a requested stop, and from a member whose data is lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binaries: Option<ReusableBinaries>,
 }

@@ -8,11 +8,15 @@ use std::time::{Duration, SystemTime};
 use etcd_admin::program::checksum;
 use etcd_launch::EtcdProgram;
 use etcd_launch::reuse::{ID_VARIABLE, LINKED_VARIABLE, ReusableBinaries};
+use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 const ETCD_FILES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 /// Linked files, and those of an archive, are hashed after etcd's start, which needs the CPU.
 const HASH_AFTER: Duration = Duration::from_secs(3);
+
+/// By default, an agent deletes the sandboxes of ended tasks at once when less than 10% of its disk are free.
+const KEPT_WITH_FREE_PERCENT: u64 = 15;
 
 /// Inode, mode and time of the last write. The time of the last change would not do, since each link changes it.
 type Stamp = Option<(u64, u32, SystemTime)>;
@@ -25,6 +29,8 @@ fn stamp(path: &Path) -> Stamp {
 pub(crate) struct Inventory {
     stamps: Vec<(Stamp, PathBuf)>,
     offer: JoinHandle<Option<ReusableBinaries>>,
+    /// Ends the wait of [`HASH_AFTER`] when it is dropped.
+    delay: Option<oneshot::Sender<()>>,
 }
 
 impl Inventory {
@@ -42,9 +48,10 @@ impl Inventory {
             .map(|name| directory.join(name))
             .chain([std::env::current_exe().ok()?]);
         let stamps = files.map(|path| (stamp(&path), path)).collect();
+        let (delay, delayed) = oneshot::channel();
         let offer = tokio::spawn(async move {
             if offer.checksums.is_empty() || std::env::var_os(LINKED_VARIABLE).is_some() {
-                tokio::time::sleep(HASH_AFTER).await;
+                let _ = tokio::time::timeout(HASH_AFTER, delayed).await;
                 for name in ETCD_FILES {
                     if let Ok(file) = File::open(directory.join(name)) {
                         let sum =
@@ -66,16 +73,38 @@ impl Inventory {
             }
             offer.checksums.contains_key("etcd").then_some(offer)
         });
-        Some(Inventory { stamps, offer })
+        Some(Inventory {
+            stamps,
+            offer,
+            delay: Some(delay),
+        })
     }
 
     pub(crate) async fn into_offer(self) -> Option<ReusableBinaries> {
         // The stop waits for no checksum.
         self.offer.abort();
+        self.verified().await
+    }
+
+    /// The offer of a member whose data is lost. It has to last until an operator restores, so the sandbox must stay.
+    pub(crate) async fn into_lasting_offer(
+        mut self,
+        sandbox: &Path,
+    ) -> Option<ReusableBinaries> {
+        let disk = rustix::fs::statvfs(sandbox).ok()?;
+        if disk.f_bavail < disk.f_blocks / 100 * KEPT_WITH_FREE_PERCENT {
+            return None;
+        }
+        self.delay = None;
+        self.verified().await
+    }
+
+    async fn verified(self) -> Option<ReusableBinaries> {
+        let offer = self.offer.await.ok()?;
         let is_unchanged = self
             .stamps
             .iter()
             .all(|(before, path)| *before == stamp(path));
-        self.offer.await.ok()?.filter(|_| is_unchanged)
+        offer.filter(|_| is_unchanged)
     }
 }

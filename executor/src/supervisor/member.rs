@@ -142,7 +142,21 @@ pub(crate) async fn run_with_findings(
             }
             reporter.report_with(Phase::Stopped { exit }, details);
         }
-        Err(error) => refuse(error),
+        Err(error) => {
+            let (fault, refusal) = error.into_report();
+            let mut details = ReportDetails::of(fault);
+            // These are found after the binaries were verified, and a restore may follow.
+            let has_lost_data = matches!(
+                refusal,
+                Refusal::DataMissing { .. }
+                    | Refusal::DataBehind { .. }
+                    | Refusal::DataDamaged { .. }
+            );
+            if let Some(inventory) = inventory.filter(|_| has_lost_data) {
+                details.binaries = inventory.into_lasting_offer(sandbox).await;
+            }
+            reporter.report_with(Phase::Refused(refusal), details);
+        }
     }
 }
 

@@ -27,6 +27,7 @@ use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 
+use crate::adapters::artifacts::reuse::LaunchKind;
 use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
 use crate::told::metrics::Metrics;
@@ -353,10 +354,17 @@ fn operation_messages(
         Operation::Launch(order) => {
             let mut fetch = source.fetch(&order.programs)?;
             let mut order = order.clone();
+            let is_restore =
+                order.spec.restore_from.is_some() || order.spec.reseed_from.is_some();
             let prelude = source.artifacts.reusable.prepare(
                 &order.placement.reservation_id,
                 &mut fetch,
                 &mut order.spec.etcd,
+                if is_restore {
+                    LaunchKind::Restore
+                } else {
+                    LaunchKind::Any
+                },
                 std::time::Instant::now(),
             );
             match &order.spec.restore_from {

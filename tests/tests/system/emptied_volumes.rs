@@ -22,7 +22,7 @@ const WRITES: u32 = 200;
 const PLANS_EVERY: Duration = Duration::from_secs(6);
 
 /// Empties the volume, and ends etcd. Its executor stays.
-fn empty(service: &Service, agent: usize) {
+pub(crate) fn empty(service: &Service, agent: usize) {
     let executor = service.process_on("etcd-executor", agent).unwrap();
     let etcd = service.process_on("etcd", agent).unwrap();
     service.signal(etcd, Signal::STOP).unwrap();

@@ -1,10 +1,12 @@
-//! A planned restart links the binaries of the last sandbox, unless they have changed.
+//! A planned restart links the binaries of the last sandbox, unless they have changed. So does the restore of a lost cluster.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
+use etcd_api::ServiceStatus;
 use etcd_tests::Service;
 
+use crate::emptied_volumes::empty;
 use crate::shell::Shell;
 
 #[tokio::test]
@@ -28,4 +30,31 @@ async fn only_unchanged_binaries_are_linked() {
     }
     let events = shell.run("dcos-etcd events");
     assert!(!events.contains("TASK_FAILED"), "{events}");
+}
+
+#[tokio::test]
+async fn the_restore_of_a_lost_cluster_links_its_binaries() {
+    let mut service = Service::on_agents(1).await.unwrap();
+    service.set_option("node", "count", 1.into());
+    service.start_scheduler(None).unwrap();
+    service.wait_until_healthy().await.unwrap();
+    let shell = Shell::for_service(&service, "");
+    shell.run("dcos-etcd backup create");
+    empty(&service, 0);
+    // By then, the next check of the volume is seconds away. One that runs has nothing to offer yet.
+    let is_backing_off = |status: &ServiceStatus| status.pods[0].failures.in_a_row >= 4;
+    service
+        .wait_for("the volume was checked", is_backing_off)
+        .await
+        .unwrap();
+
+    shell.run("dcos-etcd restore latest --yes --wait");
+    let sandbox = service.processes("etcd").unwrap().remove(0).1;
+    let disk = rustix::fs::statvfs(&sandbox).unwrap();
+    let links = if disk.f_bavail < disk.f_blocks / 100 * 15 {
+        1
+    } else {
+        2
+    };
+    assert_eq!(fs::metadata(sandbox.join("etcd")).unwrap().nlink(), links);
 }

@@ -15,6 +15,9 @@ use super::{EXECUTOR_FILE, Fetch};
 
 /// An agent that is short of space soon deletes the sandboxes of ended tasks.
 const EXPIRES_AFTER: Duration = Duration::from_secs(10);
+/// A member whose data is lost is launched again within 5 minutes, and renews its offer. Its executor makes one only if
+/// the agent has the space to keep the sandbox.
+const EXPIRES_FOR_RESTORE_AFTER: Duration = Duration::from_secs(6 * 60);
 
 /// The launch command's exit code if the binaries to link are gone, and its message.
 pub(crate) const SANDBOX_DELETED: (i32, &str) = (
@@ -23,7 +26,22 @@ pub(crate) const SANDBOX_DELETED: (i32, &str) = (
      The next launch fetches them",
 );
 
-type Offers = BTreeMap<ReservationId, (Instant, ReusableBinaries)>;
+/// Which launch may use an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LaunchKind {
+    Any,
+    /// One that restores or reseeds, while the whole cluster is down.
+    Restore,
+}
+
+#[derive(Debug)]
+struct Offer {
+    binaries: ReusableBinaries,
+    usable_by: LaunchKind,
+    expires_at: Instant,
+}
+
+type Offers = BTreeMap<ReservationId, Offer>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reusable(Mutex<Offers>);
@@ -31,7 +49,7 @@ pub(crate) struct Reusable(Mutex<Offers>);
 impl Reusable {
     fn current(&self, now: Instant) -> MutexGuard<'_, Offers> {
         let mut offers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        offers.retain(|_, (at, _)| now - *at < EXPIRES_AFTER);
+        offers.retain(|_, offer| now < offer.expires_at);
         offers
     }
 
@@ -39,9 +57,19 @@ impl Reusable {
         &self,
         reservation: ReservationId,
         binaries: ReusableBinaries,
+        usable_by: LaunchKind,
         now: Instant,
     ) {
-        self.current(now).insert(reservation, (now, binaries));
+        let lifetime = match usable_by {
+            LaunchKind::Any => EXPIRES_AFTER,
+            LaunchKind::Restore => EXPIRES_FOR_RESTORE_AFTER,
+        };
+        let offer = Offer {
+            binaries,
+            usable_by,
+            expires_at: now + lifetime,
+        };
+        self.current(now).insert(reservation, offer);
     }
 
     /// Returns the beginning of the launch command. If that links the binaries, `fetch` and `etcd` are changed for it.
@@ -50,14 +78,17 @@ impl Reusable {
         reservation: &ReservationId,
         fetch: &mut Fetch,
         etcd: &mut EtcdProgram,
+        launch: LaunchKind,
         now: Instant,
     ) -> String {
         let id = hex::encode(super::digest(&format!("{:?}", (&fetch.checks, &etcd))));
         let export = format!("export {ID_VARIABLE}={id}; ");
-        let Some((_, offer)) = self
+        let Some(offer) = self
             .current(now)
             .remove(reservation)
-            .filter(|(_, offer)| offer.id == id)
+            .filter(|offer| [LaunchKind::Any, launch].contains(&offer.usable_by))
+            .map(|offer| offer.binaries)
+            .filter(|offer| offer.id == id)
         else {
             return export;
         };
@@ -93,6 +124,7 @@ mod tests {
 
     use etcd_launch::Sha256;
 
+    use super::LaunchKind::{Any, Restore};
     use super::*;
     use crate::adapters::artifacts::FetchUri;
 
@@ -113,7 +145,7 @@ mod tests {
             ReservationId("r".into()),
             Instant::now(),
         );
-        let launch = |archive, seconds| {
+        let launch = |archive, kind, seconds| {
             let checks = vec![
                 (EXECUTOR_FILE.to_owned(), sum("1")),
                 ("v3.tgz".to_owned(), sum(archive)),
@@ -130,6 +162,7 @@ mod tests {
                 &reservation,
                 &mut fetch,
                 &mut etcd,
+                kind,
                 now + Duration::from_secs(seconds),
             );
             let shell = std::process::Command::new("sh")
@@ -143,13 +176,20 @@ mod tests {
             )
         };
         let mut offer = ReusableBinaries::default();
-        (offer.id, offer.sandbox) = (launch("2", 0).0, old.display().to_string());
+        (offer.id, offer.sandbox) = (launch("2", Any, 0).0, old.display().to_string());
         offer.checksums.insert("etcd".into(), sum("3"));
-        for (archive, seconds, is_linked) in
-            [("9", 0, false), ("2", 10, false), ("2", 9, true)]
-        {
-            reusable.offer(reservation.clone(), offer.clone(), now);
-            let (_, fetch, etcd) = launch(archive, seconds);
+        for (archive, usable_by, kind, seconds, is_linked) in [
+            ("9", Any, Any, 0, false),
+            ("2", Any, Any, 10, false),
+            ("2", Any, Restore, 10, false),
+            ("2", Restore, Any, 0, false),
+            ("2", Restore, Restore, 360, false),
+            ("2", Any, Any, 9, true),
+            ("2", Any, Restore, 9, true),
+            ("2", Restore, Restore, 359, true),
+        ] {
+            reusable.offer(reservation.clone(), offer.clone(), usable_by, now);
+            let (_, fetch, etcd) = launch(archive, kind, seconds);
             assert_eq!(
                 (fetch.uris.is_empty(), etcd.checksums == offer.checksums),
                 (is_linked, is_linked)
@@ -159,7 +199,11 @@ mod tests {
                 fs::metadata(old.join("v3/etcd")).unwrap().nlink() == 2,
                 is_linked
             );
-            assert!(!launch("2", seconds).1.uris.is_empty());
+            assert!(!launch("2", Restore, seconds).1.uris.is_empty());
+            if is_linked {
+                fs::remove_dir_all(root.path().join("v3")).unwrap();
+                fs::remove_file(root.path().join(EXECUTOR_FILE)).unwrap();
+            }
         }
     }
 }

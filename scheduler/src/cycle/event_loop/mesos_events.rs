@@ -12,6 +12,7 @@ use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};
 use tracing::{debug, info, warn};
 
 use super::{EventLoop, LoopError};
+use crate::adapters::artifacts::reuse::LaunchKind;
 use crate::adapters::mesos::executor_messages::{self, Told};
 use crate::adapters::mesos::fetch_errors::FETCH_FAILED;
 use crate::adapters::mesos::translate::tasks::launch_error;
@@ -309,6 +310,9 @@ impl EventLoop {
                 reusable.offer(
                     placement.reservation_id.clone(),
                     binaries,
+                    details
+                        .fault
+                        .map_or(LaunchKind::Any, |_| LaunchKind::Restore),
                     std::time::Instant::now(),
                 );
             }

@@ -351,6 +351,7 @@ mod tests {
     fn a_deleted_previous_sandbox_is_named() {
         let sandbox = tempfile::tempdir().unwrap();
         let reusable = crate::adapters::artifacts::reuse::Reusable::default();
+        let any = crate::adapters::artifacts::reuse::LaunchKind::Any;
         let reservation = etcd_planner::offer::ReservationId("r".into());
         let now = std::time::Instant::now();
         let launch = |end: &str| {
@@ -362,7 +363,7 @@ mod tests {
                 directory: "v3".into(),
                 checksums: Default::default(),
             };
-            let prelude = reusable.prepare(&reservation, &mut fetch, &mut etcd, now);
+            let prelude = reusable.prepare(&reservation, &mut fetch, &mut etcd, any, now);
             std::process::Command::new("/bin/sh")
                 .args(["-c", &format!("{prelude}{end}")])
                 .current_dir(&sandbox)
@@ -373,7 +374,7 @@ mod tests {
         let mut offer = etcd_launch::reuse::ReusableBinaries::default();
         offer.id = String::from_utf8(id).unwrap();
         offer.sandbox = sandbox.path().join("deleted").display().to_string();
-        reusable.offer(reservation.clone(), offer, now);
+        reusable.offer(reservation.clone(), offer, any, now);
 
         let output = launch("true");
         let error = launch_error(output.status.into_raw());
