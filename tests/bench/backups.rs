@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_client::Client;
 use etcd_local::cluster::{ClusterOptions, Host};
 use etcd_tests::{Service, programs};
+use rustix::process::Pid;
 
 use crate::Build;
 use crate::data::Values;
@@ -23,6 +24,8 @@ use crate::scheduler::spent_during;
 const ROUNDS: usize = 5;
 const ROUNDS_UNDER_WRITES: usize = 3;
 const PUTS: usize = 1_000;
+/// The reference figure for what a backup adds to the scheduler's memory.
+pub(crate) const PEAK_MEMORY_MB: f64 = 19.0;
 
 /// A service with 1 GB, at rest, and the client URLs of its leader and of a follower.
 pub(crate) async fn large_service(
@@ -55,13 +58,19 @@ pub(crate) async fn wait_until_idle(service: &Service) -> Result<()> {
     bail!("the scheduler does not become idle")
 }
 
+/// Lets the peak of a process' resident memory start from its current size, and returns that in MB.
+pub(crate) fn reset_peak(pid: Pid) -> Result<f64> {
+    let megabytes = resident(pid)?;
+    fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
+    Ok(megabytes)
+}
+
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let (mut service, leader, follower) = large_service(build, Values::Json).await?;
     let operator = service.command_line()?;
 
     let pid = service.scheduler_pid().context("no scheduler runs")?;
-    let at_rest = resident(pid)?;
-    fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
+    let at_rest = reset_peak(pid)?;
     let file = service.root().join("snapshot.db");
     let (mut by_hand, mut read, mut stored) = (vec![], vec![], vec![]);
     for _ in 0..ROUNDS {
@@ -103,7 +112,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             Unit::Megabytes,
             [most],
         )
-        .near(19.0),
+        .near(PEAK_MEMORY_MB),
         Measurement::new(
             "Write latency (p99) during a backup",
             Unit::Milliseconds,

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, ConnectOptions};
 use etcd_tests::{Service, programs, service};
 use rustix::process::{Pid, Signal};
+use tokio::task::block_in_place;
 
 use crate::bare_etcd::{self, ClusterStart, HEARTBEAT_MS, Running};
 use crate::birth::LOOK_AGAIN;
@@ -22,6 +23,18 @@ use crate::replacement::{DOWN_FOR, Way};
 const HOSTS: [u8; 4] = [101, 102, 103, 104];
 
 const FOUNDERS: usize = 3;
+
+/// Where a restore leaves the previous data and its temporary files.
+const REPLACED: &str = "replaced";
+
+/// What a restore starts from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// One file, which all members read.
+    Snapshot(&'a Path),
+    /// An archive that each member unpacks with Python's `tarfile`, as DC/OS' `dcos-etcdctl restore` does.
+    Archive(&'a Path),
+}
 
 /// Its processes are killed and its data is removed when it is dropped.
 pub(crate) struct ByHand {
@@ -50,41 +63,79 @@ impl ByHand {
         Ok(cluster)
     }
 
-    /// Stops all members at once, restores a snapshot for each of them in parallel, and starts them.
-    pub(crate) async fn restore(&mut self, snapshot: &Path) -> Result<()> {
+    /// Stops all members at once, restores the data for each of them in parallel, and starts them as another cluster.
+    pub(crate) async fn restore(&mut self, source: Source<'_>) -> Result<()> {
         // On SIGTERM, the leader would spend seconds looking for a successor.
         self.running.clear();
+        let replaced = self.directory.join(REPLACED);
+        fs::create_dir(&replaced)?;
         for number in 0..FOUNDERS {
-            let data = self.directory.join(format!("data-{number}"));
-            let old = self.directory.join(format!("old-{number}"));
-            fs::rename(data, old)?;
+            let data = format!("data-{number}");
+            fs::rename(self.directory.join(&data), replaced.join(data))?;
         }
+        let (this, token) = (&*self, fastrand::u64(..));
+        block_in_place(|| {
+            std::thread::scope(|scope| {
+                let members: [_; FOUNDERS] = std::array::from_fn(|number| {
+                    scope.spawn(move || this.restore_member(number, source, token))
+                });
+                members.into_iter().try_for_each(|member| {
+                    member.join().ok().context("a restore has panicked")?
+                })
+            })
+        })?;
+        self.found().await
+    }
+
+    fn restore_member(
+        &self,
+        number: usize,
+        source: Source<'_>,
+        token: u64,
+    ) -> Result<()> {
+        let snapshot = match source {
+            Source::Snapshot(snapshot) => snapshot.to_owned(),
+            Source::Archive(archive) => {
+                let unpacked =
+                    self.directory.join(format!("{REPLACED}/unpacked-{number}"));
+                let status = Command::new("python3")
+                    .args(["-W", "ignore", "-m", "tarfile", "--extract"])
+                    .args([archive, &unpacked])
+                    .status()?;
+                ensure!(status.success(), "python3: {status}");
+                unpacked.join("etcd_snapshot.db")
+            }
+        };
         let peer_url = |number: usize| format!("http://{}:2380", self.hosts[number]);
         let peers =
             (0..FOUNDERS).map(|number| format!("bare-{number}={}", peer_url(number)));
         let peers = peers.collect::<Vec<String>>().join(",");
-        let restoring = (0..FOUNDERS).map(|number| {
-            Command::new(self.binaries.join("etcdutl"))
-                .args(["snapshot", "restore"])
-                .arg(snapshot)
-                .arg(format!("--data-dir=data-{number}"))
-                .arg(format!("--name=bare-{number}"))
-                .arg(format!("--initial-cluster={peers}"))
-                .arg(format!(
-                    "--initial-advertise-peer-urls={}",
-                    peer_url(number)
-                ))
-                .arg("--initial-cluster-token=bare")
-                .current_dir(&self.directory)
-                .stderr(Stdio::null())
-                .spawn()
-        });
-        let restoring: Vec<Child> = restoring.collect::<std::io::Result<_>>()?;
-        for mut child in restoring {
-            let ended = child.wait()?;
-            ensure!(ended.success(), "etcdutl: {ended}");
-        }
-        self.found().await
+        let status = Command::new(self.binaries.join("etcdutl"))
+            .args(["snapshot", "restore"])
+            .arg(snapshot)
+            .arg(format!("--data-dir=data-{number}"))
+            .arg(format!("--name=bare-{number}"))
+            .arg(format!("--initial-cluster={peers}"))
+            .arg(format!(
+                "--initial-advertise-peer-urls={}",
+                peer_url(number)
+            ))
+            .arg(format!("--initial-cluster-token={token}"))
+            .current_dir(&self.directory)
+            .stderr(Stdio::null())
+            .status()?;
+        ensure!(status.success(), "etcdutl: {status}");
+        Ok(())
+    }
+
+    /// Deletes what the last restore has left, which the next one requires.
+    pub(crate) fn delete_replaced_data(&self) -> Result<()> {
+        Ok(fs::remove_dir_all(self.directory.join(REPLACED))?)
+    }
+
+    pub(crate) async fn leader_url(&self) -> Result<String> {
+        let leader = self.leader_last().await?.pop();
+        Ok(self.url(leader.context("no member runs")?))
     }
 
     fn prepared(service: &Service, quota_mb: u64) -> Result<Self> {

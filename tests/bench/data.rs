@@ -59,8 +59,14 @@ fn texts() -> Result<Vec<String>> {
     Ok((0..64).map(text).collect())
 }
 
+/// The size that replaces that of each large database, in a run that only tries the benchmark.
+pub(crate) fn trial_megabytes() -> Option<u64> {
+    std::env::var("ETCD_BENCH_MB").ok()?.parse().ok()
+}
+
 /// Writes so much that learners get the database as a whole, and not the log.
 pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Result<()> {
+    let megabytes = trial_megabytes().unwrap_or(megabytes);
     let started = Instant::now();
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {

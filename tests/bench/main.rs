@@ -1,5 +1,6 @@
 //! `make bench`: the figures of `docs/reference/benchmarks.md`, measured on this machine, printed as a Markdown
 //! table and [published](report). `make bench B=growth` measures one of the [`GROUPS`]; `B='rolling-update 2'` in so many rounds.
+//! With `ETCD_BENCH_MB=100`, large databases have only that size, to try a change of this code. Nothing is published then.
 //!
 //! | figure | file |
 //! |---|---|
@@ -81,7 +82,7 @@ pub(crate) struct Build {
 }
 
 /// The groups that an error message lists.
-const GROUPS: [&str; 20] = [
+const GROUPS: [&str; 21] = [
     "start",
     "handover",
     "memory",
@@ -95,6 +96,7 @@ const GROUPS: [&str; 20] = [
     "rolling-update",
     "backups",
     "restore",
+    "migration",
     "recovery",
     "continuous",
     "keys",
@@ -105,7 +107,7 @@ const GROUPS: [&str; 20] = [
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 12] = [
+const DOCUMENTED: [&str; 13] = [
     "start",
     "handover",
     "memory",
@@ -115,6 +117,7 @@ const DOCUMENTED: [&str; 12] = [
     "rolling-update",
     "backups",
     "restore",
+    "migration",
     "recovery",
     "continuous",
     "soak",
@@ -140,6 +143,7 @@ async fn main() -> Result<()> {
         rows.iter().for_each(|row| println!("{row}"));
         if DOCUMENTED.contains(group)
             && builds.iter().all(|build| build.name == "release")
+            && data::trial_megabytes().is_none()
         {
             report::publish(group, measurements)?;
         }
@@ -168,10 +172,11 @@ async fn sample(group: &str, builds: &[Build]) -> Result<Option<Vec<Measurement>
         "replacement-large" => replacement::large(Way::DeadToSpare).await,
         "in-place-small" => replacement::small(Way::InPlace).await,
         "in-place-large" => replacement::large(Way::InPlace).await,
-        "rolling-update" => Box::pin(rolling_update::rows(rounds()?)).await,
+        "rolling-update" => Box::pin(rolling_update::rows(rounds(pairs::SHORT)?)).await,
         "backups" => backups::rows(build).await,
-        "recovery" => recovery::rows(build).await,
-        "restore" | "migration" => restore::rows(build).await,
+        "recovery" => recovery::rows(build, rounds(pairs::LONG)?).await,
+        "restore" => restore::rows(build, rounds(pairs::LONG)?).await,
+        "migration" => migration::rows(build).await,
         "continuous" => Box::pin(continuous::rows(build)).await,
         "soak" => Box::pin(soak::rows(build)).await,
         _ => return Ok(None),
@@ -209,9 +214,9 @@ async fn of_each(
 }
 
 /// How many rounds are asked for, of what is measured alone.
-fn rounds() -> Result<usize> {
+fn rounds(default: usize) -> Result<usize> {
     let Some(given) = std::env::args().nth(2) else {
-        return Ok(pairs::SHORT);
+        return Ok(default);
     };
     let rounds = given.parse().ok().filter(|rounds| *rounds > 0);
     rounds.with_context(|| format!("{given:?} is no number of rounds"))

@@ -5,14 +5,29 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use etcd_tests::Service;
 
-use crate::backups::save_by_hand;
-use crate::by_hand::ByHand;
+use crate::Build;
+use crate::backups::{large_service, save_by_hand};
+use crate::by_hand::{ByHand, Source};
 use crate::data::Values;
 use crate::measurement::Measurement;
 use crate::pairs::{self, Pairs};
 use crate::replacement::LARGE_QUOTA_MB;
 
-pub(crate) async fn row(
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
+    let mut rows = Vec::new();
+    for values in Values::ALL {
+        let (mut service, _, follower) = large_service(build, values).await?;
+        // A verification of one run's backups would run beside the next.
+        service
+            .command_line()?
+            .succeed("update start --set backup.verify=false")
+            .await?;
+        rows.extend(Box::pin(measure(&mut service, &follower, values)).await?);
+    }
+    Ok(rows)
+}
+
+async fn measure(
     service: &mut Service,
     follower: &str,
     values: Values,
@@ -44,7 +59,7 @@ async fn migrate(service: &mut Service, follower: &str) -> Result<[Duration; 3]>
     let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
     let started = Instant::now();
     save_by_hand(follower, &file)?;
-    bare.restore(&file).await?;
+    bare.restore(Source::Snapshot(&file)).await?;
     let by_hand = started.elapsed();
 
     let before = service.status().await?.cluster.cluster_id;

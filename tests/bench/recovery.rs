@@ -13,9 +13,10 @@ use etcd_tests::witness::client_urls;
 use etcd_tests::{Service, programs, service};
 use rustix::process::Signal;
 
-use crate::backups::{save_by_hand, wait_until_idle};
-use crate::by_hand::ByHand;
+use crate::backups::{PEAK_MEMORY_MB, reset_peak, save_by_hand, wait_until_idle};
+use crate::by_hand::{ByHand, Source};
 use crate::data::{Values, fill};
+use crate::footprint::resident_at_most;
 use crate::measurement::{Measurement, Unit, seconds};
 use crate::pairs::{self, Pairs};
 use crate::replacement::{LARGE_QUOTA_MB, LARGE_VOLUME_MB};
@@ -31,7 +32,7 @@ const AGAINST_PYTHON: f64 = 0.35;
 const DOWN_FOR: Duration = Duration::from_secs(15);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
+pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement>> {
     let check = Command::new(programs::own_program("etcd-local")?)
         .arg("can-isolate")
         .output()?;
@@ -43,7 +44,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             continue;
         }
         for values in Values::ALL {
-            let measured = Box::pin(measure(build, isolation, values)).await?;
+            let measured = Box::pin(measure(build, isolation, values, rounds)).await?;
             // The next case takes minutes, and may fail.
             measured.iter().for_each(|row| eprintln!("{}", row.row()));
             rows.extend(measured);
@@ -56,6 +57,7 @@ async fn measure(
     build: &Build,
     isolation: Isolation,
     values: Values,
+    rounds: usize,
 ) -> Result<Vec<Measurement>> {
     let hosts = vec![Host::new().root_disk(2 * LARGE_VOLUME_MB); MEMBERS];
     let mut service = Service::on(ClusterOptions::of(hosts).isolation(isolation)).await?;
@@ -89,14 +91,19 @@ async fn measure(
     let (operator, file) = (service.command_line()?, service.root().join("snapshot.db"));
     let [mut backups, mut packed, mut recoveries] = <[Pairs; 3]>::default();
     let (mut cpu, mut lost_cpu, mut packed_bytes) = (Vec::new(), Vec::new(), 0);
+    let scheduler = service.scheduler_pid().context("no scheduler runs")?;
+    let mut added_memory = Vec::new();
     for round in 0..pairs::SHORT {
         let by_hand = save_by_hand(&urls[0], &file)?;
+        let resident = reset_peak(scheduler)?;
         let (before, started) = (scheduler_cpu(&service)?, Instant::now());
         operator.succeed("backup create").await?;
         let ours = started.elapsed();
+        added_memory.push(resident_at_most(scheduler)? - resident);
         backups.push(ours, by_hand);
         cpu.push(scheduler_cpu(&service)?.saturating_sub(before));
-        if round < pairs::LONG {
+        // It takes as long as all other backups together, and hardly varies.
+        if round == 0 {
             let started = Instant::now();
             packed_bytes = pack_with_python(&file)?;
             packed.push(ours, by_hand + started.elapsed());
@@ -108,13 +115,15 @@ async fn measure(
     operator
         .succeed(&format!("backup download latest {}", archive.display()))
         .await?;
-    for _ in 0..pairs::LONG {
+    for round in 1..=rounds {
         let (ours, by_hand, cpu) = Box::pin(recover(&mut service, urls.clone())).await?;
         recoveries.push(ours, by_hand);
         lost_cpu.push(cpu);
         operator.succeed("plan watch restore").await?;
         service.wait_until_healthy().await?;
-        operator.succeed("backup create").await?;
+        if round < rounds {
+            operator.succeed("backup create").await?;
+        }
     }
     // A cgroup can be removed only after its process.
     service.kill_scheduler()?;
@@ -154,7 +163,7 @@ async fn measure(
             .near(backup),
         packed
             .measurement(
-                format!("The first three of these backups, {case}"),
+                format!("The first of these backups, {case}"),
                 "snapshot and `tarfile`",
             )
             .near(AGAINST_PYTHON),
@@ -165,6 +174,12 @@ async fn measure(
         )
         .against("`tarfile`", megabytes(packed_bytes)),
         cpu_row("backup", cpu, backups.baseline(), backup_cpu),
+        Measurement::new(
+            format!("Most memory that one backup adds to the scheduler, {case}"),
+            Unit::Megabytes,
+            added_memory.into_iter().reduce(f64::max),
+        )
+        .near(PEAK_MEMORY_MB),
         recoveries
             .measurement(
                 format!("All members lost, until the first write, {case}"),
@@ -226,7 +241,8 @@ async fn recover(
         .current_dir(&root)
         .status()?;
     ensure!(unpacked.success(), "tar: {unpacked}");
-    bare.restore(&root.join("etcd_snapshot.db")).await?;
+    bare.restore(Source::Snapshot(&root.join("etcd_snapshot.db")))
+        .await?;
     let by_hand = written.await??;
     drop(bare);
 

@@ -19,6 +19,9 @@ const HEAD: &str = "| Figure | Measured | Baseline | Ratio |\n|---|---|---|---|\
 struct Entry {
     group: String,
     release: String,
+    /// Whether the processor had SHA instructions, which change every figure with a checksum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    sha_ni: bool,
     #[serde(flatten)]
     measurement: Measurement,
 }
@@ -31,9 +34,11 @@ fn in_repository(path: &str) -> PathBuf {
 pub(crate) fn publish(group: &str, measurements: Vec<Measurement>) -> Result<()> {
     let mut entries = read_samples()?;
     entries.retain(|entry| entry.group != group);
+    let sha_ni = fs::read_to_string("/proc/cpuinfo")?.contains(" sha_ni");
     entries.extend(measurements.into_iter().map(|measurement| Entry {
         group: group.to_owned(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
+        sha_ni,
         measurement,
     }));
     entries.sort_by(|one, other| one.group.cmp(&other.group));
@@ -82,10 +87,16 @@ fn table(selectors: &str, entries: &[Entry]) -> Option<String> {
             })
             .peekable();
         selected.peek()?;
-        for Entry { measurement, .. } in selected {
+        for Entry {
+            measurement,
+            sha_ni,
+            ..
+        } in selected
+        {
             table += &format!(
-                "| {} | {} |\n",
+                "| {}{} | {} |\n",
                 measurement.figure,
+                if *sha_ni { " (SHA-NI)" } else { "" },
                 measurement.cells().join(" | ")
             );
         }
@@ -116,6 +127,7 @@ mod tests {
         let entries = [Entry {
             group: "restore".to_owned(),
             release: String::new(),
+            sha_ni: false,
             measurement: Measurement::new("Outage", Unit::Seconds, [4.0, 6.0, 4.5])
                 .against("by hand", [18.0]),
         }];

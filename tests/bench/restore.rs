@@ -1,146 +1,298 @@
-//! A restore of 1 GB, beside one with `etcdutl`.
+//! A restore of 1 GB, beside a script with `etcdutl` and beside the steps of DC/OS' own tool.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use etcd_api::ServiceStatus;
 use etcd_api::backups::BackupList;
+use etcd_api::status::RestorePhase;
 use etcd_client::{Client, ConnectOptions};
 use etcd_tests::Service;
-use etcd_tests::command_line::CommandLine;
 use etcd_tests::witness::client_urls;
+use tokio::task::block_in_place;
 
+use crate::Build;
 use crate::backups::{large_service, save_by_hand};
-use crate::by_hand::ByHand;
+use crate::by_hand::{ByHand, Source};
 use crate::data::Values;
 use crate::measurement::Measurement;
-use crate::pairs::{self, Pairs};
+use crate::pairs::Pairs;
 use crate::replacement::LARGE_QUOTA_MB;
 use crate::writer::Writer;
-use crate::{Build, migration};
 
-const COUNTED: &str = "counted";
 const WRITES_BEFORE_AND_AFTER: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PHASES: [&str; 4] = ["transfer", "`etcdutl`", "switch", "safety backup"];
 
-pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
+pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement>> {
     let mut rows = Vec::new();
     for values in Values::ALL {
-        let (mut service, leader, follower) = large_service(build, values).await?;
+        let (service, _, follower) = large_service(build, values).await?;
         // A verification of one run's backups would run beside the next.
         service
             .command_line()?
             .succeed("update start --set backup.verify=false")
             .await?;
-        rows.extend(Box::pin(restore(&service, leader, &follower, values)).await?);
-        rows.extend(Box::pin(migration::row(&mut service, &follower, values)).await?);
+        let measured = Box::pin(measure(&service, &follower, values, rounds)).await?;
         // The next kind of data takes minutes, and may fail.
-        rows.iter().for_each(|row| eprintln!("{}", row.row()));
+        measured.iter().for_each(|row| eprintln!("{}", row.row()));
+        rows.extend(measured);
     }
     Ok(rows)
 }
 
-async fn restore(
+async fn measure(
     service: &Service,
-    leader: String,
     follower: &str,
     values: Values,
-) -> Result<[Measurement; 3]> {
+    rounds: usize,
+) -> Result<Vec<Measurement>> {
     let operator = service.command_line()?;
-    let file = service.root().join("snapshot.db");
-    save_by_hand(follower, &file)?;
-    let [mut gaps, mut totals, mut with_backup] = <[Pairs; 3]>::default();
-    for _ in 0..pairs::LONG {
-        operator.succeed("backup create").await?;
-        rustix::fs::sync();
-        let (gap, total) =
-            restore_and_go_back(service, &operator, leader.clone()).await?;
-        let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
-        rustix::fs::sync();
-        let by_hand = longest_gap(bare.urls(), bare.restore(&file)).await?;
-        gaps.push(gap, by_hand);
-        totals.push(total, by_hand);
-        // The script would save before it restores, but only now has its cluster data of that size.
-        let safety_backup = service.root().join("safety.db");
-        with_backup.push(
-            total,
-            by_hand + save_by_hand(&bare.urls()[0], &safety_backup)?,
-        );
-        std::fs::remove_file(safety_backup)?;
+    let [snapshot, archive, safety_backup] =
+        ["snapshot.db", "backup.tar.gz", "safety.db"]
+            .map(|name| service.root().join(name));
+    save_by_hand(follower, &snapshot)?;
+    operator.succeed("backup create").await?;
+    operator
+        .succeed(&format!("backup download latest {}", archive.display()))
+        .await?;
+    // The script replaces and saves as much data as we do.
+    let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
+    bare.restore(Source::Snapshot(&snapshot)).await?;
+
+    let [
+        mut outages,
+        mut serves,
+        mut serves_as_dcos,
+        mut totals,
+        mut unsaved,
+    ] = <[Pairs; 5]>::default();
+    let mut phases = <[Vec<Duration>; 4]>::default();
+    let mut source = None;
+    for round in 0..rounds {
+        bare.delete_replaced_data()?;
+        let (ours, saved) = restore(service, source.as_ref(), round, &mut phases).await?;
+        source = Some(saved);
+
+        let (urls, leader) = (bare.urls(), bare.leader_url().await?);
+        let follower = urls.iter().find(|url| **url != leader).cloned();
+        let follower = follower.context("no follower")?;
+        let mut saving = Duration::ZERO;
+        let script = async {
+            saving = block_in_place(|| save_by_hand(&follower, &safety_backup))?;
+            bare.restore(Source::Snapshot(&snapshot)).await
+        };
+        let script = under_writes(urls.clone(), leader, round, script).await?;
+        fs::remove_file(&safety_backup)?;
+
+        bare.delete_replaced_data()?;
+        let leader = bare.leader_url().await?;
+        let unpacking = bare.restore(Source::Archive(&archive));
+        let as_dcos = under_writes(urls, leader, round, unpacking).await?;
+
+        outages.push(ours.outage, script.outage);
+        serves.push(ours.serves, script.serves);
+        serves_as_dcos.push(ours.serves, as_dcos.serves);
+        totals.push(ours.total, script.total);
+        unsaved.push(ours.total, script.total.saturating_sub(saving));
     }
+    let last = source.context("no round has run")?;
+    let held = format!("backup get {} {}", last.id, last.key);
+    last.check(&operator.succeed(&held).await?)?;
+
     let values = values.name();
-    Ok([
-        gaps.measurement(
-            format!("Clients' outage in a restore of 1.2 GB, {values}"),
-            "by hand",
-        )
-        .near(0.24),
-        with_backup
+    let until_it_serves = format!("Until the restored cluster serves, {values}");
+    let mut rows = vec![
+        outages
+            .measurement(
+                format!("Clients' outage in a restore of 1.2 GB, {values}"),
+                "by hand",
+            )
+            .near(0.24),
+        serves_as_dcos
+            .measurement(&until_it_serves, "as `dcos-etcdctl restore`")
+            .near(1.0),
+        serves.measurement(until_it_serves, "by hand, with a safety backup"),
+        totals
             .measurement(
                 format!("Whole restore of 1.2 GB, {values}"),
                 "by hand, with a safety backup",
             )
             .near(2.6),
-        totals
+        unsaved
             .measurement(
                 format!("The same restores, {values}"),
                 "by hand, without a safety backup",
             )
             .near(4.0),
+    ];
+    for (name, times) in PHASES.iter().zip(&phases) {
+        rows.push(Measurement::times(
+            format!("Their {name} phase, {values}"),
+            times,
+        ));
+    }
+    Ok(rows)
+}
+
+/// What the clients of one restore have seen.
+struct Run {
+    began: Instant,
+    /// The longest time between two acknowledged writes.
+    outage: Duration,
+    /// Until the restored cluster has acknowledged a write.
+    serves: Duration,
+    total: Duration,
+    /// The last number that the replaced cluster has acknowledged.
+    counted: u64,
+}
+
+/// Runs a restore, ours or a baseline, under two writers. One pauses between its writes and goes on with the restored
+/// cluster. The other one counts without a pause, until the leader stops.
+async fn under_writes(
+    urls: Vec<String>,
+    leader: String,
+    round: usize,
+    restore: impl Future<Output = Result<()>>,
+) -> Result<Run> {
+    rustix::fs::sync();
+    let counter = tokio::spawn(count_until_refused(leader, counter_key(round)));
+    let writer = Writer::start(urls, 0);
+    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
+    let began = Instant::now();
+    restore.await?;
+    let total = began.elapsed();
+    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
+    let written = writer.finish_with_details().await?;
+    let served_at = written.cluster_changed_at;
+    Ok(Run {
+        began,
+        outage: written.longest_gap,
+        serves: served_at.context("the restored cluster has taken no write")? - began,
+        total,
+        counted: counter.await??,
+    })
+}
+
+/// A safety backup, and the last acknowledged write that it must have.
+struct SafetyBackup {
+    id: String,
+    key: String,
+    counted: u64,
+}
+
+impl SafetyBackup {
+    fn check(&self, value: &str) -> Result<()> {
+        let (counted, held) = (self.counted, value.trim().parse::<u64>()?);
+        eprintln!("{counted} writes acknowledged, {held} in the safety backup");
+        ensure!(counted > 0 && held >= counted, "writes are lost");
+        Ok(())
+    }
+}
+
+/// Restores the safety backup of the round before, or else the latest backup, and adds the time of each phase.
+async fn restore(
+    service: &Service,
+    source: Option<&SafetyBackup>,
+    round: usize,
+    phases: &mut [Vec<Duration>; 4],
+) -> Result<(Run, SafetyBackup)> {
+    let (operator, status) = (service.command_line()?, service.status().await?);
+    let urls = client_urls(&status);
+    let leader = status.pods.iter().find(|pod| pod.leader);
+    let leader = leader.and_then(|pod| pod.client_url.clone());
+    let id = source.map_or("latest", |source| &source.id);
+    let command = format!("restore {id} --yes --wait");
+    let mut ends = None;
+    let restoring = async {
+        let (_, seen) =
+            tokio::try_join!(operator.succeed(&command), watch_staging(service))?;
+        ends = Some(seen);
+        Ok(())
+    };
+    let run = under_writes(urls.clone(), leader.context("no leader")?, round, restoring)
+        .await?;
+
+    let [transferred, staged] = ends.context("the phases were not seen")?;
+    let ends = [
+        transferred - run.began,
+        staged - run.began,
+        run.serves,
+        run.total,
+    ];
+    let mut begin = Duration::ZERO;
+    for (times, end) in phases.iter_mut().zip(ends) {
+        times.push(end.saturating_sub(begin));
+        begin = end;
+    }
+    if let Some(source) = source {
+        let mut client = Client::connect(urls, None).await?;
+        let answer = client.get(source.key.as_str(), None).await?;
+        source.check(
+            answer
+                .kvs()
+                .first()
+                .context("no write is there")?
+                .value_str()?,
+        )?;
+    }
+    // What a restore has saved is not what `latest` means.
+    let listed = operator.succeed("backup list --json").await?;
+    let mut listed: BackupList = serde_json::from_str(&listed)?;
+    let saved = SafetyBackup {
+        id: listed.backups.pop().context("nothing was saved")?.id,
+        key: counter_key(round),
+        counted: run.counted,
+    };
+    Ok((run, saved))
+}
+
+/// When the last download has ended, and when the members began to stop.
+async fn watch_staging(service: &Service) -> Result<[Instant; 2]> {
+    let is_downloading = |status: &ServiceStatus| {
+        let mut members = status.pods.iter().flat_map(|pod| &pod.member);
+        members.any(|member| member.restore_phase == Some(RestorePhase::Downloading))
+    };
+    let is_preparing = |status: &ServiceStatus| {
+        let mut reasons = status.plans.iter().flat_map(|plan| &plan.waiting);
+        reasons.any(|waiting| waiting.code == "preparing_restore")
+    };
+    wait_until(service, is_downloading).await?;
+    Ok([
+        wait_until(service, |status| !is_downloading(status)).await?,
+        wait_until(service, |status| !is_preparing(status)).await?,
     ])
 }
 
-/// The longest time between two acknowledged writes while something is done.
-async fn longest_gap(
-    urls: Vec<String>,
-    work: impl Future<Output = Result<()>>,
-) -> Result<Duration> {
-    let writer = Writer::start(urls, 0);
-    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
-    work.await?;
-    tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
-    writer.finish().await
+async fn wait_until(
+    service: &Service,
+    condition: impl Fn(&ServiceStatus) -> bool,
+) -> Result<Instant> {
+    const LIMIT: Duration = Duration::from_secs(600);
+    let began = Instant::now();
+    while !condition(&service.status().await?) {
+        ensure!(
+            began.elapsed() < LIMIT,
+            "a phase of the restore was not seen"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(Instant::now())
 }
 
-/// Restores a backup while a client writes, and then what was there before. Gives the longest gap and
-/// the total time of the first way. Fails if an acknowledged write is missing after the second.
-async fn restore_and_go_back(
-    service: &Service,
-    operator: &CommandLine,
-    leader: String,
-) -> Result<(Duration, Duration)> {
-    let writer = tokio::spawn(count_until_refused(leader));
-    let mut total = Duration::ZERO;
-    let restore = async {
-        let started = Instant::now();
-        operator.succeed("restore latest --yes --wait").await?;
-        total = started.elapsed();
-        Ok(())
-    };
-    let gap = longest_gap(client_urls(&service.status().await?), restore).await?;
-    let acknowledged = writer.await??;
-    // What a restore has saved is not what `latest` means.
-    let listed = operator.succeed("backup list --json").await?;
-    let listed: BackupList = serde_json::from_str(&listed)?;
-    let saved = listed.backups.last().context("nothing was saved")?;
-    operator
-        .succeed(&format!("restore {} --yes --wait", saved.id))
-        .await?;
-    let mut client = Client::connect(client_urls(&service.status().await?), None).await?;
-    let answer = client.get(COUNTED, None).await?;
-    let held = answer.kvs().first().context("no write is there")?;
-    let held: u64 = held.value_str()?.parse()?;
-    eprintln!("{acknowledged} writes acknowledged, {held} there after both ways");
-    ensure!(acknowledged > 0 && held >= acknowledged, "writes are lost");
-    Ok((gap, total))
+fn counter_key(round: usize) -> String {
+    format!("counted/{round}")
 }
 
 /// Gives the last number that was acknowledged.
-async fn count_until_refused(url: String) -> Result<u64> {
+async fn count_until_refused(url: String, key: String) -> Result<u64> {
     let options = ConnectOptions::new().with_timeout(Duration::from_secs(5));
     let mut client = Client::connect([url], Some(options)).await?;
     let mut acknowledged = 0;
     loop {
         let next = (acknowledged + 1).to_string();
-        match client.put(COUNTED, next, None).await {
+        match client.put(key.as_str(), next, None).await {
             Ok(_) => acknowledged += 1,
             Err(_) => return Ok(acknowledged),
         }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use etcd_client::{Client, ConnectOptions};
+use etcd_client::{Client, ConnectOptions, ResponseHeader};
 use etcd_tests::tls;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -27,9 +27,11 @@ pub(crate) struct Writer {
 }
 
 #[derive(Default)]
-struct Written {
+pub(crate) struct Written {
     acknowledged: usize,
-    longest_gap: Duration,
+    pub(crate) longest_gap: Duration,
+    /// When another cluster than the first one began to acknowledge the writes.
+    pub(crate) cluster_changed_at: Option<Instant>,
 }
 
 impl Writer {
@@ -49,11 +51,15 @@ impl Writer {
 
     /// The longest time between two acknowledged writes.
     pub(crate) async fn finish(self) -> Result<Duration> {
+        Ok(self.finish_with_details().await?.longest_gap)
+    }
+
+    pub(crate) async fn finish_with_details(self) -> Result<Written> {
         self.over.send_replace(true);
         let written = self.task.await?;
         let writes = written.acknowledged;
         ensure!(writes >= ENOUGH, "only {writes} writes were acknowledged");
-        Ok(written.longest_gap)
+        Ok(written)
     }
 }
 
@@ -65,11 +71,14 @@ async fn write(
 ) -> Written {
     let mut written = Written::default();
     let mut last: Option<Instant> = None;
-    let (mut turn, mut member) = (first, None);
+    let (mut turn, mut member, mut first_cluster) = (first, None, None);
     while !*over.borrow() {
         let put = put(&urls[turn % urls.len()], &mut member, written.acknowledged);
-        if matches!(timeout(CALL_LIMIT, put).await, Ok(Ok(()))) {
+        if let Ok(Ok(cluster)) = timeout(CALL_LIMIT, put).await {
             let now = Instant::now();
+            if *first_cluster.get_or_insert(cluster) != cluster {
+                written.cluster_changed_at.get_or_insert(now);
+            }
             if let Some(last) = last {
                 written.longest_gap = written.longest_gap.max(now - last);
             }
@@ -85,11 +94,12 @@ async fn write(
     written
 }
 
+/// Returns the ID of the cluster that has acknowledged the write.
 async fn put(
     url: &String,
     member: &mut Option<Client>,
     number: usize,
-) -> Result<(), etcd_client::Error> {
+) -> Result<Option<u64>, etcd_client::Error> {
     let client = match member {
         Some(client) => client,
         None => {
@@ -99,6 +109,6 @@ async fn put(
         }
     };
     let key = format!("writer/{}", number % 16);
-    client.put(key, number.to_string(), None).await?;
-    Ok(())
+    let answer = client.put(key, number.to_string(), None).await?;
+    Ok(answer.header().map(ResponseHeader::cluster_id))
 }
