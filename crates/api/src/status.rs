@@ -279,6 +279,31 @@ pub struct MemberHealth {
     /// of the scheduler. Absent before 1.7.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replacement_cancelled_by: Option<String>,
+    /// What the pod's executor does for a restore or reseed. Absent before 1.7.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_phase: Option<RestorePhase>,
+}
+
+/// What a pod's executor does for a restore or reseed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RestorePhase {
+    /// It downloads and checks the backup, while the member serves.
+    Downloading,
+    /// `etcdutl` builds the new data directory, while the member serves.
+    Building,
+    /// The new data directory waits for the switch.
+    Staged,
+    /// Nothing was staged, so it gets the data and runs `etcdutl` while the member is down.
+    Restoring,
+    /// A temporary etcd applies the WAL of the replaced data, for the safety backup.
+    ApplyingWal,
+    /// It uploads the replaced data.
+    Uploading,
+    /// A phase of another release.
+    #[serde(other)]
+    Unknown,
 }
 
 /// Whether a member serves.

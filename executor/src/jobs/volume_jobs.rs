@@ -134,6 +134,8 @@ async fn follow<Wanted>(
 
 impl Worker<'_> {
     async fn stage(&self, job: Stage) -> Result<(), JobState> {
+        // Before anything is reported: in a staging job, `Processing` means that `etcdutl` runs.
+        self.stage.transferred(0, job.bytes);
         let next = Box::new(LaunchSpec {
             identity: job.identity,
             peers: job.peers,

@@ -1,6 +1,8 @@
 //! How far planned work is, beyond its steps.
 
-use etcd_launch::{PodIndex, TlsStage};
+use etcd_api::status::RestorePhase;
+use etcd_launch::volume_jobs::JobState;
+use etcd_launch::{Phase, PodIndex, TlsStage};
 use etcd_planner::record::Membership;
 
 use crate::state::published::Published;
@@ -38,3 +40,51 @@ pub(super) fn transfer_percent(published: &Published, pod: PodIndex) -> Option<u
 
 /// The current and the next WAL file.
 const PREALLOCATED_WAL_BYTES: u64 = 2 * 64_000_000;
+
+/// What an executor does for a restore, from the phase of its launch and the jobs on its volume.
+pub(super) fn restore_phase(
+    launch: Option<&Phase>,
+    stage: Option<&JobState>,
+    export: Option<&JobState>,
+) -> Option<RestorePhase> {
+    // A member that waits for the space of the replaced data uploads it first.
+    match (launch, stage, export) {
+        (_, Some(JobState::Transferring { .. }), _) => Some(RestorePhase::Downloading),
+        (_, Some(JobState::Processing), _) => Some(RestorePhase::Building),
+        (_, _, Some(JobState::Processing)) => Some(RestorePhase::ApplyingWal),
+        (_, _, Some(JobState::Transferring { .. })) => Some(RestorePhase::Uploading),
+        (Some(Phase::Restoring), _, _) => Some(RestorePhase::Restoring),
+        (_, Some(JobState::Done), _) => Some(RestorePhase::Staged),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use JobState::{Done, Failed, Processing, Transferring};
+    use RestorePhase::{
+        ApplyingWal, Building, Downloading, Restoring, Staged, Uploading,
+    };
+
+    use super::*;
+
+    #[test]
+    fn each_job_of_a_restore_has_its_phase() {
+        let half = || Some(Transferring { percent: 50 });
+        for (launch, stage, export, expected) in [
+            (None, None, None, None),
+            (None, half(), None, Some(Downloading)),
+            (None, Some(Processing), None, Some(Building)),
+            (None, Some(Done), None, Some(Staged)),
+            (None, Some(Failed(String::new())), None, None),
+            (Some(Phase::Restoring), None, None, Some(Restoring)),
+            (Some(Phase::Restoring), None, half(), Some(Uploading)),
+            (Some(Phase::EtcdStarted), None, None, None),
+            (None, None, Some(Processing), Some(ApplyingWal)),
+            (None, None, Some(Done), None),
+        ] {
+            let phase = restore_phase(launch.as_ref(), stage.as_ref(), export.as_ref());
+            assert_eq!(phase, expected, "{launch:?} {stage:?} {export:?}");
+        }
+    }
+}

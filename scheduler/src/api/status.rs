@@ -201,7 +201,15 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
             .get(&index)
             .and_then(|member| member.replaced_at)
             .map(|at| at.0),
-        member: published.members.get(&index).map(member_health),
+        member: published.members.get(&index).map(|member| {
+            let mut health = member_health(member);
+            health.restore_phase = super::progress::restore_phase(
+                report.map(|report| &report.phase),
+                member.stage.as_ref(),
+                member.export.as_ref(),
+            );
+            health
+        }),
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Instant;
 use etcd_conditions::Condition;
 use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, PodIndex};
-use etcd_planner::changes::replace;
+use etcd_planner::changes::{replace, restore};
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::health::{member_status, planned, tolerance};
@@ -120,6 +120,9 @@ pub struct PublishedMember {
     pub(crate) replaced_at: Option<Timestamp>,
     /// Who has cancelled the pod's last replacement.
     pub(crate) replacement_cancelled_by: Option<super::commands::Actor>,
+    /// The states of its current executor's staging and export jobs.
+    pub(crate) stage: Option<JobState>,
+    pub(crate) export: Option<JobState>,
     /// Set if a running scheduler has published this state.
     pub(super) freshness: Option<Freshness>,
 }
@@ -159,8 +162,11 @@ impl Published {
             let status = member_status::of(model, pod);
             let mut restarts = model.restarts(pod).clone();
             restarts.last_at = restarts.last_at.map(calendar);
+            let volume = restore::volume_report(model, pod);
             PublishedMember {
                 status,
+                stage: volume.and_then(|report| Some(report.stage.clone()?.state)),
+                export: volume.and_then(|report| Some(report.export.clone()?.state)),
                 restarts,
                 lag: member_status::lag(model, pod),
                 replacement_cancelled_by: None,
@@ -256,7 +262,7 @@ impl Published {
                 .keys()
                 .map(|pod| (*pod, refused_advice(model, *pod)))
                 .collect(),
-            staging: etcd_planner::changes::restore::staging::capacity(model),
+            staging: restore::staging::capacity(model),
             plans,
             waiting,
             service_waiting,

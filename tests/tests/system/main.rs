@@ -71,6 +71,7 @@ mod repair_recipe;
 mod replace;
 mod restore_checks;
 mod restore_faults;
+mod restore_phases;
 mod restore_refusals;
 mod retained_volumes;
 mod roles;

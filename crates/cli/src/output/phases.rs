@@ -2,7 +2,7 @@
 
 use etcd_api::ServiceStatus;
 use etcd_api::codes::WaitingKind::{self, Exceptional, Pending, Queued, Working};
-use etcd_api::status::{ClusterState, PodStatus, Role, Waiting};
+use etcd_api::status::{ClusterState, PodStatus, RestorePhase, Role, Waiting};
 use etcd_conditions::Code;
 
 use super::progress::Row;
@@ -54,9 +54,16 @@ fn member(pod: &PodStatus) -> Row {
         .waiting
         .as_ref()
         .map(|waiting| WaitingKind::of(&waiting.code));
+    let is_starting_or_idle = pod
+        .waiting
+        .as_ref()
+        .is_none_or(|waiting| waiting.condition_code() == Code::Launching);
+    let restore = restore_phase(pod).filter(|_| is_starting_or_idle);
     let kind = match (kind, pod.role) {
         (Some(Exceptional | Queued), _) => kind,
+        _ if restore.is_some() => restore.map(Working),
         (_, Role::Adding | Role::Learner) => Some(Working("copying data")),
+        // A scheduler before 1.7.0 names no phase.
         (None, _) if pod.transfer_percent.is_some() => {
             Some(Working("transferring a backup"))
         }
@@ -68,5 +75,70 @@ fn member(pod: &PodStatus) -> Row {
         kind,
         percent: pod.transfer_percent,
         ..Row::new(&pod.name, Pending, reason)
+    }
+}
+
+fn restore_phase(pod: &PodStatus) -> Option<&'static str> {
+    match pod.member.as_ref()?.restore_phase? {
+        RestorePhase::Downloading => Some("downloading the backup"),
+        RestorePhase::Building => Some("running etcdutl"),
+        RestorePhase::Staged => Some("staged"),
+        RestorePhase::Restoring => Some("restoring the data"),
+        RestorePhase::ApplyingWal => Some("applying the previous WAL"),
+        RestorePhase::Uploading => Some("uploading the previous data"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_member_shows_the_phase_of_a_restore_unless_it_waits_for_something_else() {
+        for (phase, waiting, percent, expected) in [
+            (
+                Some("downloading"),
+                None,
+                Some(5),
+                Some("downloading the backup"),
+            ),
+            (Some("building"), None, None, Some("running etcdutl")),
+            (Some("staged"), None, None, Some("staged")),
+            (Some("staged"), Some("stopping"), None, Some("stopping")),
+            (
+                Some("restoring"),
+                Some("launching"),
+                None,
+                Some("restoring the data"),
+            ),
+            (None, Some("launching"), None, Some("starting")),
+            (
+                Some("applying_wal"),
+                None,
+                None,
+                Some("applying the previous WAL"),
+            ),
+            (
+                Some("uploading"),
+                None,
+                Some(5),
+                Some("uploading the previous data"),
+            ),
+            (Some("of_a_later_release"), None, None, None),
+            (None, None, Some(5), Some("transferring a backup")),
+        ] {
+            let mut pod = crate::samples::status().pods.remove(0);
+            (pod.role, pod.healthy, pod.transfer_percent) = (Role::Voter, true, percent);
+            pod.member = serde_json::from_value(json!({"restore_phase": phase})).unwrap();
+            pod.waiting = waiting.map(|code: &str| Waiting {
+                code: code.to_owned(),
+                text: String::new(),
+            });
+            let row = member(&pod);
+            assert_eq!((row.kind, row.percent), (expected.map(Working), percent));
+        }
     }
 }

@@ -10,6 +10,7 @@ pub mod retained;
 pub(crate) mod saving;
 pub mod staging;
 
+pub use jobs::report as volume_report;
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 
 use etcd_config::DeployStrategy;

@@ -119,7 +119,8 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
 }
 
 /// The newest report of the pod's current executor.
-pub(super) fn report(model: &Model, pod: PodIndex) -> Option<&VolumeReport> {
+#[must_use]
+pub fn report(model: &Model, pod: PodIndex) -> Option<&VolumeReport> {
     let (_, report) = model.seen(pod).volume.as_ref()?;
     model
         .record
