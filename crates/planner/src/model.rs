@@ -52,6 +52,10 @@ pub mod record;
 pub mod refusal;
 pub mod retained;
 pub(crate) mod retries;
+#[expect(
+    clippy::disallowed_fields,
+    reason = "the derived traits read every field"
+)]
 pub mod seen;
 pub mod target;
 pub mod task_list;

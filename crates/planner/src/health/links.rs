@@ -162,11 +162,9 @@ fn failed_link(
             .membership
             .member_id()
             .is_some_and(|id| is_up(model, to, id));
-    if !model.responds(to)
-        && self::error(model, to, from).is_none()
-        && !awaits_data
-        && !(model.is_seen_serving(to) && is_reporting(model, to))
-    {
+    let is_alive =
+        model.responds(to) || model.is_seen_serving(to) && is_reporting(model, to);
+    if !is_alive && self::error(model, to, from).is_none() && !awaits_data {
         return None;
     }
     let seat = model

@@ -169,7 +169,8 @@ fn led_to_other_member(sources: &mut Sources) {
 
 #[test]
 fn a_member_that_a_witness_sees_serve_gets_only_advice_about_the_network() {
-    let faults: [(PodIndex, fn(&mut Sources)); 4] = [
+    type Fault = fn(&mut Sources);
+    let faults: [(PodIndex, Fault); 4] = [
         (ONE, serves_only_executor),
         (LEADER, silent),
         (ONE, led_to_other_cluster),

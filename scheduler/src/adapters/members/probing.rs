@@ -362,7 +362,7 @@ mod tests {
                 tokio::spawn(async move { stream.read_to_end(&mut Vec::new()).await });
             }
         });
-        let round = ask(Client::default(), PodIndex(0), url, None, false).await;
+        let round = Box::pin(ask(Client::default(), PodIndex(0), url, None, false)).await;
         proxy.abort();
         assert_eq!(
             round.probe.answer.unwrap_err().why,
