@@ -52,20 +52,26 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 
 /// One fault that outlasts the agent's returns. The master's pings do not arrive, while the agent's own requests do.
 pub(super) fn of_agent(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
-    let losses = model
-        .history(pod)
-        .agent_losses
-        .recurring_agent_losses(model.clock)?;
-    let placement = model.placement(pod)?;
-    let host = &placement.hostname;
-    let etcd = if model.finding(pod).is_up() {
+    let (losses, finding) = (&model.history(pod).agent_losses, model.finding(pod));
+    let host = &model.placement(pod)?.hostname;
+    let etcd = if finding.is_up() {
         "serves"
     } else {
         "may still run"
     };
-    let cause = format!(
-        "Mesos keeps losing agent {host} ({losses} times in the last minutes). Its etcd {etcd}"
-    );
+    let cause = if let Some(count) = losses.recurring_agent_losses(model.clock) {
+        format!(
+            "Mesos keeps losing agent {host} ({count} times in the last minutes). Its etcd {etcd}"
+        )
+    } else {
+        // Its member has served throughout, so only the connection to the master was at fault.
+        let lost_at = losses.recent_agent_loss(model.clock)?;
+        model
+            .seen(pod)
+            .healthy_since
+            .filter(|since| *since <= lost_at)?;
+        format!("Mesos has just lost agent {host} for a moment. Its etcd {etcd}")
+    };
     let check = format!(
         "Check that the Mesos master can connect to the port of agent {host}, by default 5051"
     );

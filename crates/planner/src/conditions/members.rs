@@ -32,9 +32,9 @@ pub(super) fn conditions(
             unreachable_agent(model, pod, seat),
             flapping::of_agent(model, pod),
         );
-        // Once a witness misses the member, the host may really be lost.
+        // Once a witness misses the member, the host may really be lost, or etcd has a fault of its own.
         conditions.extend(if model.is_witnessed_down(pod) {
-            lost.or(flapping)
+            lost
         } else {
             flapping.or(lost)
         });

@@ -12,6 +12,7 @@ const MIN_GAPS: usize = 3;
 /// A busy host has a few short gaps.
 pub(crate) const MIN_DOWNTIME: Duration = Duration::from_secs(10);
 const MIN_ELECTIONS: usize = 4;
+const AGENT_SETTLES_WITHIN: Duration = Duration::from_secs(20);
 /// A master gives an agent up after 75 s without a reply to its pings by default, and on DC/OS after 300 s.
 const MAX_AGENT_CYCLE: Duration = Duration::from_secs(360);
 
@@ -47,6 +48,13 @@ impl Interruptions {
         let is_brief = last.end.since(last.start) <= cycle + QUIET_PERIOD;
         let is_current = cycle <= MAX_AGENT_CYCLE && is_recent && is_brief;
         is_current.then_some(self.gaps.len())
+    }
+
+    /// When the last loss of an agent began, if it was brief and has only just ended. Whether it recurs is not known yet.
+    pub(crate) fn recent_agent_loss(&self, now: Timestamp) -> Option<Timestamp> {
+        let last = self.gaps.last().filter(|_| !self.is_in_gap)?;
+        let is_brief = last.end.since(last.start) <= QUIET_PERIOD;
+        (is_brief && now.since(last.end) <= AGENT_SETTLES_WITHIN).then_some(last.start)
     }
 
     fn record_within(

@@ -278,9 +278,12 @@ fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
             set_task_state(&mut service, ONE, TaskState::Unreachable);
             service.pass(5, |_, _| {});
             set_task_state(&mut service, ONE, TaskState::Running);
-            for _ in 0..reachable_for {
+            for second in 0..reachable_for {
                 service.pass(1, |_, _| {});
-                assert_eq!(service.faults() == [Code::AgentUnreachable], loss > 1);
+                assert_eq!(
+                    service.faults() == [Code::AgentUnreachable],
+                    loss > 1 || second <= 20
+                );
             }
         }
         service.assert_next_step(Code::AgentUnreachable, "5051");
@@ -465,4 +468,17 @@ fn a_host_that_stays_away_is_not_lost_again_and_again() {
     assert!(keeps_losing(&service));
     service.pass(60, |_, sources| silent(sources));
     assert!(!keeps_losing(&service));
+}
+
+#[test]
+fn earlier_losses_of_its_agent_do_not_hide_a_fault_of_the_member() {
+    let mut service = Service::healthy(3);
+    for _ in 0..2 {
+        set_task_state(&mut service, ONE, TaskState::Unreachable);
+        service.pass(5, |_, _| {});
+        set_task_state(&mut service, ONE, TaskState::Running);
+        service.pass(15, |_, _| {});
+    }
+    service.pass(35, only(ONE, silent));
+    service.assert_next_step(Code::Degraded, "pod restart");
 }
