@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_launch::health::ProcessState;
 use etcd_launch::{Phase, PodIndex};
 
 use super::expiry::Source;
@@ -102,6 +103,15 @@ impl WitnessTable {
             agent_unregistered: agent_unregistered(model, pod),
             since,
         };
+        // The executor's connection may be led to another member, but it knows its own process.
+        if links::report(model, pod).is_some_and(|(_, report)| {
+            report.diagnostics.process == Some(ProcessState::Suspended)
+        }) {
+            table
+                .executor
+                .take_if(|said| said.answer == ExecutorAnswer::Served);
+            table.served_without_gap = None;
+        }
         // Asking the peers costs a look at every member, and cannot add to a probe that has succeeded.
         if !matches!(
             table.probe(),

@@ -482,3 +482,17 @@ fn earlier_losses_of_its_agent_do_not_hide_a_fault_of_the_member() {
     service.pass(35, only(ONE, silent));
     service.assert_next_step(Code::Degraded, "pod restart");
 }
+
+#[test]
+fn a_suspended_process_does_not_serve_its_executor() {
+    let mut service = with_policy();
+    service.pass(
+        60,
+        only(ONE, |sources| {
+            led_to_other_member(sources);
+            sources.serves_executor = Some(true);
+            sources.executor.as_mut().unwrap().process = Some(ProcessState::Suspended);
+        }),
+    );
+    assert!(service.seat(ONE).is_to_be_replaced() || service.count("kill") > 0);
+}
