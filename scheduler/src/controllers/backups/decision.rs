@@ -66,6 +66,8 @@ pub(crate) struct VerifyRequests {
 pub(crate) enum DeleteRequest {
     /// What retention does not keep with these counts.
     Expired(Keep),
+    /// The oldest of what only a state loss keeps from expiring. Nothing, if all of that is less than the store lacks.
+    ForSpace { keep: Keep, missing_bytes: u64 },
     /// `backup delete`.
     ByOperator(Box<Manifest>),
     /// What a backup has written before it failed or was cancelled.
@@ -135,6 +137,8 @@ pub(crate) struct BackupPermit {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ground {
     Expired,
+    /// Expired, and the store is full.
+    Space,
     Operator,
     Failed,
 }
@@ -148,7 +152,11 @@ impl BackupPermit {
     /// and a restore may begin meanwhile.
     pub(crate) fn revalidate(self, pins: &Pins, in_use: &InUse) -> Option<Self> {
         let id = &self.manifest.id;
-        let is_pinned = self.ground == Ground::Expired && pins.has_backup(&self.manifest);
+        let is_pinned = match self.ground {
+            Ground::Expired => pins.has_backup(&self.manifest),
+            Ground::Space => pins.in_full_store().has_backup(&self.manifest),
+            Ground::Operator | Ground::Failed => false,
+        };
         if is_pinned || in_use.contains(id) {
             return None;
         }
@@ -161,6 +169,7 @@ pub(crate) struct SegmentPermit {
     timeline: TimelineId,
     /// In order.
     segments: Vec<Segment>,
+    ground: Ground,
 }
 
 impl SegmentPermit {
@@ -182,7 +191,15 @@ impl SegmentPermit {
         if catalog.are_segments_held(&self.timeline, |id| in_use.is_restored(id)) {
             return None;
         }
-        pins.spare_segments(catalog, &self.timeline, &mut self.segments);
+        if self.ground == Ground::Space {
+            pins.in_full_store().spare_segments(
+                catalog,
+                &self.timeline,
+                &mut self.segments,
+            );
+        } else {
+            pins.spare_segments(catalog, &self.timeline, &mut self.segments);
+        }
         if self.segments.is_empty() {
             return None;
         }
@@ -200,6 +217,10 @@ impl SegmentPermit {
 }
 
 impl Decision {
+    pub(crate) fn deletes_nothing(&self) -> bool {
+        self.backups_to_delete.is_empty() && self.segments_to_delete.is_empty()
+    }
+
     /// The catalog after the permits have been used.
     pub(crate) fn applied_to(&self, catalog: &Catalog) -> Catalog {
         let deleted: BTreeSet<&str> = self
@@ -237,7 +258,15 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
         None => {}
         Some(DeleteRequest::Expired(keep)) => {
             let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
-            permit_expired(&catalog, &requests.in_use, &mut decision);
+            permit_expired(&catalog, &requests.in_use, Ground::Expired, &mut decision);
+        }
+        Some(DeleteRequest::ForSpace {
+            keep,
+            missing_bytes,
+        }) => {
+            let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
+            permit_expired(&catalog, &requests.in_use, Ground::Space, &mut decision);
+            narrow_to_oldest_pinned(&catalog, *missing_bytes, &mut decision);
         }
         Some(DeleteRequest::ByOperator(manifest)) => {
             let permit = BackupPermit {
@@ -302,11 +331,16 @@ fn backup_to_verify<'a>(
     Some(&catalog.get(id)?.manifest)
 }
 
-fn permit_expired(catalog: &Catalog, in_use: &InUse, decision: &mut Decision) {
+fn permit_expired(
+    catalog: &Catalog,
+    in_use: &InUse,
+    ground: Ground,
+    decision: &mut Decision,
+) {
     for entry in catalog.expired_backups() {
         let permit = BackupPermit {
             manifest: entry.manifest.clone(),
-            ground: Ground::Expired,
+            ground,
         };
         decision
             .backups_to_delete
@@ -325,6 +359,7 @@ fn permit_expired(catalog: &Catalog, in_use: &InUse, decision: &mut Decision) {
                 .filter(|segment| segment.last <= until)
                 .copied()
                 .collect(),
+            ground,
         };
         decision.segments_to_delete.extend(permit.revalidate(
             catalog,
@@ -332,6 +367,49 @@ fn permit_expired(catalog: &Catalog, in_use: &InUse, decision: &mut Decision) {
             in_use,
         ));
     }
+}
+
+/// Leaves the permits for the oldest pinned backup, and for the pinned segments from before the next one.
+fn narrow_to_oldest_pinned(
+    catalog: &Catalog,
+    missing_bytes: u64,
+    decision: &mut Decision,
+) {
+    let (backups, segments) = (
+        &mut decision.backups_to_delete,
+        &mut decision.segments_to_delete,
+    );
+    let sizes = backups
+        .iter()
+        .map(|permit| permit.manifest.archive_bytes)
+        .chain(
+            segments
+                .iter()
+                .flat_map(|permit| &permit.segments)
+                .map(|segment| segment.bytes),
+        );
+    if sizes.fold(0, u64::saturating_add) < missing_bytes {
+        backups.clear();
+        segments.clear();
+    }
+
+    backups.retain(|permit| decision.pins.has_backup(&permit.manifest));
+    backups.sort_by_key(|permit| permit.manifest.begun_at_ms);
+    let next_ms = backups
+        .get(1)
+        .map_or(u64::MAX, |permit| permit.manifest.begun_at_ms);
+    backups.truncate(1);
+    segments.retain_mut(|permit| {
+        let mut unpinned = permit.segments.clone();
+        decision
+            .pins
+            .spare_segments(catalog, &permit.timeline, &mut unpinned);
+        let unpinned: BTreeSet<Segment> = unpinned.into_iter().collect();
+        permit
+            .segments
+            .retain(|segment| segment.until_ms < next_ms && !unpinned.contains(segment));
+        !permit.segments.is_empty()
+    });
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(crate) struct FullBackups {
     repository: Arc<Repository>,
     recorder: Arc<Recorder>,
     verifier: Arc<Verifier>,
-    retention: Arc<Retention>,
+    pub(super) retention: Arc<Retention>,
     attempt: watch::Sender<Attempt>,
 }
 

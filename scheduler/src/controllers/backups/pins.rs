@@ -6,7 +6,7 @@
 //!
 //! A scheduler that has lost its state does not know what was pinned. It therefore pins all that the store had at the
 //! adoption, for as long as the longest pin could have lasted. That follows from the time of the adoption, which the planner
-//! persists, so these pins are not stored.
+//! persists, so these pins are not stored. They are a guess, so those with an end yield if the store is full.
 
 use std::collections::BTreeSet;
 
@@ -165,6 +165,17 @@ impl Pins {
                 pin.revision = Some(point.revision);
             }
             self.replace(pin);
+        }
+    }
+
+    /// The pins that hold even if the store has no space for a new backup.
+    pub(super) fn in_full_store(&self) -> Pins {
+        Pins {
+            stored: self.stored.clone(),
+            adoption: self.adoption.map(|adoption| Adoption {
+                is_recent: false,
+                ..adoption
+            }),
         }
     }
 

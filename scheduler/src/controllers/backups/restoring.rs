@@ -231,10 +231,11 @@ impl RestoreChecker {
     /// Checks that the store would take a safety backup.
     pub(crate) async fn check_can_save(&self) -> Result<(), NoBackup> {
         let store = self.repository.store().await?;
-        if let Some(directory) = store.directory() {
-            let largest = largest_database(&self.context.published.borrow());
-            self.context.check_store_space(directory, largest).await?;
-        }
+        let largest = largest_database(&self.context.published.borrow());
+        self.full
+            .retention
+            .check_can_make_space(&store, largest)
+            .await?;
         store
             .try_writing()
             .await

@@ -1,5 +1,7 @@
 //! Deletes what has expired and what an operator names, as far as the decision permits it.
 
+mod space;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

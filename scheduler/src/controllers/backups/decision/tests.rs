@@ -195,6 +195,57 @@ fn what_the_store_had_at_an_adoption_stays_for_two_weeks_and_a_volumes_backup_fo
 }
 
 #[test]
+fn in_a_full_store_only_the_pins_of_a_state_loss_yield_the_oldest_first() {
+    let sized = |id, revision| Manifest {
+        archive_bytes: 100,
+        ..backup(id, revision)
+    };
+    let of_volume = |id, revision| Manifest {
+        kind: Some(BackupKind::Safety),
+        by: "the retained volume on agent-1".to_owned(),
+        ..sized(id, revision)
+    };
+    let backups = [
+        of_volume("v", 0),
+        sized("source", 0),
+        sized("a", 10),
+        sized("b", 20),
+        of_volume("w", 30),
+        sized("c", 30),
+    ];
+    let mut catalog = catalog(&backups, DAY_MS).with(|listing, _, _| {
+        for segment in Arc::make_mut(&mut listing.segments).values_mut().flatten() {
+            segment.until_ms = segment.first.unsigned_abs() / 10 * HOUR_MS;
+        }
+    });
+    let mut pins = Pins::default();
+    pins.add_restore_source("source", DAY_MS);
+    let lacking = |missing_bytes| Requests {
+        delete: Some(DeleteRequest::ForSpace {
+            keep: KEEP_ONE,
+            missing_bytes,
+        }),
+        adopted_at_ms: Some(4 * HOUR_MS),
+        ..Requests::default()
+    };
+    assert_eq!(
+        deleted(&decide(&catalog, &lacking(201), &pins)),
+        "",
+        "it would not help"
+    );
+    let never_adopted = Requests {
+        adopted_at_ms: None,
+        ..lacking(1)
+    };
+    assert_eq!(deleted(&decide(&catalog, &never_adopted, &pins)), "");
+    for expected in ["a 11 16", "b 21 26", ""] {
+        let decision = decide(&catalog, &lacking(1), &pins);
+        assert_eq!(deleted(&decision), expected);
+        catalog = decision.applied_to(&catalog);
+    }
+}
+
+#[test]
 fn the_point_before_a_key_loss_stays_until_a_day_after_the_warning() {
     let doubted = Manifest {
         doubt: Some(Doubt {

@@ -173,7 +173,7 @@ impl FullBackups {
         let _ = timeout(DISCARDED_WITHIN, discarded).await;
     }
 
-    /// Retention makes no space by deleting a pinned backup, so the operator has to know of that way.
+    /// Most pins hold in a full store, so the operator has to know of that way.
     fn explain_failure(&self, why: &NoBackup) -> String {
         let catalog = self.repository.catalog();
         let pins = self.repository.pins().listed(&catalog);

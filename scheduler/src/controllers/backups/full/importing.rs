@@ -265,11 +265,10 @@ impl FullBackups {
     /// Makes the checks of an import, and stores nothing.
     pub(crate) async fn inspect(&self, upload: Upload) -> Result<Scanned, NoBackup> {
         let source = Source::open(upload, false).await?;
-        if let Some(directory) = self.repository.store().await?.directory() {
-            self.context
-                .check_store_space(directory, source.length)
-                .await?;
-        }
+        let store = self.repository.store().await?;
+        self.retention
+            .check_can_make_space(&store, source.length)
+            .await?;
         self.scan(source, Some(Wanted::default()), None, &Job::default())
             .await
     }
@@ -337,9 +336,7 @@ impl FullBackups {
             .interruptible(Source::open(upload, is_plain_copy))
             .await?;
         let length = source.length;
-        if let Some(directory) = store.directory() {
-            self.context.check_store_space(directory, length).await?;
-        }
+        self.retention.make_space(&store, length, None, job).await?;
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         // No key is empty, so this finds only the revision.
         let wanted = (known.revision == 0).then(|| Wanted::of("", Some(""), false));

@@ -30,7 +30,7 @@ pub(crate) struct BackupRequest {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetentionMode {
     Never,
-    /// Only if the store is the scheduler's own disk, and has no space for the backup.
+    /// Only if the store has no space for the backup, and is the scheduler's own disk or has pins from a state loss.
     WhenFull,
     /// After the backup, and as with `WhenFull` before it.
     Always,
@@ -191,9 +191,17 @@ impl FullBackups {
         };
 
         // 7. Record and report the result. After a failure or a cancellation, remove what step 6 has written.
-        let manifest = self.supervise(reservation, steps).await?;
+        let result = self.supervise(reservation, steps).await;
 
-        // 8. Delete the backups that it displaces.
+        // 8. Delete the backups that it displaces, or that were in its way.
+        if let Err(error) = &result
+            && request.retention != RetentionMode::Never
+        {
+            self.retention
+                .make_space_after(error, &request.parent)
+                .await;
+        }
+        let manifest = result?;
         if request.retention == RetentionMode::Always {
             let keep = repository.config().keep;
             self.retention.delete_old(keep, &request.parent).await;
@@ -223,18 +231,10 @@ impl FullBackups {
         retention: RetentionMode,
         job: &Job,
     ) -> Result<(), NoBackup> {
-        let Some(directory) = store.directory() else {
-            return Ok(());
-        };
-        let Err(full) = self.context.check_store_space(directory, bytes).await else {
-            return Ok(());
-        };
-        match self.repository.catalog().keep_to_make_room() {
-            Some(keep) if retention != RetentionMode::Never => {
-                self.retention.delete_old(keep, job).await;
-                self.context.check_store_space(directory, bytes).await
-            }
-            _ => Err(full),
+        if retention == RetentionMode::Never {
+            return self.retention.check_space(store, bytes).await;
         }
+        let keep = self.repository.catalog().keep_to_make_room();
+        self.retention.make_space(store, bytes, keep, job).await
     }
 }

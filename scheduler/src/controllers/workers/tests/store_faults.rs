@@ -21,6 +21,8 @@ use crate::controllers::backups::full::RetentionMode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Refused,
+    /// The store refuses a request as MinIO does when its disks are full.
+    Full,
     /// The store carries out a write, and then reports an error.
     AnswerLost,
     /// The request continues once the backup has been cancelled.
@@ -61,6 +63,13 @@ impl Injection {
             self.is_reached.cancel();
             self.is_released.cancelled().await;
             return request.await;
+        }
+        if self.fault == Fault::Full {
+            return Err(Error::Generic {
+                store: "stand-in",
+                source: "<Code>XMinioStorageFull</Code><Message>No space.</Message>"
+                    .into(),
+            });
         }
         if self.fault != Fault::Refused {
             drop(request.await);
@@ -277,6 +286,23 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
         }
         // At least the listing, the archive, the manifest and the search for both.
         assert!(failures >= 4, "{fault:?}: {failures}");
+    }
+}
+
+#[tokio::test]
+async fn one_pin_of_a_state_loss_yields_when_the_store_says_that_it_is_full() {
+    let etcd = Etcd::start("ours").await;
+    for (fault, yielded) in [(Fault::Refused, 0), (Fault::Full, 1)] {
+        let store = tempfile::tempdir().unwrap();
+        let injection = Injection::new(fault, 1000);
+        let service = service_with(&etcd, &store, &injection).await;
+        let old = super::full_store::adopt_with_backups(&service).await;
+        service.backups.repository.ensure_listed().await.unwrap();
+        // The next request writes the archive.
+        injection.requests.store(1000, Ordering::Relaxed);
+        let running = service.backups.full.submit(BackupRequest::regular("alice"));
+        assert!(running.unwrap().result().await.is_err());
+        assert_eq!(service.ids(), old[yielded..], "{fault:?}");
     }
 }
 

@@ -1,0 +1,119 @@
+//! Backups in a directory that the pins after an adoption have filled.
+
+use etcd_backup::Manifest;
+
+use super::*;
+use crate::controllers::backups::full::RetentionMode;
+
+/// Writes five backups of 1 MB, and adopts the service after them. Returns their IDs.
+pub(super) async fn adopt_with_backups(service: &Service) -> Vec<String> {
+    let context = &service.backups.context;
+    let store = service.backups.repository.store().await.unwrap();
+    let mut data = vec![0; 1 << 20];
+    aws_lc_rs::rand::fill(&mut data).unwrap();
+    let mut ids = Vec::new();
+    for second in 0..5 {
+        let begun_at_ms = samples::NOW.0 + second * 1000;
+        let manifest = Manifest {
+            id: etcd_backup::store::id(begun_at_ms),
+            cluster_id: context.cluster_id(),
+            begun_at_ms,
+            ..Manifest::default()
+        };
+        let mut writing = store
+            .begin(&manifest.cluster_id, begun_at_ms, 1 << 20)
+            .unwrap();
+        writing.put(&data).await.unwrap();
+        ids.push(writing.finish(manifest).await.unwrap().id);
+    }
+    let Service {
+        _published: published,
+        ..
+    } = service;
+    published.send_modify(|published| {
+        Arc::make_mut(published).record.adopted = Some(samples::NOW.plus(MINUTE));
+    });
+    ids
+}
+
+/// The store is in the state directory, whose limit leaves it `megabytes`.
+async fn service_with_space(
+    etcd: &Etcd,
+    state: &TempDir,
+    megabytes: u64,
+    is_own_disk: bool,
+) -> Service {
+    let mut service = Service::new(etcd, state, 60 * MINUTE).await;
+    let options = &mut service.options;
+    options.scheduler.state_dir = state.path().to_owned();
+    options.scheduler.disk.0 = 128 + megabytes;
+    options.backup.verify = false;
+    if is_own_disk {
+        options.backup.store = None;
+        std::fs::create_dir(state.path().join("backups")).unwrap();
+    }
+    let old = &service.backups.context;
+    let mut context = Context::new(
+        options,
+        old.published.clone(),
+        old.readers.clone(),
+        old.results.clone(),
+        old.events.clone(),
+        Arc::default(),
+    );
+    context.clock = old.clock.clone();
+    service.backups = Arc::new(Backups::with_context(options, context));
+    service
+}
+
+#[tokio::test]
+async fn the_oldest_pins_of_a_state_loss_yield_until_the_backup_fits() {
+    let etcd = Etcd::start("ours").await;
+    for is_own_disk in [false, true] {
+        let state = tempfile::tempdir().unwrap();
+        let service = service_with_space(&etcd, &state, 4, is_own_disk).await;
+        let (backups, old) = (&service.backups, adopt_with_backups(&service).await);
+        let back_up = async |retention| {
+            let request = BackupRequest {
+                retention,
+                ..BackupRequest::regular("alice")
+            };
+            backups.full.submit(request).unwrap().result().await
+        };
+
+        // Neither a check, nor a backup that may delete nothing, nor one that would never fit costs a pin.
+        backups.repository.ensure_listed().await.unwrap();
+        let store = backups.repository.store().await.unwrap();
+        backups
+            .retention
+            .check_can_make_space(&store, 0)
+            .await
+            .unwrap();
+        let refused = back_up(RetentionMode::Never).await;
+        assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
+        let refused = backups
+            .retention
+            .make_space(&store, 20 << 20, None, &Job::default())
+            .await;
+        assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
+        assert_eq!(service.ids(), old);
+
+        let new = back_up(RetentionMode::Always).await.unwrap().manifest.id;
+        assert_eq!(service.ids(), [&old[2..], &[new]].concat());
+        let events = backups.context.events.after(None, 100).events;
+        let yielded: Vec<String> = events
+            .into_iter()
+            .filter(|event| {
+                event
+                    .why
+                    .as_ref()
+                    .is_some_and(|why| why.starts_with("the store is full, so its pin"))
+            })
+            .map(|event| event.text.clone())
+            .collect();
+        assert_eq!(
+            yielded,
+            [0, 1].map(|index| format!("backup {} was deleted", old[index]))
+        );
+    }
+}
