@@ -126,12 +126,21 @@ impl FullBackups {
         let saved = caught(async {
             let reserve = || self.reserve(&manifest.by, &Job::default());
             let reservation = self.when_idle(reserve).await?;
-            let stored = async |backup, job| {
+            let mut read_error = None;
+            let stored = async |backup, job: Job| {
                 let manifest = self.copy(&backup, upload, true, manifest, &job).await?;
-                self.repository.check(&manifest, &job).await?;
+                match job
+                    .interruptible(self.repository.check(&manifest, &job))
+                    .await
+                {
+                    Err(damage @ NoBackup::Damaged { .. }) => return Err(damage),
+                    // The backup is complete, and may soon be the only copy. The source still has to stay.
+                    result => read_error = result.err(),
+                }
                 Ok(manifest)
             };
-            self.supervise(reservation, stored).await
+            let manifest = self.supervise(reservation, stored).await?;
+            read_error.map_or(Ok(manifest), Err)
         });
         let result = saved.await.map_err(|why| match why {
             NoBackup::NotImported(why) => why,

@@ -307,6 +307,50 @@ async fn one_pin_of_a_state_loss_yields_when_the_store_says_that_it_is_full() {
 }
 
 #[tokio::test]
+async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let first = Service::new(&etcd, &store, Duration::ZERO).await;
+    let source = back_up(&first).await;
+    let archive = first
+        .backups
+        .repository
+        .store()
+        .await
+        .unwrap()
+        .location(&source);
+    let archive = Bytes::from(std::fs::read(archive).unwrap());
+
+    // It comes after the archive, the manifest and the search for both.
+    let injection = Injection::new(Fault::Refused, 3);
+    let mut service = service_with(&etcd, &store, &injection).await;
+    let full = Arc::clone(&service.backups.full);
+    let upload = Upload {
+        data: futures_util::stream::iter([Ok(archive)]).boxed(),
+        length: None,
+    };
+    let expected = full.expect_upload(ClusterId(1), None);
+    full.receive(expected, upload).await;
+    let Service {
+        _events: events, ..
+    } = &mut service;
+    assert!(matches!(
+        events.try_recv(),
+        Ok(Event::ReplacedDataReceived { result: Err(_), .. })
+    ));
+
+    let repository = &service.backups.repository;
+    repository.look().await.unwrap();
+    let catalog = repository.catalog();
+    let [_, kept] = &catalog.listing().backups[..] else {
+        panic!("{:?}", service.ids());
+    };
+    repository
+        .check(&kept.manifest, &Job::default())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
 async fn a_backup_is_cancelled_before_its_task_has_run() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let injection = Injection::new(Fault::Refused, usize::MAX);
