@@ -36,6 +36,12 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodInd
     match condition.code {
         // A new member would not help if only the scheduler's view of this one is disturbed.
         Code::Degraded if model.finding(pod).is_only_cut_off() => None,
+        Code::Flapping
+            if model.status(pod).gap().is_some()
+                && model.finding(pod).is_only_cut_off() =>
+        {
+            None
+        }
         Code::Degraded | Code::Flapping | Code::RepeatedCrashes => Some(pod),
         // The fault may be at either end.
         Code::PeerLinkDown => {

@@ -496,3 +496,21 @@ fn a_suspended_process_does_not_serve_its_executor() {
     );
     assert!(service.seat(ONE).is_to_be_replaced() || service.count("kill") > 0);
 }
+
+#[test]
+fn earlier_gaps_are_no_reason_to_replace_a_member_that_only_the_scheduler_misses() {
+    let mut service = Service::healthy(3);
+    for _ in 0..2 {
+        service.pass(6, only(ONE, silent));
+        service.pass(4, |_, _| {});
+    }
+    service.pass(
+        20,
+        only(ONE, |sources| {
+            refused(sources);
+            sources.executor.as_mut().unwrap().serving_for_ms = Some(3_000);
+        }),
+    );
+    assert!(service.faults().contains(&Code::Flapping));
+    assert!(!advises_stop(&service), "{:#?}", service.conditions);
+}
