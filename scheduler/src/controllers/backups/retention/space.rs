@@ -1,5 +1,7 @@
 //! Makes space for a backup in a full store.
 
+use std::time::Duration;
+
 use etcd_backup::{Keep, Store};
 use tracing::warn;
 
@@ -147,6 +149,10 @@ impl Retention {
         let url = self.repository.config().url.clone();
         let _turn = job.wait_for(self.runs.lock(&url)).await;
         let store = self.repository.store().await?;
+        // The backups that made the pinned one expire may have been removed by hand since the last listing.
+        job.wait_for(self.repository.look()).await?;
+        job.wait_for(self.repository.list_segments(Duration::ZERO))
+            .await?;
         let decision = self.decide(request);
         if decision.deletes_nothing() || self.repository.config().url != url {
             return Ok(false);

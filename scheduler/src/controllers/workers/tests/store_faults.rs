@@ -307,6 +307,30 @@ async fn one_pin_of_a_state_loss_yields_when_the_store_says_that_it_is_full() {
 }
 
 #[tokio::test]
+async fn no_pin_yields_on_an_earlier_listing() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let injection = Injection::new(Fault::Refused, 1000);
+    let service = service_with(&etcd, &store, &injection).await;
+    let old = super::full_store::adopt_with_backups(&service).await;
+    service.backups.repository.ensure_listed().await.unwrap();
+    let full = NoBackup::from(BackupError::Store("XMinioStorageFull".to_owned()));
+    let (retention, job) = (&service.backups.retention, Job::default());
+
+    // The next listing fails.
+    injection.requests.store(1000, Ordering::Relaxed);
+    Box::pin(retention.make_space_after(&full, &job)).await;
+    assert_eq!(service.ids(), old);
+
+    for id in &old[1..] {
+        for file in files_of(&service, &store, id) {
+            std::fs::remove_file(file).unwrap();
+        }
+    }
+    Box::pin(retention.make_space_after(&full, &job)).await;
+    assert_eq!(service.ids(), old[..1]);
+}
+
+#[tokio::test]
 async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let first = Service::new(&etcd, &store, Duration::ZERO).await;
