@@ -116,8 +116,10 @@ async fn check(
     }
     let checker = &state.backups.restore;
     let asked_at = crate::state::clock::now();
+    let mut source = None;
     let checked = if let Some(id) = given.optional(arg::BACKUP) {
         let (manifest, _) = checker.check_stored(id).await?;
+        source = Some(manifest.id);
         RestoreCheck {
             etcd_version: manifest.etcd_version,
             database_bytes: manifest.database_bytes,
@@ -153,7 +155,7 @@ async fn check(
             .await
             .map_err(|why| Refusal::NotNow(format!("Cannot restore data: {why}")))?;
         if deletes_old && !without_saving {
-            checker.check_can_save().await?;
+            checker.check_can_save(source.as_deref()).await?;
         }
     }
     Ok(answer::ok(&RestoreCheck { remarks, ..checked }))

@@ -95,7 +95,7 @@ impl RestoreChecker {
         };
         info!(id = manifest.id, "the backup can be restored");
         if must_save && !without_saving {
-            self.check_can_save().await?;
+            self.check_can_save(Some(&manifest.id)).await?;
         }
         self.repository.pin_restore_source(&manifest.id);
         let chosen = What::RestoreBegins {
@@ -228,13 +228,16 @@ impl RestoreChecker {
             .clone()
     }
 
-    /// Checks that the store would take a safety backup.
-    pub(crate) async fn check_can_save(&self) -> Result<(), NoBackup> {
+    /// Checks that the store would take a safety backup beside `source`, the backup or recovery point to restore.
+    pub(crate) async fn check_can_save(
+        &self,
+        source: Option<&str>,
+    ) -> Result<(), NoBackup> {
         let store = self.repository.store().await?;
         let largest = largest_database(&self.context.published.borrow());
         self.full
             .retention
-            .check_can_make_space(&store, largest)
+            .check_can_make_space(&store, largest, source)
             .await?;
         store
             .try_writing()

@@ -267,7 +267,7 @@ impl FullBackups {
         let source = Source::open(upload, false).await?;
         let store = self.repository.store().await?;
         self.retention
-            .check_can_make_space(&store, source.length)
+            .check_can_make_space(&store, source.length, None)
             .await?;
         self.scan(source, Some(Wanted::default()), None, &Job::default())
             .await

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use etcd_api::backup_id;
 use etcd_backup::{Keep, Store};
 use tracing::warn;
 
 use super::Retention;
-use crate::controllers::backups::decision::{DeleteRequest, Requests};
+use crate::controllers::backups::decision::{DeleteRequest, InUse, Requests};
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind};
 
@@ -37,7 +38,7 @@ impl Retention {
         let Err(full) = self.check_space(store, bytes).await else {
             return Ok(());
         };
-        if keep.is_none() && !self.can_yield_for(&full).await {
+        if keep.is_none() && !self.can_yield_for(&full, None).await {
             return Err(full);
         }
         let keep = keep.unwrap_or(self.repository.config().keep);
@@ -70,14 +71,15 @@ impl Retention {
         }
     }
 
-    /// Checks that [`Self::make_space`] would succeed, and deletes nothing.
+    /// Checks that [`Self::make_space`] would succeed while `source` is being restored, and deletes nothing.
     pub(crate) async fn check_can_make_space(
         &self,
         store: &Store,
         bytes: u64,
+        source: Option<&str>,
     ) -> Result<(), NoBackup> {
         match self.check_space(store, bytes).await {
-            Err(full) if !self.can_yield_for(&full).await => Err(full),
+            Err(full) if !self.can_yield_for(&full, source).await => Err(full),
             _ => Ok(()),
         }
     }
@@ -99,7 +101,7 @@ impl Retention {
         }
     }
 
-    async fn can_yield_for(&self, full: &NoBackup) -> bool {
+    async fn can_yield_for(&self, full: &NoBackup, source: Option<&str>) -> bool {
         let Some(missing_bytes) = missing_bytes(full) else {
             return false;
         };
@@ -107,12 +109,17 @@ impl Retention {
             return false;
         }
         let keep = self.repository.config().keep;
-        // Readers do not count: a restore that asks this needs every backup only until its check has ended.
+        // Only the source counts: a restore that asks this needs the other backups only until its check has ended.
+        let mut in_use = InUse::default();
+        in_use
+            .restored
+            .extend(source.map(|id| backup_id::split(id).0.to_owned()));
         let decision = self.repository.decide(Requests {
             delete: Some(DeleteRequest::ForSpace {
                 keep,
                 missing_bytes,
             }),
+            in_use,
             ..Requests::default()
         });
         !decision.deletes_nothing()

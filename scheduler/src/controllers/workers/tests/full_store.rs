@@ -86,7 +86,7 @@ async fn the_oldest_pins_of_a_state_loss_yield_until_the_backup_fits() {
         let store = backups.repository.store().await.unwrap();
         backups
             .retention
-            .check_can_make_space(&store, 0)
+            .check_can_make_space(&store, 0, None)
             .await
             .unwrap();
         let refused = back_up(RetentionMode::Never).await;
@@ -114,6 +114,33 @@ async fn the_oldest_pins_of_a_state_loss_yield_until_the_backup_fits() {
         assert_eq!(
             yielded,
             [0, 1].map(|index| format!("backup {} was deleted", old[index]))
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_restore_does_not_count_on_the_space_of_its_source() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, false).await;
+    let (backups, old) = (&service.backups, adopt_with_backups(&service).await);
+    let Service {
+        _published: published,
+        ..
+    } = &service;
+    // The safety backup itself needs no space then.
+    published.send_modify(|published| Arc::make_mut(published).probes.clear());
+    // Only the third one can yield.
+    for id in &old[..2] {
+        backups.repository.pin_restore_source(id);
+    }
+    let check = |source| Box::pin(backups.restore.check_can_save(Some(source)));
+    let point = format!("{}_r7", old[2]);
+    check(old[4].as_str()).await.unwrap();
+    for source in [&old[2], &point] {
+        let refused = check(source.as_str()).await;
+        assert!(
+            matches!(refused, Err(NoBackup::DiskLimit { .. })),
+            "{source}"
         );
     }
 }
