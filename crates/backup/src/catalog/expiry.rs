@@ -67,10 +67,31 @@ impl Catalog {
     /// The full backups to delete. None while the listing is incomplete.
     #[must_use]
     pub fn expired_backups(&self) -> Vec<&Entry> {
+        self.expired_with(&self.superseded())
+    }
+
+    /// The IDs of the full backups that had expired at an earlier time, as far as those that are left show it.
+    #[must_use]
+    pub fn backups_expired_at(&self, at_ms: u64) -> Vec<String> {
+        let earlier = Catalog {
+            now_ms: at_ms,
+            ..self.with(|listing, _, _| {
+                Arc::make_mut(&mut listing.backups)
+                    .retain(|entry| entry.manifest.begun_at_ms <= at_ms);
+            })
+        };
+        // A timeline that has been superseded since then was the current one.
+        let expired = earlier.expired_with(&self.superseded());
+        expired
+            .into_iter()
+            .map(|entry| entry.manifest.id.clone())
+            .collect()
+    }
+
+    fn expired_with(&self, superseded: &BTreeSet<&str>) -> Vec<&Entry> {
         if !self.is_complete() {
             return Vec::new();
         }
-        let superseded = self.superseded();
         let mut managed: Vec<_> = self
             .listing
             .backups

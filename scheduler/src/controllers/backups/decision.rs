@@ -66,7 +66,7 @@ pub(crate) struct VerifyRequests {
 pub(crate) enum DeleteRequest {
     /// What retention does not keep with these counts.
     Expired(Keep),
-    /// The oldest of what only a state loss keeps from expiring. Nothing, if all of that is less than the store lacks.
+    /// The next of what only a state loss keeps from expiring. Nothing, if all of that is less than the store lacks.
     ForSpace { keep: Keep, missing_bytes: u64 },
     /// `backup delete`.
     ByOperator(Box<Manifest>),
@@ -264,9 +264,10 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             keep,
             missing_bytes,
         }) => {
+            decision.pins.note_expired_at_adoption(catalog);
             let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
             permit_expired(&catalog, &requests.in_use, Ground::Space, &mut decision);
-            narrow_to_oldest_pinned(&catalog, *missing_bytes, &mut decision);
+            narrow_to_next_pinned(&catalog, *missing_bytes, &mut decision);
         }
         Some(DeleteRequest::ByOperator(manifest)) => {
             let permit = BackupPermit {
@@ -369,12 +370,9 @@ fn permit_expired(
     }
 }
 
-/// Leaves the permits for the oldest pinned backup, and for the pinned segments from before the next one.
-fn narrow_to_oldest_pinned(
-    catalog: &Catalog,
-    missing_bytes: u64,
-    decision: &mut Decision,
-) {
+/// Leaves the permits for one pinned backup, and for the pinned segments between it and the next one. That is the oldest
+/// backup, except that those which had already expired at the adoption come last.
+fn narrow_to_next_pinned(catalog: &Catalog, missing_bytes: u64, decision: &mut Decision) {
     let (backups, segments) = (
         &mut decision.backups_to_delete,
         &mut decision.segments_to_delete,
@@ -395,9 +393,20 @@ fn narrow_to_oldest_pinned(
 
     backups.retain(|permit| decision.pins.has_backup(&permit.manifest));
     backups.sort_by_key(|permit| permit.manifest.begun_at_ms);
+    let index = backups
+        .iter()
+        .position(|permit| !decision.pins.yields_last(&permit.manifest))
+        .unwrap_or(0);
+    // Earlier segments stay as long as an earlier backup does.
+    let from_ms = if index == 0 {
+        0
+    } else {
+        backups[index].manifest.begun_at_ms
+    };
     let next_ms = backups
-        .get(1)
+        .get(index + 1)
         .map_or(u64::MAX, |permit| permit.manifest.begun_at_ms);
+    backups.drain(..index);
     backups.truncate(1);
     segments.retain_mut(|permit| {
         let mut unpinned = permit.segments.clone();
@@ -405,9 +414,9 @@ fn narrow_to_oldest_pinned(
             .pins
             .spare_segments(catalog, &permit.timeline, &mut unpinned);
         let unpinned: BTreeSet<Segment> = unpinned.into_iter().collect();
-        permit
-            .segments
-            .retain(|segment| segment.until_ms < next_ms && !unpinned.contains(segment));
+        permit.segments.retain(|segment| {
+            (from_ms..next_ms).contains(&segment.until_ms) && !unpinned.contains(segment)
+        });
         !permit.segments.is_empty()
     });
 }

@@ -6,7 +6,8 @@
 //!
 //! A scheduler that has lost its state does not know what was pinned. It therefore pins all that the store had at the
 //! adoption, for as long as the longest pin could have lasted. That follows from the time of the adoption, which the planner
-//! persists, so these pins are not stored. They are a guess, so those with an end yield if the store is full.
+//! persists, so these pins are not stored. They are a guess, so those with an end yield if the store is full. Only
+//! the pins that yield last are stored, from the time that the store is full.
 
 use std::collections::BTreeSet;
 
@@ -168,10 +169,35 @@ impl Pins {
         }
     }
 
+    /// Stores the pins of the backups that had already expired at the adoption, and so were really pinned. Once others
+    /// have yielded, these move up into the counts of the retention, and the catalog no longer shows which they are.
+    pub(super) fn note_expired_at_adoption(&mut self, catalog: &Catalog) {
+        let Some(adoption) = self.adoption.filter(|adoption| adoption.is_recent) else {
+            return;
+        };
+        let ends_at_ms = Some(adoption.at_ms + AFTER_ADOPTION_MS);
+        for id in catalog.backups_expired_at(adoption.at_ms) {
+            self.replace(BackupPin::new(&id, PinReason::StateLoss, ends_at_ms));
+        }
+    }
+
+    pub(super) fn yields_last(&self, manifest: &Manifest) -> bool {
+        self.stored
+            .iter()
+            .any(|pin| pin.reason == PinReason::StateLoss && pin.backup == manifest.id)
+    }
+
+    /// The stored pins that do not follow from the adoption.
+    fn firm(&self) -> impl Iterator<Item = &BackupPin> {
+        self.stored
+            .iter()
+            .filter(|pin| pin.reason != PinReason::StateLoss)
+    }
+
     /// The pins that hold even if the store has no space for a new backup.
     pub(super) fn in_full_store(&self) -> Pins {
         Pins {
-            stored: self.stored.clone(),
+            stored: self.firm().cloned().collect(),
             adoption: self.adoption.map(|adoption| Adoption {
                 is_recent: false,
                 ..adoption
@@ -213,10 +239,7 @@ impl Pins {
 
     /// The pins whose backups the catalog has.
     pub(crate) fn listed(&self, catalog: &Catalog) -> Vec<BackupPin> {
-        let listed = self
-            .stored
-            .iter()
-            .filter(|pin| catalog.get(&pin.backup).is_some());
+        let listed = self.firm().filter(|pin| catalog.get(&pin.backup).is_some());
         let after_state_loss = catalog
             .listing()
             .backups

@@ -246,6 +246,45 @@ fn in_a_full_store_only_the_pins_of_a_state_loss_yield_the_oldest_first() {
 }
 
 #[test]
+fn what_had_expired_before_the_adoption_yields_last() {
+    let keep = Keep {
+        last: 2,
+        ..KEEP_ONE
+    };
+    let backups = [
+        backup("pinned", 10),
+        backup("a", 20),
+        backup("b", 30),
+        backup("c", 40),
+        backup("d", 50),
+    ];
+    let mut catalog = catalog(&backups, DAY_MS).with(|listing, _, policy| {
+        policy.keep = keep;
+        for segment in Arc::make_mut(&mut listing.segments).values_mut().flatten() {
+            segment.until_ms = segment.first.unsigned_abs() / 10 * HOUR_MS;
+        }
+    });
+    let requests = Requests {
+        delete: Some(DeleteRequest::ForSpace {
+            keep,
+            missing_bytes: 0,
+        }),
+        adopted_at_ms: Some(3 * HOUR_MS + 1),
+        ..Requests::default()
+    };
+    let mut stored = "[]".to_owned();
+    for (listed, expected) in [(3, "a 21 26"), (2, "b"), (1, "pinned 11 16"), (0, "")] {
+        // The scheduler restarts before each round.
+        let pins = serde_json::from_str(&stored).unwrap();
+        let decision = decide(&catalog, &requests, &pins);
+        assert_eq!(deleted(&decision), expected);
+        assert_eq!(decision.pins.listed(&catalog).len(), listed);
+        stored = serde_json::to_string(&decision.pins).unwrap();
+        catalog = decision.applied_to(&catalog);
+    }
+}
+
+#[test]
 fn the_point_before_a_key_loss_stays_until_a_day_after_the_warning() {
     let doubted = Manifest {
         doubt: Some(Doubt {

@@ -69,7 +69,8 @@ async fn service_with_space(
 #[tokio::test]
 async fn the_oldest_pins_of_a_state_loss_yield_until_the_backup_fits() {
     let etcd = Etcd::start("ours").await;
-    for is_own_disk in [false, true] {
+    // The own disk keeps three, and makes room with two. So its third backup had not expired at the adoption.
+    for (is_own_disk, order, left) in [(false, [0, 1], 2), (true, [2, 0], 1)] {
         let state = tempfile::tempdir().unwrap();
         let service = service_with_space(&etcd, &state, 4, is_own_disk).await;
         let (backups, old) = (&service.backups, adopt_with_backups(&service).await);
@@ -99,7 +100,10 @@ async fn the_oldest_pins_of_a_state_loss_yield_until_the_backup_fits() {
         assert_eq!(service.ids(), old);
 
         let new = back_up(RetentionMode::Always).await.unwrap().manifest.id;
-        assert_eq!(service.ids(), [&old[2..], &[new]].concat());
+        assert_eq!(
+            service.ids(),
+            [&old[left..=left], &old[3..], &[new]].concat()
+        );
         let events = backups.context.events.after(None, 100).events;
         let yielded: Vec<String> = events
             .into_iter()
@@ -113,7 +117,7 @@ async fn the_oldest_pins_of_a_state_loss_yield_until_the_backup_fits() {
             .collect();
         assert_eq!(
             yielded,
-            [0, 1].map(|index| format!("backup {} was deleted", old[index]))
+            order.map(|index| format!("backup {} was deleted", old[index]))
         );
     }
 }
