@@ -266,9 +266,7 @@ impl FullBackups {
     pub(crate) async fn inspect(&self, upload: Upload) -> Result<Scanned, NoBackup> {
         let source = Source::open(upload, false).await?;
         let store = self.repository.store().await?;
-        self.retention
-            .check_can_make_space(&store, source.length, None)
-            .await?;
+        self.retention.check_space(&store, source.length).await?;
         self.scan(source, Some(Wanted::default()), None, &Job::default())
             .await
     }
@@ -336,7 +334,12 @@ impl FullBackups {
             .interruptible(Source::open(upload, is_plain_copy))
             .await?;
         let length = source.length;
-        self.retention.make_space(&store, length, None, job).await?;
+        if known.kind == Some(BackupKind::Safety) {
+            self.retention.make_space(&store, length, None, job).await?;
+        } else {
+            // Nothing has confirmed the length yet, and the data may turn out to be useless.
+            self.retention.check_space(&store, length).await?;
+        }
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         // No key is empty, so this finds only the revision.
         let wanted = (known.revision == 0).then(|| Wanted::of("", Some(""), false));

@@ -1,6 +1,8 @@
 //! Backups in a directory that the pins after an adoption have filled.
 
+use etcd_admin::pages::sample::database;
 use etcd_backup::Manifest;
+use futures_util::{StreamExt, stream};
 
 use super::*;
 use crate::controllers::backups::full::RetentionMode;
@@ -147,4 +149,29 @@ async fn a_restore_does_not_count_on_the_space_of_its_source() {
             "{source}"
         );
     }
+}
+
+#[tokio::test]
+async fn pins_yield_to_a_safety_upload_but_not_to_an_import() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, false).await;
+    let (backups, old) = (&service.backups, adopt_with_backups(&service).await);
+    backups.repository.ensure_listed().await.unwrap();
+    let whole = database(30, 10, false);
+    let upload = |data: &[u8]| Upload {
+        data: stream::iter([Ok(Bytes::copy_from_slice(data))]).boxed(),
+        length: None,
+    };
+    let truncated = &whole[..whole.len() / 2];
+
+    let refused = Box::pin(backups.import(upload(truncated), "alice", false)).await;
+    assert_eq!(service.ids(), old);
+    assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
+    let refused = Box::pin(backups.full.inspect(upload(truncated))).await;
+    assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
+
+    let expected = backups.full.expect_upload(ClusterId(1), None);
+    Box::pin(Arc::clone(&backups.full).receive(expected, upload(&whole))).await;
+    let ids = service.ids();
+    assert_eq!((ids.len(), &ids[..3]), (4, &old[2..]));
 }
