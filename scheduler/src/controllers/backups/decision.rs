@@ -72,6 +72,8 @@ pub(crate) enum DeleteRequest {
     ByOperator(Box<Manifest>),
     /// What a backup has written before it failed or was cancelled.
     Failed(Box<Manifest>),
+    /// An upload that could not be read back, and whose data has been stored again.
+    Duplicate(Box<Manifest>),
 }
 
 /// Consecutive attempts, for a backoff.
@@ -273,6 +275,15 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             let permit = BackupPermit {
                 manifest: Manifest::clone(manifest),
                 ground: Ground::Operator,
+            };
+            let permit = permit.revalidate(&decision.pins, &requests.in_use);
+            decision.backups_to_delete.extend(permit);
+        }
+        // It was listed as complete, so pins and readers count.
+        Some(DeleteRequest::Duplicate(manifest)) => {
+            let permit = BackupPermit {
+                manifest: Manifest::clone(manifest),
+                ground: Ground::Expired,
             };
             let permit = permit.revalidate(&decision.pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);

@@ -8,12 +8,13 @@ mod replaced_data;
 mod taking;
 mod upload_format;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 
 use self::attempt::Attempt;
 pub(crate) use self::procedure::{BackupRequest, RetentionMode};
+use self::replaced_data::Origin;
 use super::recorder::Recorder;
 use super::repository::Repository;
 use super::retention::Retention;
@@ -27,6 +28,8 @@ pub(crate) struct FullBackups {
     verifier: Arc<Verifier>,
     pub(super) retention: Arc<Retention>,
     attempt: watch::Sender<Attempt>,
+    /// The IDs of the uploads that are stored, but could not be read back.
+    unread: Mutex<Vec<(Origin, String)>>,
 }
 
 impl FullBackups {
@@ -43,6 +46,7 @@ impl FullBackups {
             verifier,
             retention,
             attempt: watch::Sender::default(),
+            unread: Mutex::default(),
         }
     }
 }

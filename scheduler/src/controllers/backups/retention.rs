@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::What;
 use etcd_api::backups::Backup;
-use etcd_backup::catalog::Warning;
+use etcd_backup::catalog::{Location, Warning};
 use etcd_backup::{Keep, Manifest, Store};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
@@ -191,6 +191,24 @@ impl Retention {
         let decision = self.decide(DeleteRequest::Failed(Box::new(manifest)));
         for permit in decision.backups_to_delete {
             self.repository.delete_backup(&store, permit).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes an upload whose data has been stored again, unless it is pinned, in use, or in an earlier store.
+    pub(crate) async fn discard_duplicate(&self, id: &str) -> Result<(), NoBackup> {
+        let store = self.repository.store().await?;
+        let catalog = self.repository.catalog();
+        let Some(entry) = catalog
+            .get(id)
+            .filter(|entry| entry.location == Location::Current)
+        else {
+            return Ok(());
+        };
+        let request = DeleteRequest::Duplicate(Box::new(entry.manifest.clone()));
+        for permit in self.decide(request).backups_to_delete {
+            let reason = "it could not be read back, and its data has been stored again";
+            self.delete_backup(&store, permit, reason).await?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Stores what an executor uploads as a safety backup: the data that a restore has replaced, or that of a retained volume.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use etcd_backup::Manifest;
 use etcd_backup::catalog::BackupKind;
@@ -9,6 +10,8 @@ use etcd_launch::{ClusterId, EtcdVersion, PodIndex};
 use etcd_planner::Event;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::retained::VolumeBackup;
+use tokio::time::timeout;
+use tracing::warn;
 
 use super::FullBackups;
 use super::importing::Upload;
@@ -17,10 +20,25 @@ use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::Job;
 use crate::state::clock;
 
+/// How long the planner's result waits for the deletion of one earlier copy.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Equal for uploads of the same data. Each attempt has another secret.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Origin {
+    reservation: String,
+    cluster_id: String,
+    revision: i64,
+    /// It tells whether the WAL is missing.
+    by: String,
+}
+
 /// An upload that the planner waits for.
 pub(crate) struct Expected {
     secret: String,
     source: Source,
+    /// The reservation of the volume that has the data.
+    reservation: String,
     manifest: Manifest,
 }
 
@@ -34,12 +52,13 @@ impl FullBackups {
     pub(crate) fn expected_upload(&self, path: &str) -> Option<Expected> {
         let (secret, revision) = path.split_once('/')?;
         let revision = revision.parse().ok()?;
-        let (source, manifest) = self
+        let (source, reservation, manifest) = self
             .of_replaced_cluster(secret)
             .or_else(|| self.of_retained_volume(secret, revision))?;
         Some(Expected {
             secret: secret.to_owned(),
             source,
+            reservation,
             manifest: Manifest {
                 revision,
                 ..manifest
@@ -47,7 +66,7 @@ impl FullBackups {
         })
     }
 
-    fn of_replaced_cluster(&self, secret: &str) -> Option<(Source, Manifest)> {
+    fn of_replaced_cluster(&self, secret: &str) -> Option<(Source, String, Manifest)> {
         let published = self.context.published.borrow().clone();
         let record = &published.record;
         let mut uploads = record
@@ -64,14 +83,18 @@ impl FullBackups {
             .launched_recipe()
             .and_then(|recipe| recipe.program.version);
         let manifest = self.safety_manifest(data.cluster_id, pod, version, by);
-        Some((Source::Replaced(data.cluster_id), manifest))
+        Some((
+            Source::Replaced(data.cluster_id),
+            upload.from.to_string(),
+            manifest,
+        ))
     }
 
     fn of_retained_volume(
         &self,
         secret: &str,
         revision: i64,
-    ) -> Option<(Source, Manifest)> {
+    ) -> Option<(Source, String, Manifest)> {
         let volumes = self.context.retained_volumes.borrow().clone();
         let (volume, export) = volumes.iter().find_map(|volume| {
             let export = volume
@@ -91,7 +114,11 @@ impl FullBackups {
         let version = self.context.published.borrow().target.program.version;
         let manifest =
             self.safety_manifest(export.owner.cluster_id, volume.pod, version, by);
-        Some((Source::RetainedVolume { is_database_only }, manifest))
+        Some((
+            Source::RetainedVolume { is_database_only },
+            volume.reservation_id.to_string(),
+            manifest,
+        ))
     }
 
     /// `version` is that of the etcd that has applied the WAL.
@@ -116,13 +143,37 @@ impl FullBackups {
         }
     }
 
+    /// Deletes the earlier copies of data that has just been stored. They would displace other safety backups.
+    async fn discard_unread(&self, origin: &Origin) {
+        let unread = || self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut earlier = unread().clone();
+        earlier.retain(|(other, _)| other == origin);
+        for (_, id) in earlier {
+            match timeout(DISCARD_TIMEOUT, self.retention.discard_duplicate(&id)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => warn!(id, %error, "cannot delete an earlier copy"),
+                Err(error) => warn!(id, %error, "cannot delete an earlier copy"),
+            }
+        }
+        // What is left is tried again after the next upload.
+        let catalog = self.repository.catalog();
+        unread().retain(|(_, id)| catalog.get(id).is_some());
+    }
+
     /// Stores a database, reads the backup back, and tells the planner how that has ended.
     pub(crate) async fn receive(self: Arc<Self>, expected: Expected, upload: Upload) {
         let Expected {
             secret,
             source,
+            reservation,
             manifest,
         } = expected;
+        let origin = Origin {
+            reservation,
+            cluster_id: manifest.cluster_id.clone(),
+            revision: manifest.revision,
+            by: manifest.by.clone(),
+        };
         let saved = caught(async {
             let reserve = || self.reserve(&manifest.by, &Job::default());
             let reservation = self.when_idle(reserve).await?;
@@ -140,6 +191,12 @@ impl FullBackups {
                 Ok(manifest)
             };
             let manifest = self.supervise(reservation, stored).await?;
+            self.discard_unread(&origin).await;
+            if read_error.is_some() {
+                let mut unread =
+                    self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+                unread.push((origin, manifest.id.clone()));
+            }
             read_error.map_or(Ok(manifest), Err)
         });
         let result = saved.await.map_err(|why| match why {
@@ -192,6 +249,7 @@ impl FullBackups {
         Expected {
             secret: String::new(),
             source,
+            reservation: volume_host.unwrap_or_default().to_owned(),
             manifest: self.safety_manifest(cluster_id, PodIndex(0), None, by),
         }
     }

@@ -375,6 +375,42 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
 }
 
 #[tokio::test]
+async fn a_repeated_upload_replaces_its_unread_copy() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    // It comes after the archive, the manifest and the search for both.
+    let injection = Injection::new(Fault::Refused, 3);
+    let service = service_with(&etcd, &store, &injection).await;
+    let receive = async |cluster_id, is_readable| {
+        let next_request = if is_readable { 4 } else { 0 };
+        injection.requests.store(next_request, Ordering::Relaxed);
+        let data = etcd_admin::pages::sample::database(30, 10, false);
+        let upload = Upload {
+            data: futures_util::stream::iter([Ok(data.into())]).boxed(),
+            length: None,
+        };
+        let full = Arc::clone(&service.backups.full);
+        let expected = full.expect_upload(ClusterId(cluster_id), None);
+        Box::pin(full.receive(expected, upload)).await;
+        service.ids().pop().unwrap()
+    };
+
+    let of_other_source = receive(2, false).await;
+    let restored = receive(1, false).await;
+    service.backups.repository.pin_restore_source(&restored);
+    let mut ids = vec![of_other_source, restored, String::new()];
+    for is_readable in [false, false, true] {
+        let newest = receive(1, is_readable).await;
+        assert_ne!(newest, ids[2]);
+        ids[2] = newest;
+        assert_eq!(service.ids(), ids);
+    }
+    // A copy that was read back stays.
+    ids.push(receive(1, true).await);
+    service.backups.repository.look().await.unwrap();
+    assert_eq!(service.ids(), ids);
+}
+
+#[tokio::test]
 async fn a_backup_is_cancelled_before_its_task_has_run() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let injection = Injection::new(Fault::Refused, usize::MAX);
