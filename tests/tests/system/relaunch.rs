@@ -36,6 +36,7 @@ async fn only_unchanged_binaries_are_linked() {
 async fn the_restore_of_a_lost_cluster_links_its_binaries() {
     let mut service = Service::on_agents(1).await.unwrap();
     service.set_option("node", "count", 1.into());
+    service.set_option("backup", "verify", false.into());
     service.start_scheduler(None).unwrap();
     service.wait_until_healthy().await.unwrap();
     let shell = Shell::for_service(&service, "");
