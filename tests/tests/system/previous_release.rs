@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use etcd_api::ServiceStatus;
-use etcd_api::backups::BackupOverview;
+use etcd_api::backups::{BackupOverview, PinReason};
 use etcd_backup::catalog::BackupKind;
 use etcd_tests::service::{is_healthy, member_ids, task_ids};
 use etcd_tests::{Service, UnderClients, etcd};
@@ -141,10 +141,16 @@ async fn a_restore_works_during_the_upgrade() {
         Some("new")
     );
 
-    // It has left the pins as they were.
+    // It has left our pin as it was, and added one for its own restore.
     service.kill_scheduler().unwrap();
     service.use_programs_in(&own);
     service.start_scheduler(None).unwrap();
     service.wait_for("all is well", is_well).await.unwrap();
-    assert_eq!(list_backups().await.pins, overview.pins);
+    let pins = list_backups().await.pins;
+    let (earlier, added): (Vec<_>, Vec<_>) = pins
+        .into_iter()
+        .partition(|pin| pin.backup == overview.pins[0].backup);
+    assert_eq!(earlier, overview.pins);
+    let added: Vec<_> = added.iter().map(|pin| (&pin.backup, pin.reason)).collect();
+    assert_eq!(added, [(&safety.id, PinReason::RestoreSource)]);
 }
