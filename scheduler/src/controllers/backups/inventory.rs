@@ -58,6 +58,8 @@ pub(crate) enum ListingResult {
 /// A change by this scheduler. Applying one twice has the same result as applying it once.
 #[derive(Clone, Debug)]
 pub(crate) enum Edit {
+    /// This backup is being written. Whatever a listing finds of it is no stored backup yet.
+    Unfinished(String),
     Added(Box<Manifest>),
     Verified {
         id: String,
@@ -284,7 +286,7 @@ impl Contents {
                     edit.apply_to_manifest(&mut entry.manifest);
                 }
             }
-            Edit::Deleted(id) => self.listing.remove(id),
+            Edit::Unfinished(id) | Edit::Deleted(id) => self.listing.remove(id),
             Edit::Segments {
                 timeline, change, ..
             } => self.edit_segments(timeline, change),

@@ -100,6 +100,7 @@ impl FullBackups {
     ) -> Result<Manifest, NoBackup> {
         let Reservation { backup, job } = reservation;
         let id = backup.id.clone();
+        let unfinished = self.repository.begin_backup(&id);
         self.context.persist().await;
         let written = job.run(|job| {
             self.context.fence.run(async move {
@@ -118,6 +119,7 @@ impl FullBackups {
             Ok(manifest) => {
                 let (revision, bytes) = (manifest.revision, manifest.archive_bytes);
                 info!(id, revision, bytes, "the backup is complete");
+                drop(unfinished);
                 self.repository.add(manifest.clone());
                 self.forget(&id);
                 NewEvent::of_service(What::BackupComplete { id })
@@ -126,6 +128,7 @@ impl FullBackups {
                 if let Some(manifest) = committed {
                     self.discard(manifest).await;
                 }
+                drop(unfinished);
                 let error = self.explain_failure(why);
                 self.attempt.send_modify(|attempt| {
                     if let Some(backup) = &mut attempt.backup {

@@ -7,7 +7,7 @@ use crate::controllers::backups::inventory::{Edit, Input, Sequence};
 use crate::controllers::errors::NoBackup;
 
 /// An edit that overrides all listings until this is dropped, which also happens if its job is cancelled.
-pub(super) struct WriteGuard<'a> {
+pub(crate) struct WriteGuard<'a> {
     repository: &'a Repository,
     began: Sequence,
 }
@@ -24,6 +24,12 @@ impl Repository {
             repository: self,
             began: self.apply(Input::WriteBegan(edit)),
         }
+    }
+
+    /// Hides a new backup from all listings that begin before the guard is dropped. Drop it before [`Self::add`], or a
+    /// listing that begins between the two would hide the complete backup.
+    pub(crate) fn begin_backup(&self, id: &str) -> WriteGuard<'_> {
+        self.begin_write(Edit::Unfinished(id.to_owned()))
     }
 
     /// Applies a verification or an acceptance at once, and then writes it to the backup's manifest.

@@ -289,6 +289,54 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
     }
 }
 
+/// Starts a backup, and waits until it has made the slow request. Request 0 writes the archive.
+async fn start_until_request(
+    service: &Service,
+    injection: &Injection,
+    number: usize,
+) -> (
+    String,
+    impl Future<Output = Result<Manifest, NoBackup>> + use<>,
+) {
+    service.backups.repository.ensure_listed().await.unwrap();
+    injection
+        .requests
+        .store(injection.at_request - number, Ordering::Relaxed);
+    let running = service.backups.full.submit(request()).unwrap();
+    timeout(MINUTE, injection.is_reached.cancelled())
+        .await
+        .unwrap();
+    (running.backup.id.clone(), async move {
+        let stored = timeout(MINUTE, running.result()).await.unwrap();
+        stored.map(|stored| stored.manifest)
+    })
+}
+
+#[tokio::test]
+async fn a_backup_is_not_listed_as_stored_before_it_has_ended() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    // With only its archive, and with its manifest too.
+    for files in [1, 2] {
+        let injection = Injection::new(Fault::Slow, 1000);
+        let service = service_with(&etcd, &store, &injection).await;
+        let (id, result) =
+            Box::pin(start_until_request(&service, &injection, files)).await;
+        assert_eq!(files_of(&service, &store, &id).len(), files);
+
+        let listed = service.backups.list().await.unwrap().backups;
+        let states: Vec<_> = listed.iter().map(|backup| backup.state).collect();
+        assert_eq!(states, [etcd_api::backups::BackupState::Running]);
+        assert_eq!(service.ids(), [""; 0]);
+
+        injection.is_released.cancel();
+        Box::pin(result).await.unwrap();
+        assert_eq!(service.ids(), [id.as_str()]);
+        service.backups.repository.look().await.unwrap();
+        assert_eq!(service.ids(), [id.as_str()]);
+        service.backups.delete(&id).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn one_pin_of_a_state_loss_yields_when_the_store_says_that_it_is_full() {
     let etcd = Etcd::start("ours").await;
