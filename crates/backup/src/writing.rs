@@ -13,7 +13,6 @@ use std::sync::Arc;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use object_store::buffered::BufWriter;
-use tokio::io::AsyncWriteExt;
 
 use self::buffers::Buffers;
 pub(crate) use self::commit::Destination;
@@ -177,9 +176,9 @@ impl Writing {
                 return Err(error);
             }
         };
-        let ended = self.archive.shutdown().await;
-        ended.map_err(|why| self.destination.place.explain_writing(why))?;
-        self.destination.commit(manifest, self.stored_bytes).await
+        self.destination
+            .commit(self.archive, manifest, self.stored_bytes)
+            .await
     }
 
     /// Empties the stages in their order, and adds to the manifest what they have found.

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use object_store::buffered::BufWriter;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -28,12 +30,14 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Writes the manifest and finds the backup again. If that fails or the caller is cancelled, the backup is deleted.
+    /// Completes the archive, writes the manifest and finds the backup again. If one of the last two fails or the caller is
+    /// cancelled, the backup is deleted.
     ///
     /// A request that has been sent cannot be taken back, and a deletion could overtake it. So a task sees the request to
     /// its end, and keeps the backup only if the caller is still there to learn of it.
     pub(super) async fn commit(
         self,
+        mut upload: BufWriter,
         manifest: Manifest,
         stored_bytes: u64,
     ) -> Result<Manifest, BackupError> {
@@ -41,7 +45,15 @@ impl Destination {
         let (acknowledge, acknowledged) = oneshot::channel();
         tokio::spawn(async move {
             let archive = archive_name(manifest.is_encrypted);
-            if let Err(error) = self.publish(&manifest, &archive, stored_bytes).await {
+            let completed = upload.shutdown().await;
+            drop(upload);
+            if report.is_closed() {
+                self.withdraw(&archive).await;
+            } else if let Err(error) = completed {
+                let _ = report.send(Err(self.place.explain_writing(error)));
+            } else if let Err(error) =
+                self.publish(&manifest, &archive, stored_bytes).await
+            {
                 self.withdraw(&archive).await;
                 let _ = report.send(Err(error));
             } else if report.send(Ok(manifest)).is_err() || acknowledged.await.is_err() {

@@ -39,6 +39,8 @@ struct Injection {
     requests: AtomicUsize,
     is_reached: CancellationToken,
     is_released: CancellationToken,
+    /// The store has carried out the slow request.
+    is_done: CancellationToken,
 }
 
 impl Injection {
@@ -49,6 +51,7 @@ impl Injection {
             requests: AtomicUsize::new(0),
             is_reached: CancellationToken::new(),
             is_released: CancellationToken::new(),
+            is_done: CancellationToken::new(),
         })
     }
 
@@ -62,7 +65,9 @@ impl Injection {
         if self.fault == Fault::Slow {
             self.is_reached.cancel();
             self.is_released.cancelled().await;
-            return request.await;
+            let result = request.await;
+            self.is_done.cancel();
+            return result;
         }
         if self.fault == Fault::Full {
             return Err(Error::Generic {
@@ -111,9 +116,10 @@ impl ObjectStore for Layer {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
-        self.injection()
-            .around(self.inner.put_opts(path, payload, options))
-            .await
+        // A store carries out a request also if its client has left.
+        let (inner, path) = (Arc::clone(&self.inner), path.clone());
+        let put = async move { inner.put_opts(&path, payload, options).await };
+        tokio::spawn(self.injection().around(put)).await.unwrap()
     }
 
     async fn put_multipart_opts(
@@ -203,17 +209,21 @@ fn files_of(service: &Service, store: &TempDir, id: &str) -> Vec<PathBuf> {
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 
+/// Skips the time that a cancelled job gets to end by itself.
+async fn skip_grace_period() {
+    tokio::task::yield_now().await;
+    tokio::time::pause();
+    advance(Duration::from_secs(11)).await;
+    tokio::time::resume();
+}
+
 /// Cancels a backup that waits for the faulty request.
 async fn cancel(service: &Service, id: &str, injection: &Injection) {
     let mut deletion = Box::pin(service.backups.delete(id));
     assert!((&mut deletion).now_or_never().is_none());
     injection.is_released.cancel();
     if injection.fault == Fault::Hangs {
-        // The time that a job gets to end by itself.
-        tokio::task::yield_now().await;
-        tokio::time::pause();
-        advance(Duration::from_secs(11)).await;
-        tokio::time::resume();
+        skip_grace_period().await;
     }
     deletion.await.unwrap();
 }
@@ -335,6 +345,29 @@ async fn a_backup_is_not_listed_as_stored_before_it_has_ended() {
         assert_eq!(service.ids(), [id.as_str()]);
         service.backups.delete(&id).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let injection = Injection::new(Fault::Slow, 1000);
+    let service = service_with(&etcd, &store, &injection).await;
+    let (id, result) = Box::pin(start_until_request(&service, &injection, 0)).await;
+    let mut deletion = Box::pin(service.backups.delete(&id));
+    assert!((&mut deletion).now_or_never().is_none());
+    skip_grace_period().await;
+    deletion.await.unwrap();
+    assert!(matches!(Box::pin(result).await, Err(NoBackup::Canceled)));
+
+    injection.is_released.cancel();
+    timeout(MINUTE, injection.is_done.cancelled())
+        .await
+        .unwrap();
+    until("the deletion", || {
+        files_of(&service, &store, &id).is_empty()
+    })
+    .await;
+    assert_eq!(service.backups.list().await.unwrap().backups, []);
 }
 
 #[tokio::test]
