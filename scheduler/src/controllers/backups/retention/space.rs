@@ -13,14 +13,15 @@ use crate::controllers::jobs::{Job, JobKind};
 
 const REASON: &str = "the store is full, so its pin after the loss of the scheduler's state has ended early";
 
-/// The codes of MinIO and Ceph, HTTP's status 507, and `ENOSPC` and `EDQUOT`. No standard has one for this.
-const SIGNS_OF_FULL_STORE: [&str; 6] = [
+/// The codes of MinIO and Ceph, and HTTP's status 507. No standard has one for this.
+///
+/// The errors of a file system are not among them: a directory shows its free space, so the next attempt finds out whether
+/// enough can be freed.
+const SIGNS_OF_FULL_STORE: [&str; 4] = [
     "StorageFull",
     "QuotaExceeded",
     "InsufficientCapacity",
     "Insufficient Storage",
-    "(os error 28)",
-    "(os error 122)",
 ];
 
 impl Retention {
@@ -62,7 +63,7 @@ impl Retention {
         }
     }
 
-    /// Lets one pin yield to the next attempt, if the store itself has refused a backup for lack of space. It does not say
+    /// Lets one pin yield to the next attempt, if an object store has refused a backup for lack of space. It does not say
     /// how much is missing.
     pub(crate) async fn make_space_after(&self, error: &NoBackup, parent: &Job) {
         if is_refusal_for_space(error) {

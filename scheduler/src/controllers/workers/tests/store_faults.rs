@@ -23,6 +23,8 @@ enum Fault {
     Refused,
     /// The store refuses a request as MinIO does when its disks are full.
     Full,
+    /// A write to a directory fails with this error number.
+    FileSystem(i32),
     /// The store carries out a write, and then reports an error.
     AnswerLost,
     /// The request continues once the backup has been cancelled.
@@ -74,6 +76,12 @@ impl Injection {
                 store: "stand-in",
                 source: "<Code>XMinioStorageFull</Code><Message>No space.</Message>"
                     .into(),
+            });
+        }
+        if let Fault::FileSystem(number) = self.fault {
+            return Err(Error::Generic {
+                store: "LocalFileSystem",
+                source: std::io::Error::from_raw_os_error(number).into(),
             });
         }
         if self.fault != Fault::Refused {
@@ -373,7 +381,13 @@ async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
 #[tokio::test]
 async fn one_pin_of_a_state_loss_yields_when_the_store_says_that_it_is_full() {
     let etcd = Etcd::start("ours").await;
-    for (fault, yielded) in [(Fault::Refused, 0), (Fault::Full, 1)] {
+    // `ENOSPC` and `EDQUOT` come from a directory, where a pin yields only if enough can be freed.
+    for (fault, yielded) in [
+        (Fault::Refused, 0),
+        (Fault::Full, 1),
+        (Fault::FileSystem(28), 0),
+        (Fault::FileSystem(122), 0),
+    ] {
         let store = tempfile::tempdir().unwrap();
         let injection = Injection::new(fault, 1000);
         let service = service_with(&etcd, &store, &injection).await;
