@@ -150,7 +150,11 @@ impl Monitor {
             skipped,
             notes,
             ..
-        } = self.snapshots.resolve(id).await?;
+        } = self
+            .snapshots
+            .resolve(id)
+            .await
+            .map_err(|error| self.full.explain_cancelled(error))?;
         let moved = self
             .repository
             .moved()

@@ -30,6 +30,8 @@ pub(super) struct Attempt {
     interrupted: Option<Backup>,
     /// The manifest of the backup in progress, once the store may have it.
     committed: Option<Manifest>,
+    /// The ID of the last backup that was cancelled, for a client that still follows it.
+    cancelled: Option<String>,
 }
 
 /// An ID, and the right to write a backup. Its job is registered, so the backup can be cancelled before it runs.
@@ -228,12 +230,32 @@ impl FullBackups {
         if self.attempt().is_none_or(|attempt| attempt.id != id) {
             return Ok(None);
         }
+        let was_running = self.is_running();
         self.context.jobs.cancel(&JobKind::Backup(id.to_owned()));
         let failed = timeout(CANCELED_WITHIN, self.copy_ended(id))
             .await
             .map_err(|_| NoBackup::Busy(id.to_owned()))?;
+        if was_running && failed.is_some() {
+            self.attempt
+                .send_modify(|attempt| attempt.cancelled = Some(id.to_owned()));
+        }
         self.forget(id);
         Ok(failed)
+    }
+
+    /// Adds the reason if a backup is unknown because it was cancelled.
+    pub(crate) fn explain_cancelled(&self, error: NoBackup) -> NoBackup {
+        match error {
+            NoBackup::Unknown(id)
+                if self.attempt.borrow().cancelled.as_ref() == Some(&id) =>
+            {
+                NoBackup::NotCovered(format!(
+                    "there is no complete backup {id}: {}",
+                    NoBackup::Canceled
+                ))
+            }
+            error => error,
+        }
     }
 
     pub(crate) fn export(&self) -> Option<Backup> {

@@ -379,6 +379,22 @@ async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
 }
 
 #[tokio::test]
+async fn a_client_that_follows_a_cancelled_backup_learns_why_it_is_gone() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let injection = Injection::new(Fault::Slow, 1000);
+    let service = service_with(&etcd, &store, &injection).await;
+    let (id, _) = Box::pin(start_until_request(&service, &injection, 0)).await;
+    Box::pin(cancel(&service, &id, &injection)).await;
+    let error = Box::pin(service.backups.show(&id)).await.unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        format!("there is no complete backup {id}: it was canceled")
+    );
+    let other = Box::pin(service.backups.show("20200101-000000")).await;
+    assert!(matches!(other, Err(NoBackup::Unknown(_))));
+}
+
+#[tokio::test]
 async fn one_pin_of_a_state_loss_yields_when_the_store_says_that_it_is_full() {
     let etcd = Etcd::start("ours").await;
     // `ENOSPC` and `EDQUOT` come from a directory, where a pin yields only if enough can be freed.
