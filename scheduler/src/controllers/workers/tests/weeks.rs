@@ -185,7 +185,7 @@ impl World {
                 self.finish_restore(&source, shop).await;
             }
             Episode::RetainVolume => {
-                let saved = self.save_retained_volume().await;
+                let saved = Box::pin(self.save_retained_volume()).await;
                 // Its safety backup would displace that of the volume.
                 self.restore(&self.newest_backup(), shop).await;
                 self.restart_scheduler().await;
@@ -198,7 +198,7 @@ impl World {
                 self.restore_cluster(&advised).await;
             }
             Episode::LoseState => {
-                self.save_retained_volume().await;
+                Box::pin(self.save_retained_volume()).await;
                 let source = self.newest_backup();
                 self.restore(&source, shop).await;
                 self.lose_state().await;
