@@ -56,7 +56,7 @@ async fn back_up(service: &Service) -> String {
     running.await.unwrap().result().await.unwrap().manifest.id
 }
 
-async fn wait_until(what: &str, holds: impl Fn() -> bool) {
+pub(super) async fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let started = Instant::now();
     while !holds() {
         assert!(started.elapsed() < MINUTE, "timed out waiting for {what}");

@@ -14,7 +14,7 @@ use object_store::{
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::prefix_restore::etcdctl;
+use super::prefix_restore::{etcdctl, wait_until};
 use super::*;
 use crate::controllers::backups::full::RetentionMode;
 
@@ -371,7 +371,7 @@ async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
     timeout(MINUTE, injection.is_done.cancelled())
         .await
         .unwrap();
-    until("the deletion", || {
+    wait_until("the deletion", || {
         files_of(&service, &store, &id).is_empty()
     })
     .await;
