@@ -81,11 +81,11 @@ pub static ASKS: &[Ask] = {
     api("Whether the scheduler passes its liveness check. A standby passes only with `?standby=true`.").at(Get, "/v1/livez", Anyone)
         .answers(&[says("200", "It does."), says("503", "It stands by, or its event loop hangs and it needs a restart.")]),
     api("The state of the service for DC/OS' list of services. The answer has no body.").at(Get, "/v1/dcos-status", Anyone)
-        .answers(&[says("200", "Running."), says("202", "A deployment, an update or an uninstall is in progress."),
-            says("204", "The deployment waits for resources."), says("205", "A member is down, and is being recovered."),
-            says("206", "Degraded, or an update has failed."), says("208", "The deployment needs an operator."),
-            says("318", "The scheduler is starting, or stands by."), says("321", "A backup is being restored."),
-            says("503", "Clients cannot write.")]),
+        .answers(&[answer("200", "Running.", &[]), answer("202", "A deployment, an update or an uninstall is in progress.", &[]),
+            answer("204", "The deployment waits for resources.", &[]), answer("205", "A member is down, and is being recovered.", &[]),
+            answer("206", "Degraded, or an update has failed.", &[]), answer("208", "The deployment needs an operator.", &[]),
+            answer("318", "The scheduler is starting, or stands by.", &[]), answer("321", "A backup is being restored.", &[]),
+            answer("503", "Clients cannot write.", &[])]),
 
     ask("plan", "Show and control plans: deploy, recovery, update and others.").alias("plans"),
     ask("plan list", "List the names of the plans.").reads("/v1/plans", NAMES),
