@@ -42,6 +42,8 @@ pub(crate) struct Persisted {
     sandbox_backups: Vec<SandboxBackup>,
     /// The backup in progress, or the last one if it failed.
     attempt: Option<Backup>,
+    /// The time in the last backup's ID. The next ID may be needed before the store is listed.
+    last_begun_at_ms: u64,
     /// The backup whose verification failed last, and why.
     not_verified: Option<(String, String)>,
     /// The store that `continuous` is about.
@@ -100,6 +102,7 @@ impl Backups {
             stores,
             sandbox_backups,
             attempt,
+            last_begun_at_ms,
             not_verified,
             history,
             continuous,
@@ -115,6 +118,7 @@ impl Backups {
         *backups.repository.pins() = pins;
         backups.recorder.reset(continuous.progress);
         backups.verifier.set_comparison(continuous.verified);
+        backups.full.set_last_begun_at_ms(last_begun_at_ms);
         if let Some(attempt) = attempt {
             backups.full.resume(attempt);
         }
@@ -175,6 +179,7 @@ impl Backups {
                 .is_migration_incomplete,
 
             attempt: self.full.export(),
+            last_begun_at_ms: self.full.last_begun_at_ms(),
             store: self.repository.config().url.clone(),
             continuous: Continuous {
                 verified: self.verifier.comparison(),

@@ -267,6 +267,16 @@ impl FullBackups {
         })
     }
 
+    pub(crate) fn last_begun_at_ms(&self) -> u64 {
+        self.attempt.borrow().begun_at_ms
+    }
+
+    /// Continues the IDs of the previous scheduler.
+    pub(crate) fn set_last_begun_at_ms(&self, begun_at_ms: u64) {
+        self.attempt
+            .send_modify(|attempt| attempt.begun_at_ms = begun_at_ms);
+    }
+
     /// Takes over the attempt of the previous scheduler, unless this one has started another.
     pub(crate) fn resume(&self, backup: Backup) {
         self.attempt.send_modify(|attempt| {

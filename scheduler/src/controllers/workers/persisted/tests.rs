@@ -108,6 +108,14 @@ fn format_1_is_read_whole() {
 }
 
 #[test]
+fn the_time_of_the_last_id_is_read() {
+    let site = Site::new();
+    let sample = r#"{"format": 1, "value": {"last_begun_at_ms": 7}}"#;
+    site.state.put_sample(KEY, sample);
+    assert_eq!(site.scheduler("a").full.last_begun_at_ms(), 7);
+}
+
+#[test]
 fn pins_of_format_1_are_read_whole() {
     let site = Site::new();
     let sample = r#"{"format": 1, "value": [
@@ -136,6 +144,24 @@ async fn another_host_lists_the_earlier_store() {
     first.persist().await;
     let listed = site.scheduler("b").list().await.unwrap().backups;
     assert_eq!(listed[0].earlier_store, Some(site.url("a")));
+}
+
+#[tokio::test]
+async fn no_id_is_given_again_before_the_first_listing() {
+    let site = Site::new();
+    let first = site.scheduler("a");
+    // Each ID is a second after the one before, so the last is ahead of the clock.
+    let mut last_id = String::new();
+    for _ in 0..10 {
+        let reservation = first.full.reserve("alice", &Job::default()).unwrap();
+        let write = async |backup: Backup, _| Ok(upload(&first, &backup.id).await);
+        last_id = first.full.supervise(reservation, write).await.unwrap().id;
+    }
+    first.persist().await;
+
+    let second = site.scheduler("a");
+    let reservation = second.full.reserve("alice", &Job::default()).unwrap();
+    assert!(reservation.backup.id > last_id, "{reservation:?}");
 }
 
 #[tokio::test]
