@@ -70,7 +70,7 @@ pub(super) fn of_agent(model: &Assessment<'_>, pod: PodIndex) -> Option<Conditio
             .seen(pod)
             .healthy_since
             .filter(|since| *since <= lost_at)?;
-        format!("Mesos has just lost agent {host} for a moment. Its etcd {etcd}")
+        format!("Mesos had lost agent {host} until a moment ago. Its etcd {etcd}")
     };
     let check = format!(
         "Check that the Mesos master can connect to the port of agent {host}, by default 5051"

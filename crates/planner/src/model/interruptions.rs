@@ -50,11 +50,14 @@ impl Interruptions {
         is_current.then_some(self.gaps.len())
     }
 
-    /// When the last loss of an agent began, if it was brief and has only just ended. Whether it recurs is not known yet.
+    /// When the last loss of an agent began, if it has only just ended. Whether it recurs is not known yet.
+    ///
+    /// A single long loss is an outage that is over. In a series, it may be the agent's back-off before it registers again.
     pub(crate) fn recent_agent_loss(&self, now: Timestamp) -> Option<Timestamp> {
         let last = self.gaps.last().filter(|_| !self.is_in_gap)?;
         let is_brief = last.end.since(last.start) <= QUIET_PERIOD;
-        (is_brief && now.since(last.end) <= AGENT_SETTLES_WITHIN).then_some(last.start)
+        let may_recur = is_brief || self.gaps.len() > 1;
+        (may_recur && now.since(last.end) <= AGENT_SETTLES_WITHIN).then_some(last.start)
     }
 
     fn record_within(

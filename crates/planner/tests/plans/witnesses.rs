@@ -293,6 +293,25 @@ fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
     }
 }
 
+#[test]
+fn a_long_loss_does_not_interrupt_the_fault_of_an_agent() {
+    // An agent registers again after a random delay, which doubles up to a minute.
+    let mut service = with_policy();
+    for lost_for in [1, 4, 10, 60, 1] {
+        for (state, seconds) in
+            [(TaskState::Unreachable, lost_for), (TaskState::Running, 2)]
+        {
+            set_task_state(&mut service, ONE, state);
+            for _ in 0..seconds {
+                service.pass(1, |_, _| {});
+                assert_eq!(service.faults(), [Code::AgentUnreachable], "{lost_for} s");
+            }
+        }
+    }
+    service.pass(50, |_, _| {});
+    assert_eq!(service.faults(), []);
+}
+
 fn remember_agent(service: &mut Service, pod: PodIndex) {
     let now = MonotonicTime::new(service.now, Duration::ZERO);
     let agent = super::lost_hosts::facts(pod.0).id;
