@@ -833,7 +833,7 @@ fn a_disturbed_view_costs_no_member() {
 #[test]
 fn retained_volumes_are_saved() {
     let results = std::cell::RefCell::new(std::collections::BTreeSet::new());
-    let count = seeds(40);
+    let count = seeds(120);
     check_seeds("retained_volumes_are_saved", count, |seed| {
         let faults = Faults {
             saves: 12,
@@ -849,7 +849,8 @@ fn retained_volumes_are_saved() {
             ending
         })
     });
-    if count >= 40 && !tracing() {
+    // Few runs leave an empty volume behind.
+    if count >= 120 && !tracing() {
         assert_eq!(results.into_inner(), ["empty", "failed", "saved"].into());
     }
 }
