@@ -299,40 +299,40 @@ fn needed_beside(option: &str) -> Value {
 #[test]
 fn every_option_reaches_the_scheduler() {
     let package = package();
-    let same = |cosmos: Cosmos, given: &Value| {
-        let found = through_the_app(cosmos, &package, given);
-        match (found, directly(&package, given)) {
-            (Ok(found), Ok(expected)) => {
-                let [found, expected] =
-                    [found, expected].map(|it| serde_json::to_value(it).unwrap());
-                for (section, options) in expected.as_object().unwrap() {
-                    assert_eq!(&found[section], options, "{cosmos:?} {given}");
+    let same = |given: &Value| {
+        let expected = directly(&package, given);
+        for cosmos in Cosmos::ALL {
+            match (&through_the_app(cosmos, &package, given), &expected) {
+                (Ok(found), Ok(expected)) => {
+                    let [found, expected] =
+                        [found, expected].map(|it| serde_json::to_value(it).unwrap());
+                    for (section, options) in expected.as_object().unwrap() {
+                        assert_eq!(&found[section], options, "{cosmos:?} {given}");
+                    }
                 }
-                true
+                // Options that do not go together are refused on both ways.
+                (Err(_), Err(_)) => {}
+                (found, expected) => panic!("{given}: {found:?}, not {expected:?}"),
             }
-            // Options that do not go together are refused on both ways.
-            (Err(_), Err(_)) => false,
-            (found, expected) => panic!("{given}: {found:?}, not {expected:?}"),
         }
+        expected.is_ok()
     };
-    for cosmos in Cosmos::ALL {
-        assert!(same(cosmos, &json!({})), "the defaults are refused");
-        let is_refused = |row: &&OptionRow| {
-            let accepted = samples(row).into_iter().filter(|value| {
-                let beside = needed_beside(row.name);
-                same(cosmos, &render::merged(beside, &given(row, value)))
-            });
-            accepted.count() == 0
-        };
-        let refused: Vec<&str> = schema::options()
-            .filter(is_refused)
-            .map(|row| row.name)
-            .collect();
-        assert!(
-            refused.is_empty(),
-            "no value of these is accepted: {refused:?}"
-        );
-    }
+    assert!(same(&json!({})), "the defaults are refused");
+    let is_refused = |row: &&OptionRow| {
+        let accepted = samples(row).into_iter().filter(|value| {
+            let beside = needed_beside(row.name);
+            same(&render::merged(beside, &given(row, value)))
+        });
+        accepted.count() == 0
+    };
+    let refused: Vec<&str> = schema::options()
+        .filter(is_refused)
+        .map(|row| row.name)
+        .collect();
+    assert!(
+        refused.is_empty(),
+        "no value of these is accepted: {refused:?}"
+    );
 }
 
 /// An options file of plain Mesos may have lists and other spellings.
