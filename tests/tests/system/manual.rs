@@ -158,6 +158,14 @@ impl Recording {
     }
 
     fn quorum_loss(&mut self, machine: &Machine) {
+        // The example is a service at rest, not one that has just been restored.
+        self.shell.wait_for("dcos-etcd status", |status| {
+            status.contains("Continuous backup: RPO")
+        });
+        self.shell
+            .wait_for("find .local/ -name 'aside-*' | wc -l", |count| {
+                count.trim() == "0"
+            });
         self.shell.run("etcdctl put /app/config newest");
         for (pid, volume) in ["etcd-1", "etcd-2"].map(|pod| freeze_member(machine, pod)) {
             fs::remove_dir_all(volume.join("member")).unwrap();
