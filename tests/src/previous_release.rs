@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Release 1.6.0.
-pub const COMMIT: &str = "41b2ab45";
+/// Release 1.7.0.
+pub const COMMIT: &str = "a8e300e0";
 
 /// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
 /// dependencies of this checkout: it takes our profiles, and naming a test gives them the same features.
@@ -29,18 +29,23 @@ const BUILD: &str = r#"
 /// The directory with the binaries of the previous release. The first call on a machine builds
 /// them, which takes minutes.
 pub fn binaries() -> Result<PathBuf> {
-    let directory = etcd_local::cache_directory()?.join(format!("release-{COMMIT}"));
+    binaries_of(COMMIT)
+}
+
+/// The directory with the binaries of the release at `commit`, for a test of what only that release has written.
+pub fn binaries_of(commit: &str) -> Result<PathBuf> {
+    let directory = etcd_local::cache_directory()?.join(format!("release-{commit}"));
     let lock = File::create(directory.with_extension("lock"))?;
     lock.lock()?;
     if !directory.is_dir() {
         let built = Command::new("sh")
-            .args(["-euc", BUILD, "sh", COMMIT])
+            .args(["-euc", BUILD, "sh", commit])
             .arg(&directory)
             .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
             .output()?;
         ensure!(
             built.status.success(),
-            "cannot build {COMMIT} (a shallow clone needs `git fetch --unshallow`): {}",
+            "cannot build {commit} (a shallow clone needs `git fetch --unshallow`): {}",
             String::from_utf8_lossy(&built.stderr)
         );
     }

@@ -78,14 +78,14 @@ fn a_repository_offers_all_releases_of_its_directory() {
     fs::rename(releases.join(number.to_string()), releases.join("0")).unwrap();
     let file = releases.join("0/package.json");
     let text = fs::read_to_string(&file).unwrap();
-    fs::write(file, text.replace(release::VERSION, "1.6.0")).unwrap();
+    fs::write(file, text.replace(release::VERSION, "1.7.0")).unwrap();
     package_in(&directory);
     for format in FORMATS {
         let text = fs::read(directory.path().join("out").join(format.file())).unwrap();
         let repository: Value = serde_json::from_slice(&text).unwrap();
         let packages = repository["packages"].as_array().unwrap().iter();
         let found = packages.map(|it| json!([it["version"], it["releaseVersion"]]));
-        let expected = [json!([release::VERSION, number]), json!(["1.6.0", 0])];
+        let expected = [json!([release::VERSION, number]), json!(["1.7.0", 0])];
         assert_eq!(found.collect::<Vec<Value>>(), expected);
         let [new, old] = [0, 1].map(|at| Package(repository["packages"][at].clone()));
         let knows_ways = format.file() != "repo-v3.json";

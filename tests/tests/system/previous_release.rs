@@ -10,7 +10,7 @@ use etcd_tests::{Service, UnderClients, etcd};
 use serde_json::json;
 
 /// The number of the release before, and ours.
-pub(crate) const VERSIONS: [&str; 2] = ["1.6.0", env!("CARGO_PKG_VERSION")];
+pub(crate) const VERSIONS: [&str; 2] = ["1.7.0", env!("CARGO_PKG_VERSION")];
 
 /// The directories of their programs.
 pub(crate) fn programs() -> [PathBuf; 2] {

@@ -70,7 +70,8 @@ async fn what_was_reserved_for_others_is_left_alone() {
 #[tokio::test]
 async fn members_that_an_earlier_release_has_put_into_another_role_stay_and_are_released()
 {
-    let [previous, own] = crate::previous_release::programs();
+    let previous = etcd_tests::previous_release::binaries_of("41b2ab45").unwrap();
+    let own = etcd_tests::programs::own_directory().unwrap();
     let mut service = Service::on_agents(4).await.unwrap();
     let operator = service.command_line().unwrap();
     service.set_option("service", "name", json!("team/etcd"));
