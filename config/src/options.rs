@@ -355,9 +355,13 @@ section! {
         /// How many operations a transaction may have.
         max_txn_ops: u64 = 128, Kind::Whole { unit: "", min: 128, max: 10_240 }, RESTART;
 
+        /// Whether the scheduler keeps history from stopping writes. It compacts the older half of the history when
+        /// the data in use reaches three quarters of `etcd.quota`, and frees space if history has raised the alarm
+        /// NOSPACE all the same. If etcd or a client compacts, it acts only at NOSPACE.
+        reclaim_history: bool = true, Kind::Switch, FREE;
+
         /// For how many seconds etcd keeps old revisions of keys; 0 for no limit. Watches
-        /// and backups that need older revisions fail. Without automatic compaction, the
-        /// database grows with every write until it reaches `etcd.quota`.
+        /// and backups that need older revisions fail.
         auto_compaction_period: Seconds = Seconds(0),
             Kind::Whole { unit: "seconds", min: 0, max: 31_536_000 }, RESTART;
 

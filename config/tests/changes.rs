@@ -110,6 +110,7 @@ const ROWS: &[(&str, &str, &str)] = &[
         "\"x\"",
         "refused: cluster's identity",
     ),
+    ("etcd.reclaim_history", "false", "free"),
     ("etcd.defragment_every", "60", "free"),
     ("etcd.defragment_schedule", "\"0 3 * * *\"", "free"),
     (

@@ -107,6 +107,9 @@ pub struct Target {
     /// A schedule that replaces its interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragment_schedule: Option<String>,
+    /// Whether `etcd.reclaim_history` is off, so that the scheduler compacts only on request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_history: bool,
 }
 
 /// When databases are defragmented without a request.

@@ -60,6 +60,7 @@ pub(crate) fn target(constraints: &str) -> Target {
         move_on_resize: false,
         defragment: None,
         defragment_schedule: None,
+        keeps_history: false,
         authentication: false,
         root_password: None,
         members_sign: false,

@@ -128,6 +128,7 @@ fn target(strategy: DeployStrategy) -> Target {
         move_on_resize: false,
         defragment: None,
         defragment_schedule: None,
+        keeps_history: false,
         authentication: false,
         root_password: None,
         members_sign: false,

@@ -78,6 +78,7 @@ pub fn target(options: &Options, program: Programs) -> Target {
         defragment: defragment(options),
         defragment_schedule: Some(etcd.defragment_schedule.clone())
             .filter(|schedule| !schedule.is_empty()),
+        keeps_history: !etcd.reclaim_history,
         authentication: etcd.auth_enabled,
         root_password: etcd.root_password.clone(),
         members_sign: options.signer() == Signer::Members,

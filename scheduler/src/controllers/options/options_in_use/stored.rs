@@ -73,7 +73,8 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 }
 
 /// Options that earlier releases do not know. One before 1.6.0 drops all stored options if it finds one of them.
-const NEW: [(&str, &str); 16] = [
+const NEW: [(&str, &str); 17] = [
+    ("etcd", "reclaim_history"),
     ("scheduler", "mesos_certificate"),
     ("scheduler", "mesos_key"),
     ("etcd", "extra_flags"),
