@@ -3,6 +3,8 @@
 mod jobs;
 mod log;
 mod process;
+#[cfg(test)]
+mod sample_tests;
 mod supervisor;
 mod task;
 pub mod volume;

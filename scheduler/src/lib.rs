@@ -26,6 +26,11 @@ pub use controllers::{certificates, options, workers as backups};
 use simulation::{chance, digest, etcd};
 
 #[cfg(test)]
+#[path = "../tests/fixtures/release_1_7_0.rs"]
+mod release_1_7_0;
+#[cfg(test)]
+mod sample_tests;
+#[cfg(test)]
 #[path = "../tests/fixtures/samples.rs"]
 mod samples;
 #[cfg(test)]

@@ -6,3 +6,6 @@ pub mod metrics;
 pub mod offer_history;
 pub mod past;
 pub mod statsd;
+
+#[cfg(test)]
+mod sample_tests;

@@ -375,4 +375,6 @@ impl Drop for Tracked {
 }
 
 #[cfg(test)]
+mod sample_tests;
+#[cfg(test)]
 mod tests;

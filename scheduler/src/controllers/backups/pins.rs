@@ -260,3 +260,6 @@ pub(crate) fn backup_of<'a>(
     let folder = snapshot.path.rsplit('/').nth(1)?;
     catalog.get(folder)
 }
+
+#[cfg(test)]
+mod sample_tests;

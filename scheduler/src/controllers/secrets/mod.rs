@@ -233,3 +233,6 @@ fn condition(option: &str, path: &Path, outdated: Outdated) -> Condition {
     Condition::of_service(code, format!("{option} of {} {problem}", this_scheduler()))
         .with(remedies.into_iter().map(Remedy::manual))
 }
+
+#[cfg(test)]
+mod sample_tests;

@@ -280,3 +280,6 @@ async fn read(
 fn random_name() -> String {
     hex::encode(&uuid::Uuid::new_v4().as_bytes()[..6])
 }
+
+#[cfg(test)]
+mod sample_tests;

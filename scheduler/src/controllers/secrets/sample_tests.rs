@@ -1,0 +1,47 @@
+use super::digests::TOKENS;
+use super::*;
+use crate::release_1_7_0::{self as release, State};
+
+fn history() -> History {
+    let state = State::with("entries/secret-digests.json");
+    let mut history = Entry::<History>::read(&state.open(), KEY).unwrap();
+    history.stretch_digests();
+    history
+}
+
+#[test]
+fn unchanged_files_have_the_digests_of_1_7_0() {
+    let history = history();
+    let mut files = Snapshot::default();
+    for (option, content) in [
+        (
+            TOKENS,
+            b"throwaway-second-token-of-the-samples-0123456789".to_vec(),
+        ),
+        (ROOT_PASSWORD, b"throwaway-root-password".to_vec()),
+        ("scheduler.ca_key_file", release::read("throwaway-ca.key")),
+        (
+            "backup.credentials",
+            release::read("throwaway-backup-credentials"),
+        ),
+    ] {
+        files.add(option, &content, &history.key);
+    }
+    assert_eq!(history.current, files.digests);
+}
+
+#[test]
+fn a_token_that_1_7_0_has_revoked_stays_revoked() {
+    let history = history();
+    let mut earlier = Snapshot::default();
+    let token = b"throwaway-first-token-of-the-samples-0123456789";
+    earlier.add(TOKENS, token, &history.key);
+    assert_eq!(earlier.token_ids.len(), 1);
+    assert!(
+        history
+            .retired_ids(TOKENS)
+            .iter()
+            .eq(earlier.token_ids.values())
+    );
+    assert!(history.changed_since_kept().into_iter().eq([TOKENS]));
+}

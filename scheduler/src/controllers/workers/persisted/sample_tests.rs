@@ -1,0 +1,83 @@
+use etcd_backup::catalog::{Origin, TimelineId};
+use etcd_planner::model::retained::VolumeState;
+
+use super::*;
+use crate::release_1_7_0::{
+    BACKUP, BACKUP_OF_VOLUME, FIRST_CLUSTER, FIRST_STORE, NEXT_STORE, RESTORED_CLUSTER,
+    State,
+};
+
+fn model(state: &State) -> Model {
+    let store = state.open();
+    let record = store.load().unwrap().unwrap().record;
+    let target = store.target(&record.target).unwrap().unwrap().target;
+    Model::new(record.target.clone(), target, record)
+}
+
+fn results(state: &State) -> Vec<SaveResult> {
+    Entry::<Vec<SaveResult>>::read(&state.open(), VOLUMES_KEY).unwrap()
+}
+
+#[test]
+fn the_backup_state_of_1_7_0() {
+    let state = State::with("entries/backup-state.json");
+    let saved = Entry::<Persisted>::read(&state.open(), KEY).unwrap();
+    assert_eq!(saved.store, NEXT_STORE);
+    assert_eq!(
+        saved.stores.keys().collect::<Vec<_>>(),
+        [FIRST_STORE, NEXT_STORE]
+    );
+    assert_eq!(saved.last_begun_at_ms, 1_799_161_972_245);
+    assert!(saved.attempt.is_none());
+    let (backup, comparison) = saved.continuous.verified.as_ref().unwrap();
+    assert_eq!(backup, "20270105-151252");
+    assert_eq!(comparison.revision, Some(1_000_000_015));
+    assert!(saved.continuous.progress != Progress::default());
+
+    let [first, restored] = &saved.history[..] else {
+        panic!("{:?}", saved.history);
+    };
+    assert_eq!(first.id, TimelineId::new(FIRST_CLUSTER));
+    assert_eq!(first.origin, Origin::Empty);
+    assert_eq!(restored.id, TimelineId::new(RESTORED_CLUSTER));
+    assert_eq!(restored.origin, Origin::Restored(Some(first.id.clone())));
+    assert_eq!(restored.installation, first.id);
+}
+
+#[test]
+fn a_backup_that_1_7_0_has_begun() {
+    let state = State::with("entries/backup-state.running.json");
+    let saved = Entry::<Persisted>::read(&state.open(), KEY).unwrap();
+    let attempt = saved.attempt.unwrap();
+    assert_eq!(attempt.id, BACKUP);
+    assert_eq!(attempt.state, etcd_api::backups::BackupState::Running);
+    assert_eq!(saved.store, FIRST_STORE);
+}
+
+#[test]
+fn a_volume_that_1_7_0_has_saved_keeps_its_backup() {
+    let state = State::with("entries/retained-volumes.json");
+    let mut model = model(&state);
+    retained::resume(&mut model, results(&state));
+
+    let mut backups = Vec::new();
+    for volume in retained::volumes(&model) {
+        for backup in volume.state.backups() {
+            backups.push((volume.pod.0, backup.id.clone()));
+        }
+    }
+    assert_eq!(backups, [(2, BACKUP_OF_VOLUME.to_owned())]);
+}
+
+#[test]
+fn a_save_that_1_7_0_has_not_finished_has_failed() {
+    let state = State::with("entries/retained-volumes.saving.json");
+    let mut model = model(&state);
+    // The persisted state marks the volume during the save.
+    let volume = model.record.abandoned[1].placement.reservation_id.clone();
+    model.record.unread_volumes.insert(volume);
+    retained::resume(&mut model, results(&state));
+    let volume = &retained::volumes(&model)[1];
+    assert_eq!(volume.pod.0, 2);
+    assert!(matches!(volume.state, VolumeState::Failed(_)), "{volume:?}");
+}

@@ -1,0 +1,298 @@
+//! The persisted state, the targets, and the entries that the state store reads itself.
+
+use std::collections::BTreeSet;
+
+use etcd_api::keys::{KeyRemark, PartialRestore, PartialState};
+use etcd_api::sealed;
+use etcd_launch::{PodIndex, TlsStage};
+use etcd_planner::Record;
+use etcd_planner::record::{
+    Cluster, Duty, Exchange, Fate, Membership, ReplaceCause, RestoreSource, RestoreStage,
+    TargetId,
+};
+
+use crate::release_1_7_0::{
+    self as release, BACKUP, FIRST_CLUSTER, FIRST_STORE, NEXT_STORE, RESTORE_SOURCE,
+    RESTORED_CLUSTER, State,
+};
+
+const FRAMEWORK: &str = "2c073a5e-be5e-4df1-b9bd-2d8ac3143e8a";
+
+/// The first target, and those after each of the three updates.
+fn targets() -> [TargetId; 4] {
+    [
+        "49eca3f7-19ee-8256-9ce0-e15752549af9",
+        "9a5ce07b-5c37-8e27-8e8e-dce7fd91df1c",
+        "b7c19063-dd49-84f5-aed7-97699d5f0c95",
+        "27c75d9b-3136-85c0-94db-cbc7c5169c1a",
+    ]
+    .map(|id| TargetId(id.to_owned()))
+}
+
+fn record(name: &str) -> Record {
+    let state = State::with(name);
+    let stored = state.open().load().unwrap();
+    stored.unwrap().record
+}
+
+fn cluster_id(record: &Record) -> String {
+    record.cluster.incarnation().unwrap().cluster_id.to_string()
+}
+
+fn prefix_restore(name: &str) -> PartialRestore {
+    let state = State::with(name);
+    let restore = state.open().partial_restore().unwrap();
+    restore.unwrap()
+}
+
+#[test]
+fn the_state_file_opens_as_it_is_and_takes_the_next_write() {
+    let state = State::new();
+    let store = state.open();
+    let stored = store.load().unwrap().unwrap();
+    assert_eq!(stored.version, 72);
+    assert_eq!(stored.record, record("entries/current.json"));
+    store.save(&stored.record, stored.version).unwrap();
+    assert_eq!(store.load().unwrap().unwrap().record, stored.record);
+}
+
+#[test]
+fn an_idle_service() {
+    let record = record("entries/current.json");
+    assert_eq!(record.framework_id.as_ref().unwrap().0, FRAMEWORK);
+    assert_eq!(record.target, targets()[3]);
+    assert!(record.cluster.is_formed() && record.authentication);
+    assert_eq!(cluster_id(&record), RESTORED_CLUSTER);
+    assert_eq!(
+        record.restore.as_ref().unwrap().stage,
+        RestoreStage::Complete
+    );
+
+    assert!(record.seats.names().eq([PodIndex(0)]));
+    let seat = record.seats.get(PodIndex(0)).unwrap();
+    assert!(matches!(seat.membership, Membership::Voter(_)) && seat.runs());
+    assert_eq!(seat.placement.as_ref().unwrap().hostname.0, "127.0.0.5");
+    assert_eq!(seat.reached().unwrap().index, 179_916_187_687_497);
+    assert_eq!(seat.superseded.len(), 2);
+    let identity = record.identity_of(PodIndex(0)).unwrap();
+    assert_eq!(identity.member_id.to_string(), "ae49a49a1ac8a214");
+}
+
+#[test]
+fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
+    let record = record("entries/current.json");
+    let [replaced, second, first] = &record.abandoned[..] else {
+        panic!("{:?}", record.abandoned);
+    };
+    assert_eq!(replaced.placement.hostname.0, "127.0.0.4");
+    assert_eq!(replaced.superseded.len(), 2);
+    // 1.7.0 had approved its release, and waited for the host to return.
+    assert!(!matches!(replaced.fate, Fate::Keep | Fate::KeepForOperator));
+    assert_eq!(
+        (first.pod, first.fate),
+        (PodIndex(1), Fate::KeepForOperator)
+    );
+    assert_eq!(
+        (second.pod, second.fate),
+        (PodIndex(2), Fate::KeepForOperator)
+    );
+}
+
+#[test]
+fn a_replacement_in_format_2() {
+    let record = record("entries/current.replacing.json");
+    let duty = |pod| &record.seats.get(PodIndex(pod)).unwrap().duty;
+    let Duty::Leave(Exchange::LeaveFirst, Some(replace)) = duty(0) else {
+        panic!("{:?}", duty(0));
+    };
+    assert_eq!(replace.cause, ReplaceCause::Operator);
+    assert_eq!((duty(1), duty(2)), (&Duty::Serve, &Duty::Serve));
+}
+
+#[test]
+fn a_restored_cluster_that_forms_in_format_3() {
+    let record = record("entries/current.forming.json");
+    let Cluster::Forming(cluster) = &record.cluster else {
+        panic!("{:?}", record.cluster);
+    };
+    assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
+    // An operator has discarded the replaced data.
+    assert_eq!(record.replaced[0].cluster_id.to_string(), RESTORED_CLUSTER);
+    assert!(record.replaced[0].is_released);
+}
+
+#[test]
+fn a_staged_restore_in_format_4() {
+    let record = record("entries/current.staging.json");
+    assert!(record.cluster.is_formed());
+    assert_eq!(cluster_id(&record), FIRST_CLUSTER);
+    let staging = record.staging.unwrap();
+    assert_eq!(staging.token.0, "dcos-39660be8-2415-42de-a7b1-b2e29de47893");
+    assert_eq!(staging.founders.len(), 3);
+    assert_eq!(staging.first_raft_index, Some(179_916_187_687_400));
+
+    let stage = record.restore.unwrap().stage;
+    let RestoreStage::Restoring {
+        replaces: Some(replaces),
+        from:
+            RestoreSource::Backup {
+                id,
+                newer_revisions,
+                ..
+            },
+        ..
+    } = &stage
+    else {
+        panic!("{stage:?}");
+    };
+    assert_eq!(replaces.to_string(), FIRST_CLUSTER);
+    assert_eq!((id.as_str(), *newer_revisions), (RESTORE_SOURCE, 5));
+}
+
+#[test]
+fn replaced_data_that_is_in_no_backup_in_format_4() {
+    let record = record("entries/current.saving.json");
+    assert_eq!(cluster_id(&record), RESTORED_CLUSTER);
+    let [data] = &record.replaced[..] else {
+        panic!("{:?}", record.replaced);
+    };
+    assert_eq!(data.cluster_id.to_string(), FIRST_CLUSTER);
+    assert!(!data.is_released && data.releases.is_empty());
+    assert_eq!((data.read_quorum, data.copies.len()), (2, 3));
+    for copy in &data.copies {
+        let (_, end) = copy.found.unwrap();
+        assert_eq!((end.term, end.index), (3, 46));
+        assert!(copy.is_voter && !copy.is_expendable);
+    }
+    let upload = data.upload.as_ref().unwrap();
+    assert_eq!(upload.from, data.copies[0].reservation_id);
+}
+
+#[test]
+fn the_targets_and_their_options() {
+    let state = State::new();
+    let store = state.open();
+    let mut ids = targets();
+    ids.sort();
+    assert_eq!(store.targets().unwrap(), ids);
+
+    let expected = [
+        (3, 600_000, FIRST_STORE),
+        (3, 300_000, FIRST_STORE),
+        (1, 300_000, FIRST_STORE),
+        (1, 300_000, NEXT_STORE),
+    ];
+    for (id, (members, timeout_ms, url)) in targets().iter().zip(expected) {
+        let stored = store.target(id).unwrap().unwrap();
+        let target = &stored.target;
+        assert_eq!(
+            (target.members, target.update_timeout_ms),
+            (members, timeout_ms)
+        );
+        assert_eq!(target.tls, TlsStage::On);
+        assert!(target.authentication && target.tuning.client_cert_auth);
+        assert!(stored.unknown_options().is_empty());
+        assert_eq!(stored.given.unwrap()["backup"]["store"], url);
+
+        let options = store.options(id).unwrap().unwrap();
+        assert_eq!(options.backup.store.as_deref(), Some(url));
+        assert!(options.etcd.auth_enabled && options.backup.continuous);
+    }
+}
+
+#[test]
+fn the_start_options_lack_later_updates() {
+    let state = State::with("entries/start-options.json");
+    let options = state.open().start_options().unwrap().unwrap();
+    assert_eq!(options["node"]["count"], 3);
+    assert_eq!(options["backup"]["store"], FIRST_STORE);
+    assert_eq!(options["etcd"]["tls_enabled"], true);
+}
+
+#[test]
+fn the_last_change_can_be_cancelled() {
+    let state = State::with("entries/last-change.json");
+    let store = state.open();
+    let [.., previous, current] = targets();
+    let before = store.options_before(&current).unwrap().unwrap();
+    assert_eq!(before["backup"]["store"], FIRST_STORE);
+    assert_eq!(before["node"]["count"], 1);
+    assert_eq!(store.options_before(&previous).unwrap(), None);
+}
+
+#[test]
+fn the_rollback_point_holds_for_the_current_target() {
+    let state = State::with("entries/rollback-point.json");
+    let store = state.open();
+    let [.., previous, current] = targets();
+    assert_eq!(store.rollback_point(&previous).unwrap(), None);
+    assert_eq!(store.rollback_point(&current).unwrap(), Some(previous));
+}
+
+#[test]
+fn a_running_prefix_restore_keeps_its_flags() {
+    let restore = prefix_restore("entries/partial-restore.running.json");
+    assert_eq!(restore.state, PartialState::Running);
+    assert_eq!(restore.saved_as.as_deref(), Some("20270105-151116"));
+    let order = restore.order;
+    assert_eq!(
+        (order.backup.as_str(), order.prefix.as_str()),
+        (RESTORE_SOURCE, "/app/")
+    );
+    assert_eq!(order.cluster_id, FIRST_CLUSTER);
+    assert!(order.delete_new && !order.skip_leased && !order.overwrite_leased);
+
+    let restore = prefix_restore("entries/partial-restore.skipping.json");
+    assert_eq!(restore.state, PartialState::Running);
+    assert!(restore.order.skip_leased && !restore.order.delete_new);
+}
+
+#[test]
+fn an_ended_prefix_restore_names_its_keys() {
+    let restore = prefix_restore("entries/partial-restore.json");
+    assert_eq!(restore.state, PartialState::Complete);
+    assert_eq!(restore.order.backup, BACKUP);
+    assert_eq!((restore.keys.overwritten, restore.keys.same), (1, 1));
+    let skipped = &restore.keys.listed[0];
+    assert_eq!(skipped.why, KeyRemark::LeaseSkipped);
+    assert_eq!(skipped.keys, ["/app/lock"]);
+}
+
+#[test]
+fn the_key_opens_both_entries_of_the_cas() {
+    let key = release::read("throwaway-ca.key");
+    let state = State::with("entries/certificate-authorities.json");
+    let first = state.open().authorities().unwrap().unwrap();
+    let state = State::with("entries/certificate-authorities-by-key.json");
+    let by_key = state.open().encrypted_cas().unwrap();
+    assert_eq!(by_key, [first]);
+
+    let cas = sealed::open(&by_key[0], &key).unwrap();
+    let number = record("entries/current.json").authority.number;
+    for ca in &cas[&number] {
+        let private_key = rcgen::KeyPair::from_pem(&ca.key).unwrap();
+        let der = pem::parse(&ca.certificate).unwrap();
+        let (_, certificate) =
+            x509_parser::parse_x509_certificate(der.contents()).unwrap();
+        assert!(certificate.is_ca());
+        let public_key = &certificate.public_key().subject_public_key.data;
+        assert_eq!(&public_key[..], private_key.public_key_raw());
+    }
+}
+
+#[test]
+fn a_framework_that_mesos_has_removed() {
+    let state = State::with("entries/removed-framework.json");
+    assert_eq!(
+        state.open().removed_framework().unwrap().unwrap().0,
+        FRAMEWORK
+    );
+}
+
+/// `own_users` parses the data of the lock's node like this, and needs a ZooKeeper.
+#[test]
+fn the_users_of_the_lock() {
+    let users: BTreeSet<String> =
+        serde_json::from_slice(&release::read("zookeeper/lock.json")).unwrap();
+    assert!(users.iter().eq(["throwaway-user"]));
+}
