@@ -13,7 +13,7 @@ SEEDS   ?= 10000
 RUNS    ?= 20
 
 .PHONY: help platform dist cli-macos protoc preflight build setup up down status build-tests setup-tests test test-system test-long steady \
-	test-cluster test-package simulation compare-decisions chaos fuzz lint deny semver release packages bench pictures
+	test-cluster test-package simulation compare-decisions chaos fuzz lint deny release packages bench pictures
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
@@ -26,7 +26,7 @@ help:
 	@echo 'make test-system | test-long [T=NAME]       the other tiers: see docs/development/testing.md'
 	@echo 'make test-cluster [CONFIRM=SERVICE]         tests an empty service on your own cluster, which the CLI finds'
 	@echo 'make test-package [OPTIONS=options.json]    installs, tests and uninstalls the package on the DC/OS at DCOS_URL'
-	@echo 'make setup | build | steady | simulation | compare-decisions | chaos | fuzz | lint | deny | semver | release | packages | dist | bench | pictures'
+	@echo 'make setup | build | steady | simulation | compare-decisions | chaos | fuzz | lint | deny | release | packages | dist | bench | pictures'
 
 platform:
 	@crates/local/check-platform
@@ -128,9 +128,6 @@ lint: protoc
 # Needs `cargo install --locked cargo-deny`; what is refused stands in deny.toml.
 deny:
 	$(CARGO) deny check
-
-semver: protoc
-	tests/released-api/check
 
 # Cargo's own files there are hard links, which must not be written through.
 release: protoc

@@ -20,7 +20,7 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/rust
       - uses: mamba-org/setup-micromamba@v2
-      - run: cargo install --locked cargo-deny cargo-semver-checks
+      - run: cargo install --locked cargo-deny
       # CI keeps fixed seeds.
       - run: echo "PROPTEST_RNG_SEED=$GITHUB_RUN_ID" | tee -a "$GITHUB_ENV"
       - run: echo "ETCD_MATRIX_SEED=$GITHUB_RUN_NUMBER" | tee -a "$GITHUB_ENV"

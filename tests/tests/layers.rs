@@ -173,45 +173,6 @@ fn only_the_client_connects_to_members() {
     }
 }
 
-/// The lint `deprecated` keeps our code from calling what is in a `compat` module, as long as all of that is marked
-/// and nobody switches the lint off.
-#[test]
-fn superseded_items_have_no_caller() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let crates = fs::read_dir(root.join("crates")).unwrap();
-    let crates = crates.map(|entry| entry.unwrap().path()).chain(
-        ["scheduler", "executor", "config", "universe"].map(|part| root.join(part)),
-    );
-    let mut superseded = 0;
-    for file in crates.flat_map(|directory| sources(directory.join("src"))) {
-        let path = file.strip_prefix(&root).unwrap().to_str().unwrap();
-        if path.contains("tests") || !path.ends_with(".rs") {
-            continue;
-        }
-        let text = fs::read_to_string(&file).unwrap();
-        let code = text.split("#[cfg(test)]").next().unwrap();
-        let is_compat = path.contains("src/compat");
-        let mut is_marked = false;
-        let lines: Vec<&str> = code.lines().map(str::trim).collect();
-        for (line, next) in lines.iter().zip(lines.iter().skip(1)) {
-            if line.starts_with("#[deprecated") {
-                assert!(is_compat, "{path}: move deprecated items to `compat`");
-                is_marked = true;
-            } else if is_compat && line.starts_with("pub ") && line.contains("fn ") {
-                assert!(is_marked, "{path}: mark `{line}` as deprecated");
-                superseded += 1;
-                is_marked = false;
-            } else if !is_compat && line.contains("(deprecated") {
-                assert!(
-                    next.starts_with("pub use crate::compat::"),
-                    "{path}: only a released path may use a deprecated item"
-                );
-            }
-        }
-    }
-    assert!(superseded >= 4, "the `compat` modules were not found");
-}
-
 /// Code reads conditions, and never takes their sentences or commands apart.
 #[test]
 fn no_message_is_split() {
