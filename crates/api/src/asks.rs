@@ -125,6 +125,12 @@ impl Ask {
         self.path.contains(&format!("{{{}}}", argument.name))
     }
 
+    /// The arguments that are sent in the query under their own names.
+    pub fn query_parameters(&self) -> impl Iterator<Item = &'static Argument> {
+        let all = self.arguments.iter();
+        all.filter(|it| it.sent == Sent::Url && !self.has_in_path(it))
+    }
+
     /// It is sent there. Without [`Ask::answers`], that is the route of another row.
     const fn at(mut self, method: Method, path: &'static str, who: Who) -> Self {
         (self.method, self.path, self.who) = (method, path, who);
@@ -214,15 +220,25 @@ mod tests {
         }
     }
 
+    /// The scheduler refuses a query parameter that the row of the route lacks.
     #[test]
-    fn every_path_leads_to_a_route_that_lets_its_people_in() {
+    fn every_path_leads_to_a_route_that_accepts_its_people_and_its_query() {
         for ask in ASKS.iter().filter(|it| !it.path.is_empty()) {
+            let mut sent: Vec<&str> = ask.query_parameters().map(|it| it.name).collect();
+            for argument in ask.arguments {
+                if let Sent::ValueOf(parameter) = argument.sent {
+                    sent.push(parameter);
+                }
+            }
             let fits = |route: &Ask| {
                 let (theirs, ours) = (route.path.split('/'), ask.path.split('/'));
+                let is_known =
+                    |name: &&str| route.query_parameters().any(|it| it.name == *name);
                 theirs.clone().count() == ours.clone().count()
                     && theirs.zip(ours).all(|(a, b)| a == b || a.starts_with('{'))
                     && route.method == ask.method
                     && route.who <= ask.who
+                    && sent.iter().all(is_known)
             };
             assert!(routes().any(fits), "{}", ask.words);
         }

@@ -194,7 +194,7 @@ const SHARED: &[SharedAnswer] = &[
 ];
 
 fn has_input(route: &Ask) -> bool {
-    route.takes.is_some()
+    route.method != Method::Get
         || route
             .arguments
             .iter()

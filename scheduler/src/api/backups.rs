@@ -69,16 +69,7 @@ async fn delete(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
     Path(id): Path<String>,
-    Query(query): Query<Vec<(String, String)>>,
 ) -> Answer {
-    if query
-        .iter()
-        .any(|(name, value)| name.replace('-', "_") == "dry_run" && value != "false")
-    {
-        return Err(Refused::bad_request(
-            "GET shows what a deletion would cost. Nothing was deleted.",
-        ));
-    }
     let backup = state.backups.delete(&id).await?;
     info!(%by, id = backup.id, "deleted a backup");
     Ok(answer::ok(&backup))

@@ -159,7 +159,6 @@ struct CommandRequest {
 
 impl CommandRequest {
     fn arguments(&self, id: CommandId) -> Result<Given, Refused> {
-        arguments::validate_dry_run(id, &self.query)?;
         arguments::from_url(id, &self.path, &self.query)
     }
 }

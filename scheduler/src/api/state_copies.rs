@@ -65,7 +65,8 @@ fn announce(state: &ApiState, by: Actor, request: String) {
 #[derive(Deserialize)]
 struct RestoreQuery {
     id: Option<String>,
-    dry_run: Option<String>,
+    #[serde(default)]
+    dry_run: bool,
 }
 
 async fn restore(
@@ -74,7 +75,7 @@ async fn restore(
     Extension(by): Extension<Actor>,
     Query(query): Query<RestoreQuery>,
 ) -> Answer {
-    let is_dry_run = query.dry_run.is_some_and(|value| value != "false");
+    let is_dry_run = query.dry_run;
     let (copies, published) = (copies(&owners)?, state.published());
     copies.validate_waiting()?;
     let (copy, mut warnings) = copies.find(query.id.as_deref()).await?;

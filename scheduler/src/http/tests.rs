@@ -48,6 +48,7 @@ mod plan_commands;
 mod plans;
 mod pods;
 mod previews;
+mod queries;
 mod snapshot;
 
 const READ: &str = "Bearer read-read-read-read";

@@ -376,7 +376,7 @@ async fn under_marathon_dcos_keeps_the_options() {
         "{}",
         answer.body
     );
-    let tried = service.put("?dry_run", None, &count(5)).await;
+    let tried = service.put("?dry_run=true", None, &count(5)).await;
     assert_eq!((tried.status, service.members()), (200, 3));
 }
 

@@ -326,7 +326,8 @@ async fn buttons_and_routes_come_from_the_table() {
     }
     for (path, status) in [
         ("/v1/uninstall?service=etcd&skip_lost_agents=true", 200),
-        ("/v1/agents/h/gone?dry_run=true&host=other", 200),
+        ("/v1/agents/h/gone?dry_run=true", 200),
+        ("/v1/agents/h/gone?dry_run=true&host=other", 400),
         ("/v1/uninstall", 400),
         ("/v1/uninstall?service=", 400),
         ("/v1/agents/h/gone?dry_run", 400),
@@ -352,13 +353,13 @@ async fn only_the_result_of_a_dry_run_says_that_it_is_one() {
     let _commands = taken(&mut service);
     for is_dry_run in [true, false] {
         let reseed = json!({"POD": "etcd-1", "DRY_RUN": is_dry_run.to_string()});
+        let in_query = |path| (format!("{path}?dry_run={is_dry_run}"), String::new());
         for (path, body) in [
-            ("/v1/pod/etcd-1/replace", String::new()),
-            ("/v1/agents/h/gone", String::new()),
-            ("/v1/agents/h/drain", String::new()),
-            ("/v1/plans/restore/start", reseed.to_string()),
+            in_query("/v1/pod/etcd-1/replace"),
+            in_query("/v1/agents/h/gone"),
+            in_query("/v1/agents/h/drain"),
+            ("/v1/plans/restore/start".to_owned(), reseed.to_string()),
         ] {
-            let path = format!("{path}?dry_run={is_dry_run}");
             let answer = service
                 .ask_with("POST", &path, Some(WRITE), body.into())
                 .await;
