@@ -168,7 +168,10 @@ pub struct PrefixOrder {
     /// Whether existing keys are left alone.
     #[serde(default)]
     pub only_missing: bool,
-    /// Whether keys that had a lease in the backup are left out.
+    /// Whether keys that had a lease in the backup are restored.
+    #[serde(default)]
+    pub with_leased: bool,
+    /// Whether the request had `skip_leased`, which asks for the default.
     #[serde(default)]
     pub skip_leased: bool,
     /// Whether keys that another lease holds now are overwritten or deleted.
@@ -262,12 +265,10 @@ pub enum KeyRemark {
     #[error("taken from the lease that holds them now")]
     TakenFromLease,
     /// It is written with its lease from the backup, which still exists.
-    #[error(
-        "attached to their lease again; they may be released locks (--skip-leased leaves them out)"
-    )]
+    #[error("attached to their lease again; they may be released locks")]
     Leased,
     /// It had a lease in the backup, and is not written.
-    #[error("left out, because they had a lease")]
+    #[error("left out, because they had a lease (--with-leased restores them)")]
     LeaseSkipped,
     /// It differs from the backup, and only missing keys are restored.
     #[error("left alone, because they exist")]

@@ -192,10 +192,11 @@ impl Restore<'_> {
             tally.name(name, KeyRemark::HeldByOtherLease);
         } else if order.only_missing && key.now.is_some() {
             tally.name(name, KeyRemark::Exists);
-        } else if order.skip_leased && saved.is_some_and(|it| it.lease != 0) {
-            tally.name(name, KeyRemark::LeaseSkipped);
         } else if has_ended && !order.drop_ended_leases {
             tally.name(name, KeyRemark::LeaseEnded);
+        } else if !order.with_leased && saved.is_some_and(|it| it.lease != 0) {
+            // It may be a lock that its owner has released. The owner would keep the lease alive, and never unlock again.
+            tally.name(name, KeyRemark::LeaseSkipped);
         } else if key.now.is_none() && self.cluster.compacted > order.revision {
             tally.name(name, KeyRemark::Compacted);
         } else {

@@ -12,7 +12,7 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::asks::{CommandId, arg};
-use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder};
+use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder, restores_leased_keys};
 use etcd_keys::Wanted;
 use etcd_keys::looks::{self, Tell};
 use futures_util::stream;
@@ -265,6 +265,9 @@ async fn restore(
     if given.is_set(arg::ONLY_MISSING) && given.is_set(arg::DELETE_NEW) {
         return Err(Refused::bad_request("only_missing excludes delete_new"));
     }
+    if given.is_set(arg::WITH_LEASED) && given.is_set(arg::SKIP_LEASED) {
+        return Err(Refused::bad_request("with_leased excludes skip_leased"));
+    }
     // They are stored and shown, so control characters become escapes.
     let mut prefixes = prefixes
         .into_iter()
@@ -275,15 +278,17 @@ async fn restore(
         _ => return Err(Refused::bad_request("revision must be that of a dry run")),
     };
     let cluster_id = given.optional(arg::CLUSTER_ID).map(str::to_owned);
+    let with_leased = restores_leased_keys(&given);
     let order = PrefixOrder {
         backup: complete(&state, given.try_required(arg::BACKUP)?).await?,
         prefix: prefixes.next().unwrap_or_default(),
         more_prefixes: prefixes.collect(),
         only_missing: given.is_set(arg::ONLY_MISSING),
+        with_leased,
         skip_leased: given.is_set(arg::SKIP_LEASED),
         overwrite_leased: given.is_set(arg::OVERWRITE_LEASED),
         delete_new: given.is_set(arg::DELETE_NEW),
-        drop_ended_leases: given.is_set(arg::DROP_ENDED_LEASES),
+        drop_ended_leases: with_leased && given.is_set(arg::DROP_ENDED_LEASES),
         cluster_id: cluster_id.unwrap_or_else(|| state.backups.cluster_id()),
         revision,
     };

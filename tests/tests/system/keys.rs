@@ -388,12 +388,17 @@ async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
     let words = preview.split_whitespace().collect::<Vec<_>>().join(" ");
     let ended = "1 left out, because their lease has expired (--drop-ended-leases writes them): \
                  /app/lease/ends";
+    let leased = "1 left out, because they had a lease (--with-leased restores them): \
+                  /app/lease/lives";
     assert!(
-        words.contains(
-            "2 added /app/deleted /app/lease/lives 1 overwritten /app/changed 0 deleted"
-        ) && words.contains(ended),
+        words.contains("1 added /app/deleted 1 overwritten /app/changed 0 deleted")
+            && words.contains(ended)
+            && words.contains(leased),
         "{preview}"
     );
+    let preview = "restore latest --prefix /app/ --with-leased --dry-run";
+    let preview = operator.succeed(preview).await.unwrap();
+    assert!(preview.contains("2 added"), "{preview}");
     refused(operator, "restore latest --prefix /app/", "--yes").await;
     refused(
         operator,

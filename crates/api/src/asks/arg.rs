@@ -191,6 +191,7 @@ args! {
     VERIFY: Switch = "verify",
     WAIT: Switch = "wait",
     WATCH: Switch = "watch",
+    WITH_LEASED: Switch = "with-leased",
     WITHOUT_SAVING_PRESENT_DATA: Switch = "without-saving-present-data",
     YES: Switch = "yes",
 }

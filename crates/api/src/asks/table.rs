@@ -333,13 +333,14 @@ pub static ASKS: &[Ask] = {
                 keys are not touched. Repeat the option for several prefixes.").of(Text).repeated(),
             flag("all-keys", "Write back the whole keyspace, while the cluster serves.").excludes("prefix"),
             flag("only-missing", "Write back only keys that do not exist now.").excludes("delete-new"),
-            flag("skip-leased", "Leave out keys that had a lease, such as locks that have been released since.")
-                .excludes("drop-ended-leases"),
+            flag("with-leased", "Also restore keys that had a lease, if that lease is still alive. A lock that its \
+                owner has released is then held again.").excludes("skip-leased"),
+            flag("skip-leased", "Leave out keys that had a lease. This is the default.").excludes("drop-ended-leases"),
             flag("overwrite-leased", "Also overwrite or delete keys that another lease holds now. This takes \
-                locks from their owners."),
+                locks from their owners. Implies --with-leased, unless --skip-leased is given."),
             flag("delete-new", "Also delete the keys of the prefix that the backup does not have."),
             flag("drop-ended-leases", "Write keys whose lease has expired, without a lease. They never expire. \
-                Otherwise they are left out."),
+                Implies --with-leased."),
             option("revision", "REVISION", "The revision of a dry run. Keys that have changed after it are left \
                 alone. The API needs it for the start.").of(Count),
             parameter("cluster-id", Text, "The cluster of that dry run."),

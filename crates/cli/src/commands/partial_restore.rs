@@ -6,7 +6,7 @@ use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{
     KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
-    PrefixPreview, Tally,
+    PrefixPreview, Tally, restores_leased_keys,
 };
 
 use super::backup::resolve_for_restore;
@@ -35,6 +35,10 @@ pub(crate) async fn run(
         return Err(Failure::Usage(why.to_owned()));
     }
     let mut given = given.clone();
+    if !restores_leased_keys(&given) {
+        // Schedulers before 2.0.0 have another default.
+        given = given.with_value(arg::SKIP_LEASED, "true");
+    }
     let wanted = given.required(arg::BACKUP).to_owned();
     if is_elsewhere(&wanted) {
         if given.is_set(arg::DRY_RUN) {

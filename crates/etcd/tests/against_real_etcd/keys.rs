@@ -287,6 +287,7 @@ async fn a_restore_minds_leases_and_other_writers() {
         }
         let order = PrefixOrder {
             delete_new: is_thorough,
+            with_leased: true,
             drop_ended_leases: is_thorough,
             revision: revision(&mut client).await,
             ..PrefixOrder::default()
@@ -393,7 +394,7 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
     let backup = read(&cluster, "/").await;
     for (flag, expected, remark, keys) in [
         (
-            "",
+            "with",
             "/data=old /leader=new* /lock=new* /released=old*",
             KeyRemark::Leased,
             "/released",
@@ -405,7 +406,7 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
             "/leader /lock",
         ),
         (
-            "skip",
+            "",
             "/data=old /leader=new* /lock=new*",
             KeyRemark::LeaseSkipped,
             "/released",
@@ -430,7 +431,7 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
         let now = read(&cluster, "/").await;
         let order = PrefixOrder {
             delete_new: flag == "delete",
-            skip_leased: flag == "skip",
+            with_leased: !flag.is_empty(),
             only_missing: flag == "missing",
             overwrite_leased: flag == "overwrite",
             revision: now.revision,

@@ -7,8 +7,9 @@ use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES, Table};
 
 const KEY: &str = "partial-restore";
 const WHAT: &str = "the partial restore";
-/// Format 2 marks a running restore that release 1.0.0 would resume without its options and lease checks.
-const FORMAT: u32 = 2;
+/// Format 2 marks a running restore that release 1.0.0 would resume without its options and lease checks, and
+/// format 3 one that earlier releases would resume with the leased keys that it leaves out.
+const FORMAT: u32 = 3;
 
 #[derive(Serialize, Deserialize)]
 struct Entry {
@@ -28,7 +29,13 @@ impl Store {
         };
         let FormatOnly { format } = self.parse(WHAT, &json)?;
         self.check_format(WHAT, format.into(), FORMAT.into())?;
-        Ok(Some(self.parse::<Entry>(WHAT, &json)?.restore))
+        let mut restore = self.parse::<Entry>(WHAT, &json)?.restore;
+        // Before 2.0.0 an order had no such field, and restored leased keys unless it skipped them.
+        let stored: serde_json::Value = self.parse(WHAT, &json)?;
+        if stored.pointer("/restore/order/with_leased").is_none() {
+            restore.order.with_leased = !restore.order.skip_leased;
+        }
+        Ok(Some(restore))
     }
 
     /// Stores it in place of the one before.
@@ -64,6 +71,31 @@ mod tests {
             "named": [{"why": "changed", "count": 1, "keys": ["/app/a"]}]}}}"#;
 
     #[test]
+    fn a_restore_resumes_with_the_leased_keys_that_it_began_with() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path()).unwrap();
+        let read = |format: u32, fields: &str| {
+            let entry = FIRST
+                .replace(r#""format": 1"#, &format!(r#""format": {format}"#))
+                .replace(r#""delete_new""#, &format!(r#"{fields} "delete_new""#));
+            store.put(Table::Records, KEY, entry.as_bytes()).unwrap();
+            store.partial_restore().unwrap().unwrap()
+        };
+        for (format, fields, with_leased) in [
+            (1, "", true),
+            (2, r#""skip_leased": false,"#, true),
+            (2, r#""skip_leased": true,"#, false),
+            (3, r#""skip_leased": false, "with_leased": false,"#, false),
+            (3, r#""skip_leased": false, "with_leased": true,"#, true),
+        ] {
+            let restore = read(format, fields);
+            assert_eq!(restore.order.with_leased, with_leased, "{fields}");
+            store.put_partial_restore(restore.clone()).unwrap();
+            assert_eq!(store.partial_restore().unwrap(), Some(restore));
+        }
+    }
+
+    #[test]
     fn the_first_format_is_read_and_a_newer_one_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path()).unwrap();
@@ -84,7 +116,7 @@ mod tests {
         store.put(Table::Records, KEY, second.as_bytes()).unwrap();
         let order = store.partial_restore().unwrap().unwrap().order;
         assert!(order.only_missing && order.more_prefixes == ["/b/"]);
-        store.put(Table::Records, KEY, br#"{"format": 3}"#).unwrap();
+        store.put(Table::Records, KEY, br#"{"format": 4}"#).unwrap();
         let newer = store.partial_restore();
         assert!(matches!(newer, Err(StoreError::Newer { .. })), "{newer:?}");
     }

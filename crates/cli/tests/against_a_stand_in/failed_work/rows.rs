@@ -400,6 +400,7 @@ fn restores() -> Vec<Row> {
 fn recoveries() -> Vec<Row> {
     let preview = KeyLine::Preview(PrefixPreview {
         order: PrefixOrder {
+            skip_leased: true,
             backup: "b1".to_owned(),
             ..PrefixOrder::default()
         },
