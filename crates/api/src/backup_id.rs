@@ -1,5 +1,8 @@
 //! The syntax of backup ids: that of a full backup, then perhaps `_rREVISION` or `_tMILLISECONDS` for a
-//! moment of the continuous backup, then perhaps `_unleased`.
+//! moment of the continuous backup, then perhaps `_unleased`, then perhaps `_users-MILLISECONDS` for the users that a
+//! restore has saved at that time.
+//!
+//! The request for a restore may instead end with a [`UserChoice`], which is no part of an id.
 
 use etcd_keys::rewriting::Leases;
 
@@ -7,6 +10,72 @@ use etcd_keys::rewriting::Leases;
 pub const LATEST: &str = "latest";
 /// Appended to an id for the same data without leases and their keys.
 pub const UNLEASED: &str = "_unleased";
+
+/// Precedes a [`UserChoice`], or the time of saved users.
+const USERS: &str = "_users-";
+
+/// Whose users and roles a restored cluster gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserChoice {
+    /// Those of the cluster that it replaces.
+    Current,
+    /// Those of the backup.
+    Backup,
+}
+
+impl UserChoice {
+    /// The value of `--users`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            UserChoice::Current => "current",
+            UserChoice::Backup => "backup",
+        }
+    }
+
+    /// From a value of `--users`.
+    #[must_use]
+    pub fn parse(word: &str) -> Option<Self> {
+        let all = [UserChoice::Current, UserChoice::Backup];
+        all.into_iter().find(|choice| choice.as_str() == word)
+    }
+}
+
+/// The request to restore an id or a URL with these users.
+#[must_use]
+pub fn with_user_choice(backup: &str, choice: Option<UserChoice>) -> String {
+    match choice {
+        Some(choice) => format!("{backup}{USERS}{}", choice.as_str()),
+        None => backup.to_owned(),
+    }
+}
+
+/// The reverse of [`with_user_choice`].
+#[must_use]
+pub fn split_user_choice(request: &str) -> (&str, Option<UserChoice>) {
+    split_users(request, UserChoice::parse)
+}
+
+/// The id of the same keys with the users that were saved at this time, in milliseconds since 1970.
+#[must_use]
+pub fn with_saved_users(id: &str, saved_at_ms: u64) -> String {
+    format!("{id}{USERS}{saved_at_ms}")
+}
+
+/// The reverse of [`with_saved_users`].
+#[must_use]
+pub fn split_saved_users(id: &str) -> (&str, Option<u64>) {
+    split_users(id, |digits| digits.parse().ok())
+}
+
+fn split_users<T>(text: &str, parse: fn(&str) -> Option<T>) -> (&str, Option<T>) {
+    if let Some((before, suffix)) = text.rsplit_once(USERS)
+        && let Some(users) = parse(suffix)
+    {
+        return (before, Some(users));
+    }
+    (text, None)
+}
 
 /// A moment of the continuous backup, as an operator asks for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +106,7 @@ pub fn split(id: &str) -> (&str, &str) {
 /// The full backup, the moment and the treatment of leases, unless the id has an unknown suffix.
 #[must_use]
 pub fn parse(id: &str) -> Option<(&str, Option<Point>, Leases)> {
-    let (backup, suffix) = split(id);
+    let (backup, suffix) = split(split_saved_users(id).0);
     let (point, leases) = match suffix.strip_suffix(UNLEASED) {
         Some(rest) => (rest, Leases::Drop),
         None => (suffix, Leases::Keep),
@@ -77,6 +146,14 @@ mod tests {
             assert_eq!(parse(&id), Some((LATEST, Some(point), Leases::Keep)));
             let id = id + UNLEASED;
             assert_eq!(parse(&id), Some((LATEST, Some(point), Leases::Drop)));
+            let with_users = with_saved_users(&id, 17);
+            assert_eq!(parse(&with_users), parse(&id));
+            assert_eq!(split_saved_users(&with_users), (&*id, Some(17)));
+            for choice in [UserChoice::Current, UserChoice::Backup] {
+                let request = with_user_choice(&id, Some(choice));
+                assert_eq!(split_user_choice(&request), (&*id, Some(choice)));
+                assert_eq!(parse(&request), None);
+            }
         }
         for id in ["latest_", "latest_r", "latest_x9", "latest_t-1", "latest_é"] {
             assert_eq!(parse(id), None, "{id}");

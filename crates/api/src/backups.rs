@@ -274,6 +274,26 @@ pub struct RestoreCheck {
     /// What becomes of the current data, and which options are unproven. Absent if the restore is routine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remarks: Option<String>,
+    /// The users that the cluster gets from the backup. Absent without authentication, and with `users=current`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<String>,
+}
+
+/// How many users or roles a message names.
+pub const NAMED_USERS: usize = 50;
+
+/// Lists the first [`NAMED_USERS`] of `count` users, or facts about them.
+#[must_use]
+pub fn name_some(items: &[impl ToString], count: usize) -> String {
+    let mut named: Vec<String> = items
+        .iter()
+        .take(NAMED_USERS)
+        .map(ToString::to_string)
+        .collect();
+    if count > named.len() {
+        named.push(format!("and {} more", count - named.len()));
+    }
+    named.join(", ")
 }
 
 /// A backup was restored into a temporary etcd.

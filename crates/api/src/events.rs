@@ -204,6 +204,13 @@ pub enum What {
         /// The id of the backup.
         id: String,
     },
+    /// A restored cluster gets the users of its backup.
+    UsersRestored {
+        /// The names of the first 50.
+        users: Vec<String>,
+        /// How many there are.
+        count: usize,
+    },
     /// The restore of a prefix is complete, has failed or was stopped.
     PartialRestoreEnded {
         /// The id of the backup.

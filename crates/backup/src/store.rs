@@ -30,6 +30,7 @@ mod forwarding;
 mod halves;
 mod listing;
 mod placeholders;
+mod saved_users;
 mod segments;
 mod state_copies;
 

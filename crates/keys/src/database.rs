@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read};
 
+use crate::auth::AuthData;
 use crate::pages::{Bucket, Tree};
 use crate::report::User;
 use crate::scratch::Tape;
@@ -20,6 +21,8 @@ pub struct Database {
     pub leases: Vec<(i64, i64)>,
     /// etcd's own users, by name.
     pub users: Vec<User>,
+    /// All that it has about users and roles.
+    pub auth: AuthData,
     pub(crate) tree: Tree,
     pub(crate) revisions: Sorter,
     pub(crate) values: Option<Tape>,

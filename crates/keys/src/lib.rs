@@ -10,6 +10,7 @@
 //! | what do `backup keys`, `get` and `diff` answer? | `looks.rs`, in the forms of `report.rs` |
 //! | which prefix fills the database? | `usage.rs` |
 //! | what does the restore of a prefix do with each key? | `restoring.rs` |
+//! | which access do its users and roles give? | `auth.rs` |
 //! | how is a changed copy of a database written? | `rewriting.rs`, `pages/bulk.rs` |
 //! | what does a continuous backup record? | `changes.rs`, and from a snapshot `history.rs` |
 //! | at which revision does a compaction lose no key? | `compaction.rs` |
@@ -17,6 +18,7 @@
 //!
 //! This crate knows no network. It is small, so that it can be optimised in every profile.
 
+pub mod auth;
 pub mod changes;
 pub mod compaction;
 mod database;

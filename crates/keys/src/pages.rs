@@ -75,16 +75,20 @@ pub(crate) enum Bucket {
     Root,
     Keys,
     Leases,
+    Auth,
     Users,
+    Roles,
     Meta,
     Other,
 }
 
 impl Bucket {
-    const NAMES: [(&[u8], Bucket); 4] = [
+    const NAMES: [(&[u8], Bucket); 6] = [
         (b"key", Bucket::Keys),
         (b"lease", Bucket::Leases),
+        (b"auth", Bucket::Auth),
         (b"authUsers", Bucket::Users),
+        (b"authRoles", Bucket::Roles),
         (b"meta", Bucket::Meta),
     ];
 

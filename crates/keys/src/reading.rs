@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+use crate::auth::{AuthData, StoredUser};
 use crate::database::{Revision, Version};
 use crate::pages::{Bucket, Pages, Pair};
 use crate::report::User;
@@ -79,12 +80,6 @@ pub(crate) struct StoredLease {
     pub(crate) id: i64,
     #[prost(int64, tag = 2)]
     pub(crate) ttl: i64,
-}
-
-#[derive(Message)]
-struct StoredUser {
-    #[prost(string, repeated, tag = 3)]
-    roles: Vec<String>,
 }
 
 /// A revision, the place in its transaction, and whether it deletes the key.
@@ -201,6 +196,7 @@ impl Database {
             file_bytes: length,
             leases: Vec::new(),
             users: Vec::new(),
+            auth: AuthData::default(),
             tree: pages.tree()?,
             revisions: notes.revisions,
             values: wanted.values.then_some(notes.values),
@@ -245,6 +241,13 @@ impl Database {
                         name: crate::text::written(key),
                         roles: user.roles,
                     });
+                    self.auth.users.insert(key.to_vec(), value.to_vec());
+                }
+                (Bucket::Roles, _) => {
+                    self.auth.roles.insert(key.to_vec(), value.to_vec());
+                }
+                (Bucket::Auth, _) => {
+                    self.auth.settings.insert(key.to_vec(), value.to_vec());
                 }
                 _ => {}
             }

@@ -7,6 +7,7 @@ use std::io;
 use prost::Message;
 
 use crate::Scratch;
+use crate::auth::{self, AuthData};
 use crate::changes::ChangeLog;
 use crate::pages::bulk::{Entry, Reader, Visit, Writer, damaged};
 use crate::reading::{StoredKey, StoredLease, revision};
@@ -48,7 +49,7 @@ fn record_key(main: i64, sub: i64, deletes: bool) -> Vec<u8> {
 ///
 /// If the database is damaged, or a temporary file cannot be written.
 pub fn compact(database: &File, leases: Leases, scratch: &Scratch) -> io::Result<File> {
-    Ok(rewrite(database, None, leases, scratch)?.file)
+    Ok(rewrite(database, None, leases, None, scratch)?.file)
 }
 
 /// The same at the target revision of `changes`, which may be earlier than the database's own.
@@ -62,7 +63,7 @@ pub fn recover(
     leases: Leases,
     scratch: &Scratch,
 ) -> io::Result<File> {
-    Ok(rewrite(database, Some(changes), leases, scratch)?.file)
+    Ok(rewrite(database, Some(changes), leases, None, scratch)?.file)
 }
 
 /// A changed copy of a database.
@@ -73,7 +74,7 @@ pub struct Rewritten {
     pub keys_with_unknown_ttl: u64,
 }
 
-/// [`recover`] with changes, and [`compact`] without.
+/// [`recover`] with changes, and [`compact`] without. `users` replace the users and roles of the database.
 ///
 /// # Errors
 ///
@@ -82,6 +83,7 @@ pub fn rewrite(
     database: &File,
     changes: Option<&ChangeLog>,
     leases: Leases,
+    users: Option<&AuthData>,
     scratch: &Scratch,
 ) -> io::Result<Rewritten> {
     let (reader, mut writer) = (Reader::open(database)?, Writer::new(scratch.file()?)?);
@@ -93,6 +95,9 @@ pub fn rewrite(
     let mut keys_with_unknown_ttl = 0;
     // They come by name, so `key` is done before `lease` and `meta`.
     for (name, bucket) in &buckets {
+        if users.is_some() && auth::BUCKETS.contains(&&name[..]) {
+            continue;
+        }
         match (&name[..], changes) {
             (b"key", _) => {
                 let records = |visit: Visit<'_>| match changes {
@@ -123,6 +128,9 @@ pub fn rewrite(
             _ => reader.scan(bucket, &mut |key, value| writer.put(key, value))?,
         }
         writer.end_bucket(name)?;
+    }
+    if let Some(users) = users {
+        users.write(&mut writer)?;
     }
     Ok(Rewritten {
         file: writer.finish()?,

@@ -9,6 +9,7 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use etcd_api::asks;
 use etcd_api::asks::{CommandId, arg};
+use etcd_api::backup_id::UserChoice;
 use etcd_api::backups::RestoreCheck;
 use etcd_backup::BackupError;
 use etcd_backup::checked_stream::hold_back_end;
@@ -23,6 +24,7 @@ use super::commands::parse;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer, asking, download};
+use crate::controllers::backups::restoring::Checked;
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::{NoBackup, Upload};
 use crate::state::commands::{Actor, Command};
@@ -108,21 +110,27 @@ async fn check(
     let checker = &state.backups.restore;
     let asked_at = crate::state::clock::now();
     let mut source = None;
+    let choice = given.optional(arg::USERS).and_then(UserChoice::parse);
     let checked = if let Some(id) = given.optional(arg::BACKUP) {
-        let (manifest, _) = checker.check_stored(id).await?;
+        let Checked {
+            manifest, users, ..
+        } = checker.check_stored(id, choice).await?;
         source = Some(manifest.id);
         RestoreCheck {
             etcd_version: manifest.etcd_version,
             database_bytes: manifest.database_bytes,
             contents: None,
             remarks: None,
+            users,
         }
     } else {
         let data = body
             .into_data_stream()
             .map_err(|error| error.to_string())
             .boxed();
-        checker.check_upload(Upload { data, length: None }).await?
+        checker
+            .check_upload(Upload { data, length: None }, choice)
+            .await?
     };
     let command = match given.optional(arg::BACKUP) {
         Some(_) => parse::restore(&given)?,

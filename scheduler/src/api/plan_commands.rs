@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 
 use etcd_api::asks::{CommandId, Given, Kind, Sent, arg};
-use etcd_api::backup_id::UNLEASED;
+use etcd_api::backup_id::{self, UNLEASED};
 use etcd_api::routes::Who;
 use etcd_api::{DryRun, Message};
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
@@ -75,7 +75,8 @@ pub(crate) async fn command(
         && backup.contains("://")
     {
         // The URL may have a password, and all can see what is restored.
-        let url = backup.strip_suffix(UNLEASED).unwrap_or(backup);
+        let (url, _) = backup_id::split_user_choice(backup);
+        let url = url.strip_suffix(UNLEASED).unwrap_or(url);
         let begun = state.backups.fetch(url, &by.to_string())?;
         backup.replace_range(..url.len(), fetched.insert(begun.id));
     }
@@ -273,6 +274,21 @@ mod tests {
             panic!("refused");
         };
         assert_eq!(fenced, [PodIndex(1), PodIndex(2).leaving()]);
+    }
+
+    #[test]
+    fn the_choice_of_users_is_part_of_the_requested_backup() {
+        let body = r#"{"BACKUP": "7", "DROP_LEASED_KEYS": "true", "USERS": "current"}"#;
+        let command = start(PlanName::Restore, body).unwrap();
+        assert_eq!(
+            command.to_string(),
+            "restore backup 7_unleased_users-current"
+        );
+        let refused = start(PlanName::Restore, r#"{"BACKUP": "7", "USERS": "all"}"#);
+        assert_eq!(
+            refused.unwrap_err(),
+            "USERS must be current or backup, not \"all\""
+        );
     }
 
     #[test]

@@ -274,6 +274,8 @@ impl Refusal {
                 | NoBackup::BeingVerified(_)
                 | NoBackup::Damaged { .. }
                 | NoBackup::DamagedSegment { .. }
+                | NoBackup::GivesAccess(_)
+                | NoBackup::UsersUnknown(..)
                 | NoBackup::NotImported(_)
                 | NoBackup::Restored(_),
             ) => (StatusCode::CONFLICT, "not_now"),

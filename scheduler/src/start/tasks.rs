@@ -11,6 +11,7 @@ use crate::api::fault_events;
 use crate::api::state_copies::StateOwners;
 use crate::controllers::backups::recorder::Recorder;
 use crate::controllers::backups::repository::Repository;
+use crate::controllers::backups::restored_users::RestoredUsers;
 use crate::controllers::backups::schedule::BackupSchedule;
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::context::PROBER_TASK;
@@ -57,6 +58,11 @@ pub(crate) fn register_backups(
     supervisor.spawn("continuous-backup", backups, Backups::record_changes);
     supervisor.spawn("backfill", &backups.recorder, Recorder::backfill_gaps);
     supervisor.spawn("newest-backup", backups, Backups::watch_newest);
+    supervisor.spawn(
+        "restored-users",
+        &backups.restore.users,
+        RestoredUsers::watch_unread_sources,
+    );
 }
 
 /// What a scheduler after this one needs: keys, revoked secrets, copies of the state, and events.

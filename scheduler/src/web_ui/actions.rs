@@ -5,7 +5,7 @@ use axum::extract::{Extension, Form, Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::asks::{ASKS, Ask, CommandId, Given, Kind};
-use etcd_api::backup_id::UNLEASED;
+use etcd_api::backup_id::{self, UNLEASED, UserChoice};
 use etcd_api::backups::RESTORE_IMPACT;
 use etcd_api::routes::Who;
 use maud::{Markup, html};
@@ -122,10 +122,8 @@ pub(super) async fn ask(
     };
     let mut outage = None;
     if action.ask.id() == Some(CommandId::Restore) {
-        let backup = state
-            .backups
-            .show(asked.on.trim_end_matches(UNLEASED))
-            .await;
+        let (id, _) = backup_id::split_user_choice(&asked.on);
+        let backup = state.backups.show(id.trim_end_matches(UNLEASED)).await;
         outage = Some(
             diagnostic::staging(&state.published())
                 .outage(backup.ok().map(|it| it.database_bytes)),
@@ -142,6 +140,7 @@ pub(super) async fn ask(
             Ok(said) => {
                 @if let Some(said) = said { p.panel { (with_code(said)) } }
                 @if let Some(outage) = &outage { p.panel { (outage) } (restore_impact(&asked.on, scope)) }
+                @if outage.is_some() && state.published().record.authentication { (user_choice(&asked.on, scope)) }
                 (confirmation(&asked, &action))
             }
         }
@@ -156,14 +155,39 @@ pub(super) async fn ask(
     frame.around(&headers, &content)
 }
 
-fn restore_impact(id: &str, scope: Who) -> Markup {
+fn restore_impact(request: &str, scope: Who) -> Markup {
+    let (id, choice) = backup_id::split_user_choice(request);
+    let unleased = backup_id::with_user_choice(&format!("{id}{UNLEASED}"), choice);
     html! {
         p.panel { (RESTORE_IMPACT) }
         @if id.ends_with(UNLEASED) {
             p.panel { "Leased keys are left out, so locks are free." }
         } @else {
             p.panel { "Leased keys return to their former owners, even locks that others hold now." }
-            (button(scope, "restore", &format!("{id}{UNLEASED}"), "Leave out leased keys"))
+            (button(scope, "restore", &unleased, "Leave out leased keys"))
+        }
+    }
+}
+
+fn user_choice(request: &str, scope: Who) -> Markup {
+    let (id, choice) = backup_id::split_user_choice(request);
+    let choose = |choice, label| {
+        button(
+            scope,
+            "restore",
+            &backup_id::with_user_choice(id, Some(choice)),
+            label,
+        )
+    };
+    html! {
+        @match choice {
+            Some(UserChoice::Current) => p.panel { "The cluster keeps its current users, passwords and roles." },
+            Some(UserChoice::Backup) => p.panel { "The cluster gets the backup's users, passwords and roles." },
+            None => {
+                p.panel { "If the backup would give access that the cluster does not give now, the restore is refused until you choose whose users count." }
+                (choose(UserChoice::Current, "Keep the current users"))
+                (choose(UserChoice::Backup, "Take the backup's users"))
+            }
         }
     }
 }
@@ -213,6 +237,14 @@ pub(super) async fn carry_out(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_choices_of_a_restore_combine_in_either_order() {
+        let both = r#"value="7_unleased_users-current""#;
+        let users_first = restore_impact("7_users-current", Who::Writers);
+        let leases_first = user_choice("7_unleased", Who::Writers);
+        assert!(users_first.0.contains(both) && leases_first.0.contains(both));
+    }
 
     #[test]
     fn every_button_of_the_request_table_has_a_handler() {

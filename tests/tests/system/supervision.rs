@@ -215,10 +215,11 @@ const WORK: [(&str, &str, &str); 20] = [
 ];
 
 /// Their work needs more than a shell, or another scheduler. The login to DC/OS has a unit test.
-const CHECKED_APART: [&str; 7] = [
+const CHECKED_APART: [&str; 8] = [
     "backup-state",
     "master-discovery",
     "newest-backup",
+    "restored-users",
     "standby-list",
     "state-file",
     "statsd",

@@ -186,6 +186,7 @@ args! {
     TAIL: Count = "tail",
     UNCHANGED_SINCE: Count = "unchanged-since",
     USER: Text = "user",
+    USERS: Text = "users",
     V2_PREFIX: Text = "v2-prefix",
     VALUES: Switch = "values",
     VERIFY: Switch = "verify",

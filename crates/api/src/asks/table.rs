@@ -5,8 +5,9 @@ use serde_json::Value;
 use super::Kind::{Count, File, OneOf, Pair, Seconds, Since, Switch, Text, Time};
 use super::Sent::{List, ValueOf, Variable};
 use super::argument::{flag, option, parameter, word};
-use super::{Argument, Ask, Typed, api, ask};
+use super::{Argument, Ask, Kind, Typed, api, ask};
 use crate::agents::Agent;
+use crate::backup_id::UserChoice;
 use crate::backups::{Backup, BackupOverview, RestoreCheck, V2Node};
 use crate::configurations::{ConfigurationDiff, ConfigurationOptions};
 use crate::debug::{DebugPlans, PlanTasks, Reservations, UnusedReservation};
@@ -44,6 +45,7 @@ pub static ASKS: &[Ask] = {
     const YES: Argument = flag("yes", "Do not ask for confirmation.").short('y').local();
     const FENCED: Argument = option("fenced", "PODS", "Pods whose hosts are off and never come back, for \
         example etcd-1,etcd-2. If one comes back, its member is stopped.").sent(Variable);
+    const WHOSE_USERS: Kind = OneOf(&[UserChoice::Current.as_str(), UserChoice::Backup.as_str()]);
     const TASKS: Argument = option("tasks", "TASK", "A task of the pod. Repeat the option for several tasks. \
         Without it, all tasks.").of(Text).short('t').repeated().sent(List);
     const FREE_SPACE: Argument = flag("free-space", "For a database that has reached its quota (alarm \
@@ -287,6 +289,7 @@ pub static ASKS: &[Ask] = {
         .with(&[parameter("backup", Text, "A backup in the store. Without it, the body is a snapshot."),
             parameter("delete-old-data", Switch, "As for `restore`."),
             parameter("without-saving-present-data", Switch, "As for `restore`."),
+            parameter("users", WHOSE_USERS, "As for `restore`."),
             parameter("fenced", Text, "As for `restore`.")])
         .answers(&[gives::<RestoreCheck>("200", "The restore would start."), NO_BACKUP,
             refuses("409", "It would be refused."), NO_STORE]),
@@ -319,6 +322,9 @@ pub static ASKS: &[Ask] = {
                 cannot be saved. That data may be lost.").sent(Variable).excludes("delete-old-data"),
             flag("drop-leased-keys", "Leave out the backup's leases and their keys, so that no lock returns to a \
                 former owner.").sent(Variable),
+            option("users", "WHOSE", "`current` keeps the cluster's users, passwords and roles, and `backup` takes \
+                the backup's. Needed if the backup would give access that the cluster does not give now.")
+                .of(WHOSE_USERS).sent(Variable),
             AT, AT_REVISION, option("revision", "REVISION", "The same as --at-revision. But with --prefix and a backup \
                 or --at, the same as --unchanged-since.").of(Count).local().excludes("at-revision"),
             FENCED, DRY_RUN.local().excludes("wait"), YES, WAIT])

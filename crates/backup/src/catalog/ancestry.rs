@@ -219,7 +219,9 @@ impl Catalog {
             .is_some_and(|cluster| *cluster.id == *timeline)
     }
 
-    pub(super) fn is_own(&self, timeline: &str) -> bool {
+    /// Whether a timeline belongs to this installation.
+    #[must_use]
+    pub fn is_own(&self, timeline: &str) -> bool {
         let own = self.current().or(self.service.history.last());
         own.zip(self.info(timeline))
             .is_some_and(|(own, other)| own.installation == other.installation)

@@ -76,8 +76,20 @@ impl BackupKind {
     /// How `by` starts in a safety backup. Releases before 1.2.0 recorded the kind only there.
     pub const SAFETY_PREFIX: &str = "the restore of";
 
+    /// What follows [`Self::SAFETY_PREFIX`] in the safety backup of a prefix restore.
+    pub const OF_A_PREFIX: &str = "a prefix of";
+
     /// The folder of imports, in place of a cluster ID.
     pub const IMPORT_FOLDER: &str = "import";
+
+    /// Whether it is the safety backup of a full restore, a reseed or a rollback. Only `by` tells it from that of a prefix
+    /// restore or a retained volume.
+    #[must_use]
+    pub fn has_replaced_data(manifest: &Manifest) -> bool {
+        let restored = manifest.by.strip_prefix(Self::SAFETY_PREFIX);
+        Self::of(manifest) == BackupKind::Safety
+            && restored.is_some_and(|it| !it.trim_start().starts_with(Self::OF_A_PREFIX))
+    }
 
     /// Also for a manifest of an earlier release.
     #[must_use]
@@ -192,6 +204,8 @@ pub struct Target {
     pub point: Option<Point>,
     /// Whether leased keys are kept.
     pub leases: Leases,
+    /// When the users were saved that replace the backup's, in milliseconds since 1970.
+    pub users_saved_at_ms: Option<u64>,
 }
 
 impl Target {
@@ -203,6 +217,7 @@ impl Target {
             backup: (backup != LATEST).then(|| BackupId::new(backup)),
             point,
             leases,
+            users_saved_at_ms: backup_id::split_saved_users(text).1,
         })
     }
 }

@@ -536,3 +536,24 @@ async fn a_damaged_header_is_no_wrong_key() {
         Err(BackupError::Damaged(_))
     ));
 }
+
+#[tokio::test]
+async fn saved_users_are_encrypted_like_backups() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", directory.path().display());
+    let setting = ("AGE_SECRET_KEY".to_owned(), KEY.to_owned());
+    let store = Store::open(&url, [setting], "etcd").unwrap();
+    store.put_users(NOW, b"password hashes").await.unwrap();
+    let file = directory
+        .path()
+        .join(format!("etcd@state/users.{NOW}.gz.age"));
+    assert!(
+        std::fs::read(&file)
+            .unwrap()
+            .starts_with(b"age-encryption.org/")
+    );
+    assert_eq!(store.read_users(NOW).await.unwrap(), b"password hashes");
+    assert_eq!(store.state_copies().await.unwrap(), []);
+    store.delete_users(NOW).await.unwrap();
+    assert!(!file.exists());
+}

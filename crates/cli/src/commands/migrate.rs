@@ -288,6 +288,7 @@ async fn restore(
         .await?;
     }
     started?;
+    restore::print_restored_users(client).await;
     wait::until_complete(client, &waiting).await
 }
 

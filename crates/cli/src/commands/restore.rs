@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use etcd_api::asks::{Given, arg};
-use etcd_api::backup_id::is_moment;
-use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck};
+use etcd_api::backup_id::{UserChoice, is_moment};
+use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck, name_some};
 use etcd_api::diagnostic::Diagnostic;
 use etcd_api::keys::{KeyCounts, KeyLine};
-use etcd_api::{Message, PlanInfo, ServiceStatus};
+use etcd_api::{EventList, Message, PlanInfo, ServiceStatus, What};
 use etcd_keys::rewriting::UNKNOWN_TTL_SECONDS;
 
 use super::backup::{open, resolve_for_restore};
@@ -112,8 +112,9 @@ pub(crate) async fn restore(
         };
         (backup.id, from, notes)
     };
+    let users = describe_users(given, checked.as_ref());
     let loses = format!(
-        "{notes}All members stop, and the cluster is restored to its data from {from}.\n\
+        "{notes}{users}All members stop, and the cluster is restored to its data from {from}.\n\
          Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
         current_data(checked, given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA))
     );
@@ -156,11 +157,42 @@ pub(crate) async fn restore(
         {
             eprintln!("warning: {unsaved}");
         }
-        if !output.json {
-            output.prose(&format!("The cluster was restored from backup {id}."))?;
-        }
+    }
+    print_restored_users(client).await;
+    if waits && !output.json {
+        output.prose(&format!("The cluster was restored from backup {id}."))?;
     }
     Ok(())
+}
+
+fn describe_users(given: &Given, checked: Option<&RestoreCheck>) -> String {
+    if given.optional(arg::USERS) == Some(UserChoice::Current.as_str()) {
+        return "The cluster keeps its current users, passwords and roles.\n".to_owned();
+    }
+    match checked {
+        Some(RestoreCheck { users, .. }) if !users.is_empty() => format!(
+            "The cluster gets the backup's users, with their passwords and roles: {}.\n",
+            name_some(users, users.len())
+        ),
+        _ => String::new(),
+    }
+}
+
+/// Names the users that the newest restore has taken from its backup. The restore does not depend on it.
+pub(crate) async fn print_restored_users(client: &Client) {
+    let Ok(list) = client
+        .read::<EventList>(&Request::get(&["v1", "events"]))
+        .await
+    else {
+        return;
+    };
+    for event in list.events.iter().rev() {
+        match event.what {
+            What::UsersRestored { .. } => return eprintln!("note: {}", event.text),
+            What::RestoreBegins { .. } => return,
+            _ => {}
+        }
+    }
 }
 
 /// Only the scheduler knows whether the volumes have data to save.
@@ -233,7 +265,12 @@ async fn check(
     id: Option<&str>,
 ) -> Result<Option<RestoreCheck>, Failure> {
     let mut request = Request::post(&["v1", "backups", "check"]).with("backup", id);
-    for name in ["delete-old-data", "without-saving-present-data", "fenced"] {
+    for name in [
+        "delete-old-data",
+        "without-saving-present-data",
+        "users",
+        "fenced",
+    ] {
         request = request.with(&name.replace('-', "_"), given.get(name));
     }
     let body = match id {

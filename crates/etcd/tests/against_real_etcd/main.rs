@@ -21,4 +21,5 @@ mod received_snapshots;
 mod refusals;
 mod servers;
 mod tls;
+mod users;
 mod v2_data;

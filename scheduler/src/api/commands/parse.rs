@@ -4,7 +4,7 @@
 
 use etcd_api::asks::Given;
 use etcd_api::asks::arg::{self, MissingArgument};
-use etcd_api::backup_id::UNLEASED;
+use etcd_api::backup_id::{self, UNLEASED, UserChoice};
 use etcd_launch::PodIndex;
 use etcd_planner::offer::Hostname;
 use etcd_planner::overrides::{PlanName, PlanPart};
@@ -151,8 +151,9 @@ fn restore_from(given: &Given, backup: &str) -> Result<Command, ArgumentError> {
     if given.is_set(arg::DROP_LEASED_KEYS) {
         backup.push_str(UNLEASED);
     }
+    let users = given.optional(arg::USERS).and_then(UserChoice::parse);
     Ok(Command::Restore {
-        backup,
+        backup: backup_id::with_user_choice(&backup, users),
         deletes_old: given.is_set(arg::DELETE_OLD_DATA),
         without_saving: given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA),
         fenced: fenced_pods(given)?,

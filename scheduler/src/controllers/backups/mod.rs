@@ -10,6 +10,7 @@
 //! | `retention` | deletes what the decision permits |
 //! | `full` | takes and imports full backups, one at a time |
 //! | `schedule` | starts the backups and verifications that are due, and keeps the listing current |
+//! | `restored_users` | compares the users of a backup with those of the cluster |
 //! | `restoring`, `newest` | check data before a restore, and find the newest after a quorum loss |
 //! | `monitor` | reports lists, warnings and metrics |
 
@@ -25,6 +26,7 @@ pub(crate) mod pins;
 pub(crate) mod recorder;
 pub(crate) mod repository;
 
+pub(crate) mod restored_users;
 pub(crate) mod restoring;
 pub(crate) mod retention;
 pub(crate) mod schedule;

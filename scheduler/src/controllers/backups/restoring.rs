@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_admin::CallLimits;
 use etcd_admin::pages::Contents;
-use etcd_api::backup_id::LATEST;
+use etcd_api::backup_id::{LATEST, UserChoice};
 use etcd_api::backups::RestoreCheck;
 use etcd_api::{What, backup_id};
 use etcd_backup::Manifest;
@@ -26,6 +26,7 @@ use uuid::Uuid;
 use super::full::FullBackups;
 use super::full::importing::{Scanned, Upload};
 use super::repository::Repository;
+use super::restored_users::RestoredUsers;
 use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
@@ -45,6 +46,7 @@ pub(crate) struct RestoreChecker {
     repository: Arc<Repository>,
     snapshots: Arc<Snapshots>,
     full: Arc<FullBackups>,
+    pub(crate) users: Arc<RestoredUsers>,
     /// The backup whose check began last.
     candidate: Mutex<Option<RestoreSource>>,
 }
@@ -57,6 +59,7 @@ impl RestoreChecker {
     ) -> Self {
         RestoreChecker {
             context: Arc::clone(&repository.context),
+            users: Arc::new(RestoredUsers::new(Arc::clone(&snapshots))),
             repository,
             snapshots,
             full,
@@ -73,11 +76,12 @@ impl RestoreChecker {
     /// Why it cannot be restored.
     pub(crate) async fn prepare_restore(
         &self,
-        id: &str,
+        request: &str,
         must_save: bool,
         without_saving: bool,
         job: Job,
     ) -> Result<(RestoreSource, bool), NoBackup> {
+        let (id, choice) = backup_id::split_user_choice(request);
         let (backup, _) = backup_id::split(id);
         // It may still be on its way from a URL.
         if let Some(why) = job
@@ -87,12 +91,27 @@ impl RestoreChecker {
         {
             return Err(NoBackup::NotImported(why));
         }
+        let id = &match choice {
+            Some(UserChoice::Current) => self.users.keep_current(id, &job).await?,
+            _ => id.to_owned(),
+        };
         let current = current_revision(self).await;
         let announce = |manifest: &Manifest| self.announce(manifest, current);
-        let (manifest, passed_over) = match self.for_one_pass(id, &job).await {
-            Some(manifest) => (manifest, None),
-            None => self.check_announcing(id, &announce, &job).await?,
+        let unread = self.for_one_pass(id, &job).await;
+        let is_unread = unread.is_some();
+        let checked = match unread {
+            Some(manifest) => Checked {
+                manifest,
+                passed_over: None,
+                users: Vec::new(),
+            },
+            None => self.check_announcing(id, choice, &announce, &job).await?,
         };
+        let Checked {
+            manifest,
+            passed_over,
+            users,
+        } = checked;
         info!(id = manifest.id, "the backup can be restored");
         if must_save && !without_saving {
             self.check_can_save(Some(&manifest.id)).await?;
@@ -105,6 +124,8 @@ impl RestoreChecker {
         self.context
             .events
             .add(vec![chosen], self.context.clock.now());
+        self.users.announce(users);
+        self.users.set_source_unread(is_unread);
         let announced = self.candidate().filter(
             |source| matches!(source, RestoreSource::Backup { id, .. } if *id == manifest.id),
         );
@@ -249,15 +270,25 @@ impl RestoreChecker {
     pub(crate) async fn check_upload(
         &self,
         upload: Upload,
+        choice: Option<UserChoice>,
     ) -> Result<RestoreCheck, NoKeys> {
         let Scanned {
-            contents,
+            mut contents,
             database,
             bytes,
         } = self.full.inspect(upload).await?;
         let etcd_version = contents.cluster_version.clone().unwrap_or_default();
+        let keeps_users = choice == Some(UserChoice::Current);
+        contents.has_users &= !keeps_users;
         self.validate(&etcd_version, Some(&contents))
             .map_err(NoBackup::NotImported)?;
+        let users = if keeps_users {
+            self.check_can_keep_users(bytes).await?;
+            Vec::new()
+        } else {
+            let users = database.as_ref().map(|database| database.auth.clone());
+            self.users.check_upload(users, choice).await?
+        };
         let contents = aside(move || {
             Ok(database
                 .as_ref()
@@ -270,28 +301,46 @@ impl RestoreChecker {
             database_bytes: bytes,
             contents,
             remarks: None,
+            users,
         })
     }
 
-    /// The data of an ID, once it is found intact and fit for the service, and what `latest` has skipped.
+    /// Makes the checks of a restore, and stores nothing.
     pub(crate) async fn check_stored(
         &self,
         id: &str,
-    ) -> Result<(Manifest, Option<String>), NoBackup> {
-        self.check_announcing(id, &|_| {}, &Job::default()).await
+        choice: Option<UserChoice>,
+    ) -> Result<Checked, NoBackup> {
+        let checked = self
+            .check_announcing(id, choice, &|_| {}, &Job::default())
+            .await?;
+        if choice == Some(UserChoice::Current) {
+            self.check_can_keep_users(checked.manifest.database_bytes)
+                .await?;
+        }
+        Ok(checked)
+    }
+
+    /// Checks what `--users=current` needs for a database of this size.
+    async fn check_can_keep_users(&self, database_bytes: u64) -> Result<(), NoBackup> {
+        self.users.read_current(&Job::default()).await?;
+        let store = self.repository.store().await?;
+        store.try_writing().await.map_err(NoBackup::UsersNotSaved)?;
+        self.snapshots.judge_room_for(database_bytes)
     }
 
     /// `announce` gets each backup that the ID may mean, before it is read.
     async fn check_announcing(
         &self,
         id: &str,
+        choice: Option<UserChoice>,
         announce: &(dyn Fn(&Manifest) + Sync),
         job: &Job,
-    ) -> Result<(Manifest, Option<String>), NoBackup> {
+    ) -> Result<Checked, NoBackup> {
         job.wait_for(self.repository.look()).await?;
         let Intact {
             manifest,
-            contents,
+            mut contents,
             skipped,
         } = match self.read_intact(id, announce, job).await {
             Err(NoBackup::Damaged {
@@ -308,10 +357,11 @@ impl RestoreChecker {
             }
             intact => intact?,
         };
+        let is_latest = matches!(backup_id::parse(id), Some((LATEST, None, _)));
         if let Some(moved) = self
             .repository
             .moved()
-            .filter(|moved| id == LATEST && moved.cluster_id == manifest.cluster_id)
+            .filter(|moved| is_latest && moved.cluster_id == manifest.cluster_id)
         {
             let why = format!(
                 "{moved}. To restore older data, type `restore {}`",
@@ -332,6 +382,11 @@ impl RestoreChecker {
                 why,
             });
         }
+        let keeps_users = choice == Some(UserChoice::Current);
+        if keeps_users && let Some(contents) = &mut contents {
+            // The scheduler can log in with the current users, whatever the backup has.
+            contents.has_users = false;
+        }
         self.validate(&manifest.etcd_version, contents.as_ref())
             .map_err(|why| NoBackup::Damaged {
                 id: manifest.id.clone(),
@@ -341,7 +396,19 @@ impl RestoreChecker {
             .iter()
             .map(|(point, defect)| format!("backup {point} cannot be restored: {defect}"))
             .collect();
-        Ok((manifest, (!skipped.is_empty()).then(|| skipped.join("; "))))
+        let users = if keeps_users {
+            Vec::new()
+        } else {
+            let has_authentication = contents.is_some_and(|contents| contents.has_users);
+            self.users
+                .check_stored(&manifest, has_authentication, choice, job)
+                .await?
+        };
+        Ok(Checked {
+            manifest,
+            passed_over: (!skipped.is_empty()).then(|| skipped.join("; ")),
+            users,
+        })
     }
 
     /// Only `latest` moves on from a damaged backup: operators have confirmed all others.
@@ -384,6 +451,16 @@ impl RestoreChecker {
             .map_err(|defect| defect.to_string())?;
         contents.map_or(Ok(()), |contents| judge(contents, &target))
     }
+}
+
+/// Data that is intact and fit for the service.
+#[derive(Debug)]
+pub(crate) struct Checked {
+    pub(crate) manifest: Manifest,
+    /// What `latest` has skipped.
+    passed_over: Option<String>,
+    /// The users that the cluster gets from it.
+    pub(crate) users: Vec<String>,
 }
 
 /// Data whose checksums are right.

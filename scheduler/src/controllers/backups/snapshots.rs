@@ -3,7 +3,9 @@
 
 mod history;
 pub(crate) mod resolution;
+mod saved_users;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read, Seek};
 use std::pin::pin;
@@ -62,10 +64,12 @@ impl Cache {
 
 pub(crate) struct Snapshots {
     context: Arc<Context>,
-    repository: Arc<Repository>,
+    pub(super) repository: Arc<Repository>,
     recorder: Arc<Recorder>,
-    keys: Arc<KeyReader>,
+    pub(super) keys: Arc<KeyReader>,
     derived: Cache,
+    /// The times of the saved users that this scheduler has written or read.
+    saved_users: std::sync::Mutex<BTreeSet<u64>>,
 }
 
 impl Snapshots {
@@ -80,6 +84,7 @@ impl Snapshots {
             recorder,
             keys,
             derived: Cache::default(),
+            saved_users: std::sync::Mutex::default(),
         }
     }
 
@@ -131,6 +136,7 @@ impl Snapshots {
 
     /// Empties the cache when it is unused, also of what an earlier scheduler has left.
     pub(crate) async fn expire_derived(&self) {
+        self.expire_saved_users().await;
         let Ok(_alone) = self.derived.building.try_lock() else {
             return;
         };
@@ -154,12 +160,16 @@ impl Snapshots {
         job: &Job,
     ) -> Result<Manifest, NoBackup> {
         let (runtime, base) = (Handle::current(), &inputs.point.base);
-        self.judge_room_for(base, 0)?;
+        self.judge_room_for(base.database_bytes)?;
         let store = runtime.block_on(self.repository.store())?;
         let changes = backup_id::is_moment(&unbuilt.id).then_some(&inputs.point);
         let changes =
             changes.map(|it| runtime.block_on(self.changes(&store, base, it, job)));
         let changes = changes.transpose()?;
+        let users = inputs
+            .users_saved_at_ms
+            .map(|at_ms| runtime.block_on(self.read_users(&store, at_ms)));
+        let users = users.transpose()?;
         let mut file = runtime.block_on(self.repository.unpack_to_scratch(base, job))?;
         Rewritten {
             file,
@@ -168,6 +178,7 @@ impl Snapshots {
             &file,
             changes.as_ref(),
             inputs.leases,
+            users.as_ref(),
             &self.context.scratch,
         )
         .map_err(BackupError::from)?;
@@ -185,8 +196,8 @@ impl Snapshots {
     }
 
     /// Each step reads one copy and writes the next.
-    fn judge_room_for(&self, base: &Manifest, change_bytes: u64) -> Result<(), NoBackup> {
-        let needed = 2 * (base.database_bytes + change_bytes);
+    pub(super) fn judge_room_for(&self, database_bytes: u64) -> Result<(), NoBackup> {
+        let needed = 2 * database_bytes;
         self.context
             .check_space(&self.repository.cache_directory(), needed)
     }
@@ -208,7 +219,7 @@ impl Snapshots {
         while let Some((_, batch)) = batches.next().await {
             job.progress();
             log.add(batch?).map_err(BackupError::from)?;
-            self.judge_room_for(base, log.bytes())?;
+            self.judge_room_for(base.database_bytes + log.bytes())?;
         }
         Ok(log)
     }

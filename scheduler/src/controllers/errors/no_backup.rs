@@ -91,6 +91,20 @@ pub enum NoBackup {
         .0.join("; ")
     )]
     NotSaved(Vec<String>),
+    /// The users, passwords and permissions that only the backup has.
+    #[error(
+        "the backup would give access that the cluster does not give now: {0}. Restore with --users=current to keep \
+         the cluster's users and roles, or with --users=backup to take the backup's"
+    )]
+    GivesAccess(String),
+    /// Whose users cannot be read, and why.
+    #[error(
+        "cannot read the users of {0}: {1}. To take the backup's users and roles, restore with --users=backup"
+    )]
+    UsersUnknown(&'static str, String),
+    /// The store does not take the users that a restore is to keep.
+    #[error("--users=current needs a backup store that takes writes: {0}")]
+    UsersNotSaved(BackupError),
     /// Two at once would take twice the resources.
     #[error("backup {0} is being verified. Wait until it has finished")]
     BeingVerified(String),

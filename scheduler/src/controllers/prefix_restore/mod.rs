@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_api::What;
 use etcd_api::keys::{PartialRestore, PartialState, PrefixOrder};
 use etcd_backoff::Backoff;
-use etcd_backup::catalog::Warning;
+use etcd_backup::catalog::{BackupKind, Warning};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -329,7 +329,7 @@ impl PrefixRestore {
             return Err(NoKeys::NoSnapshot(snapshots::why_no_source(&published)));
         }
         self.doing.set("saving the current data as a backup");
-        let restored = format!("a prefix of {}", restore.order.backup);
+        let restored = format!("{} {}", BackupKind::OF_A_PREFIX, restore.order.backup);
         let request = BackupRequest::safety(&restored, job);
         // A backup comes to its end also if the restore is stopped.
         let saved = async { self.full.submit_when_idle(request).await?.result().await };

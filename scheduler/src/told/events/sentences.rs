@@ -4,6 +4,7 @@ mod predicates;
 #[cfg(test)]
 mod tests;
 
+use etcd_api::backups::name_some;
 use etcd_api::events::What;
 use etcd_conditions::{Code, Severity};
 use etcd_launch::PodIndex;
@@ -60,6 +61,10 @@ pub(crate) fn sentence(
         What::RestoreBegins { id } => {
             format!("backup {id} has passed its check for the restore")
         }
+        What::UsersRestored { users, count } => format!(
+            "the restored cluster gets the backup's users, with their passwords and roles: {}",
+            name_some(users, *count)
+        ),
         What::PartialRestoreEnded { id } => format!("the partial restore of {id} ended"),
         What::BackupNotVerified { id } => format!("backup {id} cannot be restored"),
         What::SecretChanged { option } => format!("the secrets in {option} changed"),

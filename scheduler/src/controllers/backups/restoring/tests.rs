@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use etcd_admin::pages::Pages;
 use etcd_admin::pages::sample::{PAGE, database};
+use etcd_backup::catalog::BackupKind;
 use etcd_launch::TlsStage;
+use etcd_planner::health::serving::{Serving, Witness};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::Membership;
 use flate2::Compression;
@@ -277,4 +279,62 @@ async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_d
         refused.ends_with("restore without --delete-old-data"),
         "{refused}"
     );
+}
+
+/// Only a cluster that is seen to serve has users to protect, also if the scheduler cannot read them.
+#[tokio::test]
+async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
+    let lost = Serving::Absent("it has no leader".to_owned());
+    let out_of_reach = Serving::Seen(Witness::Executor);
+    for (serving, choice, is_accepted) in [
+        (&lost, None, true),
+        (&lost, Some(UserChoice::Current), false),
+        (&out_of_reach, None, false),
+        (&out_of_reach, Some(UserChoice::Backup), true),
+    ] {
+        let mut published = without_data();
+        published.record.authentication = true;
+        for voter in published.serving.values_mut() {
+            *voter = serving.clone();
+        }
+        let state = tempfile::tempdir().unwrap();
+        let backups = samples::backups(state.path(), published);
+        let id = write_good_backups(&backups, 1).await.remove(0).id;
+        let request = backup_id::with_user_choice(&id, choice);
+        let dry_run = backups.restore.check_stored(&id, choice).await.map(drop);
+        let real_run = backups
+            .prepare_restore(&request, false, false)
+            .await
+            .map(drop);
+        for result in [dry_run, real_run] {
+            match result {
+                Ok(()) => assert!(is_accepted, "{serving:?} {choice:?}"),
+                Err(NoBackup::UsersUnknown(..)) => {
+                    assert!(!is_accepted, "{serving:?} {choice:?}")
+                }
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_safety_backup_of_a_full_restore_is_an_undo() {
+    for (kind, by, expected) in [
+        (BackupKind::Safety, "the restore of 20261218-014000", true),
+        (
+            BackupKind::Safety,
+            "the restore of a prefix of 20261218-014000",
+            false,
+        ),
+        (BackupKind::Safety, "the retained volume on host", false),
+        (BackupKind::Regular, "the restore of 20261218-014000", false),
+    ] {
+        let manifest = Manifest {
+            kind: Some(kind),
+            by: by.to_owned(),
+            ..Manifest::default()
+        };
+        assert_eq!(BackupKind::has_replaced_data(&manifest), expected, "{by}");
+    }
 }

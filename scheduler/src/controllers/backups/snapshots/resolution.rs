@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_api::backup_id::{Point, UNLEASED};
+use etcd_api::backup_id::{self, Point, UNLEASED};
 use etcd_backup::catalog::{Catalog, Defect, Latest, Located, RecoveryPoint, utc};
 use etcd_backup::{Manifest, Store, catalog};
 use etcd_keys::rewriting::Leases;
@@ -17,6 +17,7 @@ const FOREIGN_FRESH_FOR: Duration = Duration::from_secs(2);
 pub(crate) struct Resolved {
     pub(crate) point: RecoveryPoint,
     pub(crate) leases: Leases,
+    pub(crate) users_saved_at_ms: Option<u64>,
     /// Of the result. One that has to be built has no archive until then.
     pub(crate) manifest: Manifest,
     /// Newer data that `latest` has skipped.
@@ -70,6 +71,9 @@ impl Snapshots {
         if target.leases == Leases::Drop {
             manifest.id += UNLEASED;
         }
+        if let Some(saved_at_ms) = target.users_saved_at_ms {
+            manifest.id = backup_id::with_saved_users(&manifest.id, saved_at_ms);
+        }
         if manifest.id != point.base.id {
             manifest = self.cached(&manifest.id).unwrap_or(Manifest {
                 content: None,
@@ -83,6 +87,7 @@ impl Snapshots {
         Ok(Resolved {
             point,
             leases: target.leases,
+            users_saved_at_ms: target.users_saved_at_ms,
             manifest,
             skipped,
             notes,

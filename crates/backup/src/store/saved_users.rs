@@ -1,0 +1,78 @@
+//! The users and roles that a running restore keeps: `SERVICE@state/users.MILLISECONDS.gz`, encrypted like backups.
+//!
+//! Once the members have stopped, a scheduler that takes over can get them nowhere else. They have password hashes, so
+//! they do not belong in the state store.
+
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use futures_util::TryStreamExt;
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+
+use super::{BackupError, ENCRYPTED, SILENT_FOR, Store, pieces};
+use crate::encryption::{self, Encrypting};
+
+impl Store {
+    fn users_path(&self, saved_at_ms: u64) -> Path {
+        let extension = if self.keys.is_empty() { "" } else { ENCRYPTED };
+        self.state_folder()
+            .join(format!("users.{saved_at_ms}.gz{extension}"))
+    }
+
+    /// Stores users and roles under the time at which they were read.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn put_users(
+        &self,
+        saved_at_ms: u64,
+        content: &[u8],
+    ) -> Result<(), BackupError> {
+        // Its checksum reveals a file that is damaged or cut off.
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+        gzip.write_all(content)?;
+        let mut file = gzip.finish()?;
+        if let Some(key) = self.keys.last() {
+            let mut age = Encrypting::new(key)?;
+            file = age.encrypt(&file)?;
+            file.extend(age.finish()?);
+        }
+        (self.fence)()?;
+        let path = self.users_path(saved_at_ms);
+        self.answer(SILENT_FOR, self.store.put(&path, file.into()))
+            .await
+            .map(drop)
+    }
+
+    /// Reads what [`Self::put_users`] has stored.
+    ///
+    /// # Errors
+    ///
+    /// If the file is missing or damaged, or the store does not answer.
+    pub async fn read_users(&self, saved_at_ms: u64) -> Result<Vec<u8>, BackupError> {
+        let path = self.users_path(saved_at_ms);
+        let found = self.answer(SILENT_FOR, self.store.get(&path)).await?;
+        let mut pieces = pieces(found, Arc::clone(&self.place))?;
+        if !self.keys.is_empty() {
+            pieces = encryption::decrypted(pieces, self.required_keys()?).await?;
+        }
+        let file = pieces.map_ok(Vec::from).try_concat().await?;
+        let mut content = Vec::new();
+        GzDecoder::new(&file[..]).read_to_end(&mut content)?;
+        Ok(content)
+    }
+
+    /// Deletes what [`Self::put_users`] has stored.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn delete_users(&self, saved_at_ms: u64) -> Result<(), BackupError> {
+        self.remove(self.users_path(saved_at_ms)).await
+    }
+}

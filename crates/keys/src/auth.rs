@@ -1,0 +1,291 @@
+//! etcd's users and roles (etcd: `server/storage/schema/auth*.go`, `authpb`), and the access that one set of them gives
+//! beyond another.
+
+use std::collections::BTreeMap;
+use std::{fmt, io};
+
+use prost::Message;
+
+use crate::pages::bulk::Writer;
+use crate::text;
+
+/// The buckets with the switch and revision of authentication, the users, and the roles.
+pub(crate) const BUCKETS: [&[u8]; 3] = [b"auth", b"authUsers", b"authRoles"];
+
+const ROOT: &[u8] = b"root";
+const READ_WRITE: i32 = 2;
+
+type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The users and roles of a database, as etcd has stored them. It has password hashes, so it cannot be printed.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct AuthData {
+    pub(crate) settings: Entries,
+    pub(crate) users: Entries,
+    pub(crate) roles: Entries,
+}
+
+#[derive(Message)]
+pub(crate) struct StoredUser {
+    /// Empty for a user without a password.
+    #[prost(bytes, tag = 2)]
+    password_hash: Vec<u8>,
+    #[prost(string, repeated, tag = 3)]
+    pub(crate) roles: Vec<String>,
+}
+
+#[derive(Message)]
+struct StoredRole {
+    #[prost(message, repeated, tag = 2)]
+    permissions: Vec<StoredPermission>,
+}
+
+#[derive(Message)]
+struct StoredPermission {
+    /// 0 allows reads, 1 writes, and 2 both.
+    #[prost(int32, tag = 1)]
+    kind: i32,
+    #[prost(bytes, tag = 2)]
+    key: Vec<u8>,
+    #[prost(bytes, tag = 3)]
+    range_end: Vec<u8>,
+}
+
+impl StoredPermission {
+    /// The first key after its range. `None` if the range has no end.
+    fn end(&self) -> Option<Vec<u8>> {
+        match self.range_end.as_slice() {
+            [] => Some([&self.key[..], &[0]].concat()),
+            [0] => None,
+            end => Some(end.to_vec()),
+        }
+    }
+
+    fn covers(&self, other: &StoredPermission) -> bool {
+        let reaches_end = match (self.end(), other.end()) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(own), Some(others)) => own >= others,
+        };
+        (self.kind == READ_WRITE || self.kind == other.kind)
+            && self.key <= other.key
+            && reaches_end
+    }
+}
+
+/// The form in which [`AuthData`] is saved.
+#[derive(Message)]
+struct Saved {
+    #[prost(message, repeated, tag = 1)]
+    settings: Vec<SavedEntry>,
+    #[prost(message, repeated, tag = 2)]
+    users: Vec<SavedEntry>,
+    #[prost(message, repeated, tag = 3)]
+    roles: Vec<SavedEntry>,
+}
+
+#[derive(Message)]
+struct SavedEntry {
+    #[prost(bytes, tag = 1)]
+    key: Vec<u8>,
+    #[prost(bytes, tag = 2)]
+    value: Vec<u8>,
+}
+
+/// Access that one database gives and another does not. It names no keys, since holders of `read:` tokens see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExtraAccess {
+    /// Authentication is disabled.
+    Unauthenticated,
+    /// A user that the other database lacks.
+    User(String),
+    /// Another password of this user.
+    Password(String),
+    /// A role that the user does not have in the other database.
+    Role {
+        /// The user's name.
+        user: String,
+        /// The role's name.
+        role: String,
+    },
+    /// A permission that this role does not have in the other database.
+    Permission(String),
+}
+
+impl fmt::Display for ExtraAccess {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unauthenticated => formatter.write_str(
+                "full access for every client until authentication is enabled again",
+            ),
+            Self::User(user) => write!(formatter, "user {user}"),
+            Self::Password(user) => write!(formatter, "another password of user {user}"),
+            Self::Role { user, role } => write!(formatter, "role {role} for user {user}"),
+            Self::Permission(role) => {
+                write!(formatter, "more permissions of role {role}")
+            }
+        }
+    }
+}
+
+impl AuthData {
+    /// Whether authentication is enabled.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        let switch = self.settings.get(&b"authEnabled"[..]);
+        switch.is_some_and(|value| value == &[1])
+    }
+
+    /// The names of all users, sorted.
+    #[must_use]
+    pub fn user_names(&self) -> Vec<String> {
+        self.users.keys().map(|name| text::written(name)).collect()
+    }
+
+    /// Whether there is no user but `root`.
+    #[must_use]
+    pub fn has_only_root(&self) -> bool {
+        self.users.keys().all(|name| name == ROOT)
+    }
+
+    /// Whether there is a role other than `root`.
+    #[must_use]
+    pub fn has_client_roles(&self) -> bool {
+        self.roles.keys().any(|name| name != ROOT)
+    }
+
+    /// What these users and roles allow, and `current` does not.
+    ///
+    /// Hashes are salted, so a password that was set again counts as another one.
+    ///
+    /// # Errors
+    ///
+    /// If a user or a role is damaged.
+    pub fn access_beyond(
+        &self,
+        current: &AuthData,
+        compares_root_password: bool,
+    ) -> io::Result<Vec<ExtraAccess>> {
+        let mut extra = Vec::new();
+        if !self.is_enabled() {
+            extra.push(ExtraAccess::Unauthenticated);
+        }
+        for (key, value) in &self.users {
+            let name = text::written(key);
+            let Some(now) = current.users.get(key) else {
+                extra.push(ExtraAccess::User(name));
+                continue;
+            };
+            let (user, now) = (
+                StoredUser::decode(&value[..])?,
+                StoredUser::decode(&now[..])?,
+            );
+            let has_other_password =
+                !user.password_hash.is_empty() && user.password_hash != now.password_hash;
+            if has_other_password && (compares_root_password || key != ROOT) {
+                extra.push(ExtraAccess::Password(name.clone()));
+            }
+            for role in user.roles.iter().filter(|role| !now.roles.contains(role)) {
+                extra.push(ExtraAccess::Role {
+                    user: name.clone(),
+                    role: text::written(role.as_bytes()),
+                });
+            }
+        }
+        for (key, value) in &self.roles {
+            let now = current.roles.get(key).map_or(&[][..], Vec::as_slice);
+            let (role, now) = (StoredRole::decode(&value[..])?, StoredRole::decode(now)?);
+            let is_granted = |wanted| now.permissions.iter().any(|it| it.covers(wanted));
+            if !role.permissions.iter().all(is_granted) {
+                extra.push(ExtraAccess::Permission(text::written(key)));
+            }
+        }
+        Ok(extra)
+    }
+
+    /// The bytes that [`Self::from_bytes`] reads. They have the password hashes.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let saved = |entries: &Entries| {
+            let entries = entries.clone().into_iter();
+            entries
+                .map(|(key, value)| SavedEntry { key, value })
+                .collect()
+        };
+        Saved {
+            settings: saved(&self.settings),
+            users: saved(&self.users),
+            roles: saved(&self.roles),
+        }
+        .encode_to_vec()
+    }
+
+    /// Reads what [`Self::to_bytes`] has written.
+    ///
+    /// # Errors
+    ///
+    /// If the bytes are damaged.
+    pub fn from_bytes(bytes: &[u8]) -> io::Result<Self> {
+        let saved = Saved::decode(bytes)?;
+        let entries = |saved: Vec<SavedEntry>| {
+            saved.into_iter().map(|it| (it.key, it.value)).collect()
+        };
+        Ok(AuthData {
+            settings: entries(saved.settings),
+            users: entries(saved.users),
+            roles: entries(saved.roles),
+        })
+    }
+
+    /// Writes all of [`BUCKETS`].
+    pub(crate) fn write(&self, writer: &mut Writer) -> io::Result<()> {
+        let buckets = [&self.settings, &self.users, &self.roles];
+        for (name, entries) in BUCKETS.into_iter().zip(buckets) {
+            for (key, value) in entries {
+                writer.put(key, value)?;
+            }
+            writer.end_bucket(name)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permission_covers_those_within_its_range_and_kind() {
+        let permission = |(kind, key, range_end): (i32, &str, &str)| StoredPermission {
+            kind,
+            key: key.into(),
+            range_end: range_end.into(),
+        };
+        for (granted, wanted, expected) in [
+            ((0, "/a/", "/a0"), (0, "/a/", "/a0"), true),
+            ((2, "/a/", "/a0"), (1, "/a/b/", "/a/b0"), true),
+            ((2, "/a/", "/a0"), (2, "/a/b", ""), true),
+            ((2, "/a/", "\0"), (2, "/b/", "\0"), true),
+            ((0, "/a", ""), (0, "/a", ""), true),
+            ((0, "/a/", "/a0"), (2, "/a/", "/a0"), false),
+            ((1, "/a/", "/a0"), (0, "/a/", "/a0"), false),
+            ((2, "/a/", "/a0"), (2, "/a0", ""), false),
+            ((2, "/a/", "/a0"), (2, "/a/", "\0"), false),
+            ((2, "/a/b/", "/a0"), (2, "/a/", "/a0"), false),
+            ((2, "/a", ""), (2, "/a", "/b"), false),
+        ] {
+            let covers = permission(granted).covers(&permission(wanted));
+            assert_eq!(covers, expected, "{granted:?} {wanted:?}");
+        }
+    }
+
+    /// A scheduler may have to read what the one before its upgrade has saved.
+    #[test]
+    fn the_saved_form_is_stable() {
+        let saved = b"\x0a\x10\x0a\x0bauthEnabled\x12\x01\x01\x12\x09\x0a\x04root\x12\x01u\x1a\x08\x0a\x03app\x12\x01r";
+        let read = AuthData::from_bytes(saved).unwrap();
+        assert!(read.is_enabled() && read.has_only_root());
+        assert_eq!(read.roles[&b"app"[..]], b"r");
+        assert_eq!(read.to_bytes(), saved);
+    }
+}

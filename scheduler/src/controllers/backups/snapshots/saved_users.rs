@@ -1,0 +1,65 @@
+//! The users that a restore keeps, from its check until its end.
+
+use std::collections::BTreeSet;
+use std::sync::{MutexGuard, PoisonError};
+
+use etcd_backup::{BackupError, Store};
+use etcd_keys::auth::AuthData;
+use etcd_planner::record::Restore;
+use tracing::warn;
+
+use super::Snapshots;
+use crate::controllers::errors::NoBackup;
+
+impl Snapshots {
+    fn saved_users(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.saved_users
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the time by which a snapshot's ID refers to them.
+    pub(crate) async fn save_users(&self, users: &AuthData) -> Result<u64, NoBackup> {
+        let saved_at_ms = self.context.clock.now().0;
+        let store = self.repository.store().await?;
+        let saved = store.put_users(saved_at_ms, &users.to_bytes()).await;
+        saved.map_err(NoBackup::UsersNotSaved)?;
+        self.saved_users().insert(saved_at_ms);
+        Ok(saved_at_ms)
+    }
+
+    pub(super) async fn read_users(
+        &self,
+        store: &Store,
+        saved_at_ms: u64,
+    ) -> Result<AuthData, BackupError> {
+        let users = AuthData::from_bytes(&store.read_users(saved_at_ms).await?)?;
+        self.saved_users().insert(saved_at_ms);
+        Ok(users)
+    }
+
+    /// Deletes them once no restore can need them.
+    pub(super) async fn expire_saved_users(&self) {
+        let saved = self.saved_users().clone();
+        let published = self.context.published.borrow().clone();
+        if saved.is_empty()
+            || published
+                .record
+                .restore
+                .as_ref()
+                .is_some_and(Restore::is_under_way)
+        {
+            return;
+        }
+        let Ok(store) = self.repository.store().await else {
+            return;
+        };
+        for saved_at_ms in saved {
+            // Some stores allow no deletion, so it is tried only once.
+            self.saved_users().remove(&saved_at_ms);
+            if let Err(error) = store.delete_users(saved_at_ms).await {
+                warn!(%error, "cannot delete the users that a restore has saved");
+            }
+        }
+    }
+}
