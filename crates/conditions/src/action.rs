@@ -51,8 +51,6 @@ pub enum Report {
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "each variant documents its fields")]
-// serde needs `Unknown` last, and the discriminant that it was released with has to stay.
-#[repr(u8)]
 pub enum Action {
     /// `pod restart`
     RestartPod { pod: Pod },
@@ -130,10 +128,12 @@ pub enum Action {
     /// Adds a Mesos agent.
     AddAgent,
     /// `backup create --retained`
-    SaveVolume { pod: Pod } = 33,
+    SaveVolume { pod: Pod },
+    /// `plan resume decommission --discard-unsaved`
+    DiscardVolumes { pod: Pod },
     /// One of another release.
     #[serde(other)]
-    Unknown = 32,
+    Unknown,
 }
 
 /// How an action is typed.
@@ -248,6 +248,9 @@ impl Action {
             Action::VerifyBackup => Cli("backup verify latest".to_owned()),
             Action::DiscardKeptData => Cli("backup discard-kept-data".to_owned()),
             Action::SaveVolume { pod } => Cli(format!("backup create --retained {pod}")),
+            Action::DiscardVolumes { pod } => {
+                Cli(format!("plan resume decommission {pod} --discard-unsaved"))
+            }
             Action::FreeSpace => Cli("defragment --free-space".to_owned()),
             Action::Plan {
                 command,

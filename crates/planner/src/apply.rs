@@ -215,6 +215,9 @@ impl Model {
                 };
                 reseed::request(self, pod, request);
             }
+            Event::VolumesDiscarded { pod } => {
+                restore::retained::release::discard(self, pod);
+            }
             Event::KeptDataDiscarded => restore::saving::discard(&mut self.record),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }

@@ -346,6 +346,7 @@ pub fn command_for(action: &Action) -> Option<Command> {
             without_saving: *without_saving,
             fenced: Vec::new(),
         },
+        Action::DiscardVolumes { pod } => Command::DiscardVolumes { pod: pod.0 },
         Action::DiscardKeptData => Command::DiscardKeptData,
         Action::FreeSpace => Command::Maintain {
             pod: None,

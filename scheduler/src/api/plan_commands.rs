@@ -13,6 +13,7 @@ use etcd_api::asks::{CommandId, Given, Kind, Sent, arg};
 use etcd_api::backup_id::{self, UNLEASED};
 use etcd_api::routes::Who;
 use etcd_api::{DryRun, Message};
+use etcd_conditions::Pod;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanRefusal, PlanVerb};
 use etcd_planner::plans::PlanView;
@@ -30,6 +31,8 @@ use crate::state::published::Published;
 pub(crate) struct Selection {
     phase: Option<String>,
     step: Option<String>,
+    #[serde(default)]
+    discard_unsaved: bool,
 }
 
 /// What the path names.
@@ -135,6 +138,11 @@ fn understand(
     let (view, plan) = found.ok_or_else(|| super::plans::no_such_plan(&named.plan))?;
     let part = selected(&published.target.service, view, plan, selection)?;
     let (mut asks_for, mut is_dry_run) = (None, false);
+    if selection.discard_unsaved {
+        // It gives up data, as `backup discard-kept-data` does.
+        judge_scope(scope, Who::Writers)?;
+        asks_for = Some(discard_volumes(verb, &part)?);
+    }
     let message = match verb {
         PlanVerb::Start => {
             let bad =
@@ -167,6 +175,18 @@ fn understand(
     };
     let command = asks_for.unwrap_or(Command::TellPlan { verb, part });
     Ok((command, format!("Received cmd: {message}"), is_dry_run))
+}
+
+/// The command that `discard_unsaved` stands for.
+fn discard_volumes(verb: PlanVerb, part: &PlanPart) -> Result<Command, Refused> {
+    let is_release = verb == PlanVerb::Continue && part.plan == PlanName::Decommission;
+    let Some(phase) = part.phase.as_ref().filter(|_| is_release) else {
+        return Err(Refused::bad_request(
+            "discard_unsaved needs the command continue, the plan decommission and a pod as its phase",
+        ));
+    };
+    let Pod(pod) = Pod::try_from(phase.0.clone()).map_err(Refused::bad_request)?;
+    Ok(Command::DiscardVolumes { pod })
 }
 
 /// The part of a plan that phase and step name, by name or by id.

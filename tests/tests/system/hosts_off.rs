@@ -151,7 +151,7 @@ async fn the_newer_data_of_fenced_hosts_outlasts_a_reseed() {
         if agents == 5 {
             site.shell.healthy(3);
             site.shell.wait_for(
-                "dcos-etcd plan resume decommission etcd-2 && echo accepted",
+                "dcos-etcd plan resume decommission etcd-2 --discard-unsaved && echo accepted",
                 |answer| answer.contains("accepted"),
             );
             site.set_power(&FENCED, true);

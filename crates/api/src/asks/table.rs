@@ -42,6 +42,8 @@ pub static ASKS: &[Ask] = {
     const OVERWRITE: Argument = flag("force", "Replace the file if it exists.").local();
     const DRY_RUN: Argument = flag("dry-run", "Show what would be done, and change nothing.");
     const WAIT: Argument = flag("wait", "Wait until it is done, and show the progress.").local();
+    const DISCARD_UNSAVED: Argument = flag("discard-unsaved", "With the plan decommission and a pod as its phase: delete the \
+        pod's retained volumes without a backup, even if they have the only copy of a write.").needs("phase");
     const YES: Argument = flag("yes", "Do not ask for confirmation.").short('y').local();
     const FENCED: Argument = option("fenced", "PODS", "Pods whose hosts are off and never come back, for \
         example etcd-1,etcd-2. If one comes back, its member is stopped.").sent(Variable);
@@ -108,7 +110,7 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/plans/{plan}/interrupt", Operators).with(&[PLAN, PHASE, STEP]).shown_alias("interrupt")
         .said_to_all("{part} has been paused.").button("interrupt", "Pause plan {plan}"),
     ask("plan resume", "Resume after a pause, or approve the next stage of a canary.")
-        .at(Post, "/v1/plans/{plan}/continue", Operators).with(&[PLAN, PHASE, STEP]).shown_alias("continue")
+        .at(Post, "/v1/plans/{plan}/continue", Operators).with(&[PLAN, PHASE, STEP, DISCARD_UNSAVED]).shown_alias("continue")
         .said_to_all("{part} has been resumed.").button("continue", "Continue plan {plan}"),
     ask("plan force-restart", "Repeat a plan, a phase or a step. Running members are restarted one at a \
             time, and the cluster keeps its quorum.")
@@ -118,7 +120,7 @@ pub static ASKS: &[Ask] = {
         .at(Post, "/v1/plans/{plan}/forceComplete", Operators).with(&[PLAN, PHASE, STEP]).shown_alias("force")
         .said_to_all("{part} has been forced to complete."),
     api("A command to a plan.").at(Post, "/v1/plans/{plan}/{command}", Operators)
-        .with(&[PLAN, VERB, PHASE, STEP]).takes(VARIABLES).answers(PLAN_COMMAND),
+        .with(&[PLAN, VERB, PHASE, STEP, DISCARD_UNSAVED]).takes(VARIABLES).answers(PLAN_COMMAND),
     api("Old name of `/v1/plans/deploy`.").reads("/v1/plan", A_PLAN),
     api("Old name of `/v1/plans/deploy/{command}`.").at(Post, "/v1/plan/{command}", Operators)
         .with(&[VERB, PHASE, STEP]).takes(VARIABLES).answers(PLAN_COMMAND),

@@ -329,6 +329,7 @@ fn every_action_is_the_command_that_it_names() {
         ),
         (Action::CreateBackup, Id::BackupCreate),
         (Action::SaveVolume { pod }, Id::BackupCreate),
+        (Action::DiscardVolumes { pod }, Id::PlanResume),
         (Action::VerifyBackup, Id::BackupVerify),
         (Action::DiscardKeptData, Id::BackupDiscardKeptData),
         (Action::FreeSpace, Id::DefragmentFreeSpace),

@@ -9,6 +9,7 @@ use crate::changes::agents::{self, AgentRefusal, Drained, HostNeeded};
 use crate::changes::defragment::{self, MaintenanceRefusal};
 use crate::changes::pause::{self, PauseRefusal};
 use crate::changes::replace::{self, CancelRefusal, ReplaceRefusal};
+use crate::changes::restore::retained::{ReleaseError, release};
 use crate::changes::restore::{self, RestoreRefusal};
 use crate::changes::{replacement, restart};
 use crate::commands::client_impact;
@@ -111,6 +112,11 @@ pub enum Command {
     },
     /// Give up the data that restores have replaced, and that is in no backup.
     DiscardKeptData,
+    /// Delete a pod's retained volumes, also those that may have the only copy of a write.
+    DiscardVolumes {
+        /// The pod, which may have left the service.
+        pod: PodIndex,
+    },
     /// Free a reservation that no service uses. The event loop only says whether it does.
     FreeReservation {
         /// Its id.
@@ -157,6 +163,7 @@ impl Command {
             Command::Maintain { pod, .. } => *pod,
             Command::Restore { .. }
             | Command::DiscardKeptData
+            | Command::DiscardVolumes { .. }
             | Command::AgentGone { .. }
             | Command::DrainAgent { .. }
             | Command::MayDeleteHost { .. }
@@ -259,6 +266,7 @@ impl Command {
             },
             Command::Reseed { pod, fenced } => Event::ReseedAsked { pod, fenced, by },
             Command::DiscardKeptData => Event::KeptDataDiscarded,
+            Command::DiscardVolumes { pod } => Event::VolumesDiscarded { pod },
             Command::FreeReservation { .. } | Command::MayDeleteHost { .. } => {
                 Event::Tick
             }
@@ -347,7 +355,10 @@ fn judge(
         }
         Event::PlanCommand(command) => {
             plan_commands::judge(model, command)?;
-            return Ok(plan_commands::release_remarks(model, command));
+            return Ok(plan_commands::validate_release(model, command)?);
+        }
+        Event::VolumesDiscarded { pod } => {
+            return Ok(release::validate_discard(model, *pod)?);
         }
         Event::MaintenanceAsked(request) => {
             defragment::judge(model, request).map_err(R::Maintain)?;
@@ -471,6 +482,9 @@ impl fmt::Display for Command {
             Command::DiscardKeptData => {
                 f.write_str("discard the data from before a restore")
             }
+            Command::DiscardVolumes { pod } => {
+                write!(f, "discard the retained volumes of {pod}")
+            }
             Command::Reseed { pod, .. } => {
                 write!(f, "re-bootstrap from the data of {pod}")
             }
@@ -519,6 +533,9 @@ pub enum CommandRefusal {
     /// A backup that cannot be restored now.
     #[error("Cannot restore data: {0}")]
     Restore(#[from] RestoreRefusal),
+    /// Retained volumes that cannot be released.
+    #[error("Nothing is released: {0}")]
+    Release(#[from] ReleaseError),
     /// Nothing can be stored now.
     #[error("Cannot accept commands now: {0}")]
     NoStore(String),

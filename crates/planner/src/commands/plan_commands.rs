@@ -18,14 +18,13 @@ use etcd_launch::PodIndex;
 
 use crate::changes;
 use crate::changes::lifecycle::adoption;
-use crate::changes::restore::retained;
+use crate::changes::restore::retained::{ReleaseError, release};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{AbandonedPlacement, Record};
-use crate::model::retained::VolumeState;
+use crate::model::record::Record;
 use crate::model::time::Timestamp;
 use crate::view::plans;
 use crate::view::plans::{PhaseView, PlanView, Status, StepView};
@@ -41,7 +40,8 @@ pub use crate::model::plan_command::PlanRefusal;
 pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
     let model = &assess(model);
     let (record, part) = (&model.record, &command.part);
-    let releases = command.verb == PlanVerb::Continue && !kept(model, part).is_empty();
+    let releases =
+        command.verb == PlanVerb::Continue && !release::selected(model, part).is_empty();
     if releases || adoption::is_asked_for_minority(model, command) {
         return Ok(());
     }
@@ -91,7 +91,7 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
     let Ok(steps) = selected_steps(&plan, part) else {
         // A retained volume on an absent agent has no phase.
         if command.verb == PlanVerb::Continue {
-            release(model, part);
+            release::release(model, part);
         }
         return;
     };
@@ -202,58 +202,20 @@ fn awaits_approval(model: &Assessment<'_>, part: &PlanPart) -> bool {
     part.step.is_none() && awaited.is_some()
 }
 
-/// The old places that wait for an operator to continue this part of a plan.
-fn kept<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m AbandonedPlacement> {
-    let record = &model.record;
-    let is_safe = |place: &AbandonedPlacement| {
-        record.protection(&place.placement.reservation_id).is_none()
-            && !record.is_unwritable(&place.placement)
-    };
-    record
-        .releasable()
-        .filter(|place| part.contains(PlanName::Decommission, place.pod))
-        // Whoever resumes the whole plan after a scale-in may not know of it.
-        .filter(|place| part.phase.is_some() || is_safe(place))
-        .collect()
-}
-
-fn release(model: &mut Model, part: &PlanPart) {
-    let volumes = kept(model, part).into_iter();
-    let volumes: Vec<_> = volumes
-        .map(|place| place.placement.reservation_id.clone())
-        .collect();
-    for volume in &volumes {
-        retained::release(model, volume);
-    }
-}
-
 /// What an operator should know about the volumes that a command releases.
-pub(crate) fn release_remarks(model: &Model, command: &PlanCommand) -> Option<String> {
+///
+/// # Errors
+///
+/// If it can release none of those that it selects.
+pub(crate) fn validate_release(
+    model: &Model,
+    command: &PlanCommand,
+) -> Result<Option<String>, ReleaseError> {
     let part = &command.part;
     if command.verb != PlanVerb::Continue || !held_below(&model.record, part).is_empty() {
-        return None;
+        return Ok(None);
     }
-    let remark = |place: &AbandonedPlacement| {
-        let volume = format!(
-            "The volume of {} on {}",
-            place.pod, place.placement.hostname
-        );
-        match retained::state(model, place) {
-            state if state.is_in_progress() => Some(format!(
-                "{volume} is being saved. It is deleted once that has succeeded, and kept if it fails."
-            )),
-            VolumeState::Failed(failure) => Some(format!(
-                "{volume} is deleted although it is NOT saved: {}.",
-                failure.cause.trim_end_matches('.')
-            )),
-            VolumeState::Unread if part.phase.is_some() => {
-                Some(format!("{volume} is deleted although it is NOT saved."))
-            }
-            _ => None,
-        }
-    };
-    let remarks: Vec<String> = kept(model, part).into_iter().filter_map(remark).collect();
-    (!remarks.is_empty()).then(|| remarks.join(" "))
+    release::validate(model, part)
 }
 
 /// Ends the widest interruption of this part. Returns whether there was one.
@@ -271,7 +233,7 @@ fn go_on(model: &mut Model, part: &PlanPart) {
     if resume(&mut model.record, part) {
         return;
     }
-    release(model, part);
+    release::release(model, part);
     if awaits_approval(&assess(model), part) {
         changes::of(part.plan).approve(model);
     }

@@ -206,11 +206,15 @@ fn volumes(model: &Model) -> Vec<Condition> {
                 "The volume is unwritable, and is kept until you release it."
             } else if old.absent_since.is_some() {
                 "The agent no longer offers the volume."
-            } else if is_protected && old.fate == Fate::GiveBack {
+            } else if is_protected && old.fate.is_due() {
                 "The volume may have data from before a restore, and is kept until that is saved or you release it by naming its pod in the plan decommission."
             } else if is_protected {
                 "The volume may have data that is in no backup, and is kept."
-            } else if old.fate == Fate::GiveBack {
+            } else if record.is_held_by_restore(old) {
+                "The volume is kept until the data from before the restore is saved and the new cluster serves."
+            } else if old.fate == Fate::Superseded && retained::may_have_only_copy(model, old) {
+                "The volume may have the only copy of the data, and is kept until the cluster has a quorum."
+            } else if old.fate.is_due() {
                 "The volume is deleted when the agent offers it."
             } else {
                 "The volume is kept until all members are healthy without it."
@@ -223,7 +227,10 @@ fn volumes(model: &Model) -> Vec<Condition> {
             if let Some(result) = kept_volumes::describe_success(retained::state(model, old)) {
                 cause += &format!(" It {result}.");
             }
-            Condition::new(Code::VolumeLeft, old.pod, cause)
+            let release = record
+                .is_held_by_restore(old)
+                .then(|| kept_volumes::release_remedy(model, old.pod));
+            Condition::new(Code::VolumeLeft, old.pod, cause).with(release)
         });
     unknown.chain(left).collect()
 }

@@ -35,6 +35,11 @@ pub fn is_healthy_voter_seen(model: &Model, index: PodIndex) -> bool {
     member_status::of(model, index).is_serving()
 }
 
+/// Whether some member's newest answer was confirmed by a quorum.
+pub(crate) fn is_confirmed(model: &Model) -> bool {
+    answers::all(model).any(|(_, answer)| answer.linearizable)
+}
+
 /// The pods whose members are voters.
 pub fn voters(record: &Record) -> Vec<PodIndex> {
     record

@@ -87,6 +87,11 @@ pub enum Event {
     },
     /// An operator gives up all replaced data that is in no backup.
     KeptDataDiscarded,
+    /// An operator gives up a pod's retained volumes, saved or not.
+    VolumesDiscarded {
+        /// The pod that has left them.
+        pod: PodIndex,
+    },
     /// The newest backup is another one, or more is known of it.
     NewestBackup(crate::model::observed::NewestBackup),
     /// Members were asked for the hash of their data at one revision.

@@ -90,6 +90,12 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
+    /// Whether a reader task uses the volume, which no offer shows meanwhile.
+    pub(crate) fn has_reader_task(&self, volume: &ReservationId) -> bool {
+        let reader = self.readers.get(volume);
+        reader.is_some_and(|reader| reader.task.is_some())
+    }
+
     /// Whether the save of a retained volume has been requested, and has no result yet.
     pub(crate) fn is_being_saved(&self, volume: &ReservationId) -> bool {
         self.retained

@@ -247,13 +247,29 @@ impl Record {
         places.filter(|it| it.fate == Fate::KeepForOperator && !self.is_cluster_unknown())
     }
 
-    /// The volumes that an operator's command releases. An unread one is among them before its agent offers it.
+    /// The volumes that an operator's command releases if it names their pod.
     pub(crate) fn releasable(&self) -> impl Iterator<Item = &AbandonedPlacement> {
-        let unread = self.abandoned.iter().filter(|former| {
-            former.fate == Fate::GiveBack
-                && self.is_unread(&former.placement.reservation_id)
+        let others = self.abandoned.iter().filter(|former| match former.fate {
+            Fate::KeepForOperator => false,
+            Fate::Keep => self.is_held_by_restore(former),
+            Fate::Superseded => true,
+            Fate::GiveBack => self.is_unread(&former.placement.reservation_id),
         });
-        self.kept_for_operator().chain(unread)
+        self.kept_for_operator().chain(others)
+    }
+
+    /// Whether a former voter's volume outlasts a restore's need for its agent: the cluster that would let it go has
+    /// stopped, or its data is not saved yet.
+    pub(crate) fn is_held_by_restore(&self, former: &AbandonedPlacement) -> bool {
+        let has_stopped = self.restore.is_some() && !self.cluster.is_formed();
+        matches!(former.fate, Fate::Keep | Fate::Superseded)
+            && (has_stopped || self.awaits_safety_backup(former))
+    }
+
+    /// Whether a restore has replaced a cluster that the volume has data of, and no backup has that cluster's data yet.
+    pub(crate) fn awaits_safety_backup(&self, former: &AbandonedPlacement) -> bool {
+        self.unsaved()
+            .any(|data| former.has_data_of(data.cluster_id))
     }
 
     /// Whether the pod runs as it was found, and its options are not known.

@@ -10,7 +10,7 @@ use etcd_launch::PodIndex;
 use crate::model::Model;
 use crate::model::offer::DiskKind;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Fate, KeptBack, Placement, Record};
+use crate::model::record::{KeptBack, Placement, Record};
 use crate::model::target::{DiskWish, Target};
 
 /// The settings that the pod may be placed with, the preferred ones first. The list is never empty.
@@ -90,7 +90,7 @@ fn previous_placement<'r>(
         let former = record
             .abandoned
             .iter()
-            .rfind(|old| old.pod == pod && old.fate != Fate::GiveBack);
+            .rfind(|old| old.pod == pod && !old.fate.is_due());
         if !seat.votes() {
             placements.extend(former.map(|old| &old.placement));
         }

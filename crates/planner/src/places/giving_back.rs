@@ -4,7 +4,9 @@
 //! cluster is founded. Any other place may have the newest copy of the data, or the only
 //! one. It is kept until the pod's present member is a voter, all voters have proved
 //! themselves, and no member is joining. Then the voters have every write that was ever
-//! confirmed. An offer that shows the place proves that its task has ended.
+//! confirmed. That can change before the agent offers the place, so the release guard
+//! looks at the quorum again then. An offer that shows the place proves that its task has
+//! ended.
 
 use std::time::Duration;
 
@@ -46,12 +48,13 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     if draft.record.abandoned.iter().any(is_undecided) {
         let voters_have_all = voters_have_all(draft);
         // While a place was kept, its offers were declined, so they are requested again.
-        draft.wants_declined_offers |= release_guard::approve_unneeded(
+        draft.wants_declined_offers |= release_guard::mark_unneeded(
             &mut draft.record,
             &draft.model.target,
             voters_have_all,
         );
     }
+    let has_quorum = has_proved_quorum(draft);
     let abandoned = std::mem::take(&mut draft.record.abandoned);
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
@@ -59,6 +62,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         if release_guard::is_needed(&draft.record, &place)
             || is_being_given_back(draft, reservation_id)
             || draft.model.inventory.is_being_saved(reservation_id)
+            || draft.model.inventory.has_reader_task(reservation_id)
         {
             kept.push(place);
             continue;
@@ -87,7 +91,12 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
                 .partial_since
                 .is_some_and(|since| seen.at.since(since) >= REST_AFTER);
             let call = Call::Operation(place.pod, OperationKind::Release);
-            match release_guard::request_permit(&draft.record, &place, seen.has_volume) {
+            match release_guard::request_permit(
+                &draft.record,
+                &place,
+                seen.has_volume,
+                has_quorum,
+            ) {
                 Ok(permit)
                     if (is_whole || seen.has_volume && is_rest)
                         && draft.backs_off(call).is_none() =>
@@ -123,7 +132,7 @@ pub(crate) fn forget_what_was_given_back(record: &mut Record, done: &OperationId
         let is_done = place.placement.unreserve_operation() == *done;
         // If the place was being resized, a part of it may have been in another offer.
         let is_all = !has_provider && place.placement.is_as_recorded();
-        !(place.fate == Fate::GiveBack && is_done && is_all)
+        !(place.fate.is_due() && is_done && is_all)
     });
 }
 
@@ -134,12 +143,20 @@ pub(crate) fn are_looked_for(draft: &Draft<'_>) -> bool {
         .record
         .abandoned
         .iter()
-        .any(|place| place.fate == Fate::GiveBack)
+        .any(|place| place.fate.is_due())
 }
 
 /// How long declined resources are refused while offers are needed only to give back old
 /// places. A part of a place is among the declined resources, and is needed again soon.
 pub(crate) fn look_again_after(draft: &Draft<'_>) -> Duration {
+    let has_quorum = has_proved_quorum(draft);
+    let awaits_voters = |place: &AbandonedPlacement| {
+        place.fate == Fate::Superseded
+            && !release_guard::is_covered(&draft.record, place, has_quorum)
+    };
+    if draft.record.abandoned.iter().any(awaits_voters) {
+        return PROVED_AFTER;
+    }
     let mut places = draft.record.abandoned.iter();
     match places.any(|place| place.partial_since.is_some()) {
         true => REST_AFTER,
@@ -162,6 +179,13 @@ pub(crate) fn has_proved_itself(draft: &Draft<'_>, index: PodIndex) -> bool {
     let since = draft.model.seen(index).healthy_since;
     draft.status(index).is_serving()
         && since.is_some_and(|since| draft.now().since(since) >= PROVED_AFTER)
+}
+
+/// Whether a majority of the voters has served for some time without a break.
+fn has_proved_quorum(draft: &Draft<'_>) -> bool {
+    let voters = quorum::voters(&draft.record).into_iter();
+    let proved = voters.filter(|voter| has_proved_itself(draft, *voter));
+    proved.count() >= quorum::majority(quorum::voter_count(&draft.record))
 }
 
 /// Whether the voters have every acknowledged write: all have proved themselves, and no member is joining.

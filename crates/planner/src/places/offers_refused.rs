@@ -97,7 +97,8 @@ fn own_place(record: &Record, id: &ReservationId) -> Option<PortCause> {
     let old = abandoned.find(|old| old.placement.reservation_id == *id)?;
     Some(PortCause::Kept {
         pod: old.pod,
-        awaits_approval: record.kept_for_operator().any(|it| it == old)
+        awaits_approval: (record.kept_for_operator().any(|it| it == old)
+            || record.is_held_by_restore(old))
             && !record.retains_unwritable_volume(old.pod),
     })
 }

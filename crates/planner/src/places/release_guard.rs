@@ -1,8 +1,16 @@
 //! The release guard. A volume is destroyed only with a [`ReleasePermit`], and only this module can create one.
 //!
-//! A release has two steps, since the agent may offer the volume long after the evidence was seen. First a [`Ground`]
-//! is established, which the record keeps as [`Fate::GiveBack`]. Only this module sets that fate, so a volume for which
-//! no ground was found stays. When the volume is offered, the ledger is asked once more.
+//! An agent may offer a volume long after its pod has left it, and the cluster may have lost its data meanwhile. The
+//! record's [`Fate`] therefore says only that a release is due. Whether it is safe is decided when the volume is offered:
+//!
+//! | The volume | Fate | Is destroyed |
+//! |---|---|---|
+//! | has had no voter, or no cluster has formed | `GiveBack` | always |
+//! | has had a voter, and its pod no longer needs it | `Superseded` | while the voters have a quorum, and with it every acknowledged write |
+//! | was released by an operator, and is saved | `GiveBack` | while its backups can be restored |
+//! | was discarded by an operator, or the service is uninstalled | `GiveBack` | always |
+//!
+//! A volume that is unread or unwritable, or has replaced data that is not saved, stays whatever its fate.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -40,19 +48,6 @@ impl fmt::Display for ReleaseGround {
     }
 }
 
-/// The evidence that a former volume has no write that is still needed. Each stays true once it holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ground {
-    /// No cluster has formed, and no restore has replaced one, so no client has written anything.
-    NoClusterYet,
-    /// The voters have every acknowledged write, and the pod's new member is one of them.
-    SuccessorVotes,
-    /// The voters have every acknowledged write, and the pod is no longer wanted.
-    PodLeft,
-    /// The voters have every acknowledged write, and a newer former volume is kept for the pod.
-    NewerVolumeKept,
-}
-
 /// The fate of a volume that its pod leaves now. A member without a vote has acknowledged no write.
 pub(crate) fn fate_on_leaving(has_had_voter: bool) -> Fate {
     if has_had_voter {
@@ -62,50 +57,61 @@ pub(crate) fn fate_on_leaving(has_had_voter: bool) -> Fate {
     }
 }
 
-/// Approves the release of each kept volume for which there is a ground now. Returns whether there was one.
-pub(super) fn approve_unneeded(
+/// Makes the release of each kept volume due that its pod no longer needs. Returns whether there was one.
+pub(super) fn mark_unneeded(
     record: &mut Record,
     target: &Target,
     voters_have_all: bool,
 ) -> bool {
     let mut kept_for = BTreeSet::new();
-    let mut approved = Vec::new();
+    let mut changes = Vec::new();
     // The newest volume of a pod is last.
     for (position, former) in record.abandoned.iter().enumerate().rev() {
         let protection = record.protection(&former.placement.reservation_id);
         if former.fate != Fate::Keep || protection == Some(Protection::Unsaved) {
             continue;
         }
-        let ground = if record.lifecycle() == Lifecycle::Absent {
-            Some(Ground::NoClusterYet)
-        } else if !voters_have_all {
-            None
-        } else if record.seats.get(former.pod).is_some_and(Seat::votes) {
-            Some(Ground::SuccessorVotes)
-        } else if !target.wants(former.pod) {
-            Some(Ground::PodLeft)
-        } else if kept_for.contains(&former.pod) {
-            Some(Ground::NewerVolumeKept)
+        let is_unneeded = record.seats.get(former.pod).is_some_and(Seat::votes)
+            || !target.wants(former.pod)
+            || kept_for.contains(&former.pod);
+        if record.lifecycle() == Lifecycle::Absent {
+            // No cluster has formed, and no restore has replaced one, so no client has written anything.
+            changes.push((position, Fate::GiveBack));
+        } else if voters_have_all && is_unneeded {
+            changes.push((position, Fate::Superseded));
         } else {
-            None
-        };
-        match ground {
-            Some(_) => approved.push(position),
-            None => drop(kept_for.insert(former.pod)),
+            kept_for.insert(former.pod);
         }
     }
-    for &position in &approved {
-        record.abandoned[position].fate = Fate::GiveBack;
+    for &(position, fate) in &changes {
+        record.abandoned[position].fate = fate;
     }
-    !approved.is_empty()
+    !changes.is_empty()
 }
 
-/// Approves the release of a retained volume that an operator has given up.
-pub(crate) fn release_for_operator(record: &mut Record, volume: &ReservationId) {
+/// Whether the voters have every acknowledged write that a former voter's volume has. A quorum does, unless a restore has
+/// replaced the volume's cluster: then only the safety backup will.
+pub(crate) fn is_covered(
+    record: &Record,
+    former: &AbandonedPlacement,
+    has_quorum: bool,
+) -> bool {
+    record.lifecycle() == Lifecycle::Absent
+        || has_quorum
+            && record.known_cluster().is_some()
+            && !record.awaits_safety_backup(former)
+}
+
+/// Takes in an operator's release of a retained volume. `GiveBack` needs a backup or the order to discard it.
+pub(crate) fn release_for_operator(
+    record: &mut Record,
+    volume: &ReservationId,
+    fate: Fate,
+) {
     record.clear_unread(volume, Clearance::Released);
     for former in &mut record.abandoned {
         if former.placement.reservation_id == *volume {
-            former.fate = Fate::GiveBack;
+            former.fate = fate;
         }
     }
 }
@@ -117,7 +123,7 @@ pub(crate) fn withdraw_approval(record: &mut Record, volume: &ReservationId) {
     }
     record.mark_unread(volume);
     for former in &mut record.abandoned {
-        if former.placement.reservation_id == *volume && former.fate == Fate::GiveBack {
+        if former.placement.reservation_id == *volume && former.fate.is_due() {
             former.fate = Fate::KeepForOperator;
         }
     }
@@ -168,6 +174,7 @@ pub(super) fn request_permit<'a>(
     record: &Record,
     former: &'a AbandonedPlacement,
     has_volume: bool,
+    has_quorum: bool,
 ) -> Result<ReleasePermit<'a>, Retention> {
     if is_needed(record, former) {
         return Err(Retention::Needed);
@@ -177,8 +184,12 @@ pub(super) fn request_permit<'a>(
         record.protection(volume).is_some() || record.is_unwritable(&former.placement);
     let ground = match former.fate {
         Fate::Keep | Fate::KeepForOperator => return Err(Retention::Needed),
-        Fate::GiveBack if !has_volume => ReleaseGround::NoVolume,
-        Fate::GiveBack if needs_operator => return Err(Retention::NeedsOperator),
+        _ if !has_volume => ReleaseGround::NoVolume,
+        _ if needs_operator => return Err(Retention::NeedsOperator),
+        Fate::Superseded if is_covered(record, former, has_quorum) => {
+            ReleaseGround::Superseded
+        }
+        Fate::Superseded => return Err(Retention::Needed),
         Fate::GiveBack if record.uninstall.is_some() => ReleaseGround::Uninstall,
         Fate::GiveBack if former.superseded.is_empty() => ReleaseGround::NeverUsed,
         Fate::GiveBack => ReleaseGround::Superseded,
@@ -193,18 +204,18 @@ pub(super) fn is_needed(record: &Record, former: &AbandonedPlacement) -> bool {
         .into_iter()
         .filter_map(|pod| record.seats.get(pod))
         .any(|seat| seat.membership.is_lost());
-    former.fate != Fate::GiveBack
+    !former.fate.is_due()
         || is_still_member
         || record.protection(&former.placement.reservation_id)
             == Some(Protection::Unsaved)
 }
 
-/// The ground on which the volume of a former reservation may be destroyed. `None` if it has to stay.
+/// The ground of a release that the planner has just issued, for the event that reports it.
 #[must_use]
 pub fn release_ground(record: &Record, id: &ReservationId) -> Option<ReleaseGround> {
     let former = record
         .abandoned
         .iter()
         .find(|former| former.placement.reservation_id == *id)?;
-    Some(request_permit(record, former, true).ok()?.ground)
+    Some(request_permit(record, former, true, true).ok()?.ground)
 }

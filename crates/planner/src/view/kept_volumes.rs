@@ -30,7 +30,7 @@ pub(crate) fn of_save(model: &Model, place: &AbandonedPlacement) -> Option<Condi
         failure.cause
     );
     let is_releasable = record.releasable().any(|other| other == place);
-    let release = is_releasable.then(|| release_remedy(record, pod));
+    let release = is_releasable.then(|| release_remedy(model, pod));
     let remedies = save_remedy(model, place).into_iter().chain(release);
     Some(Condition::new(Code::VolumeUnread, pod, cause).with(remedies))
 }
@@ -62,7 +62,7 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
             "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent exit"
         );
         return Condition::new(Code::VolumeUnwritable, pod, cause)
-            .with([release_remedy(record, pod)]);
+            .with([release_remedy(model, pod)]);
     }
     if is_unread(record, place) {
         let cause = format!(
@@ -70,12 +70,12 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
         );
         let remedies = save_remedy(model, place)
             .into_iter()
-            .chain([release_remedy(record, pod)]);
+            .chain([release_remedy(model, pod)]);
         return Condition::new(Code::VolumeUnread, pod, cause).with(remedies);
     }
     let cause = match describe_success(retained::state(model, place)) {
         Some(result) => {
-            let release = release_remedy(record, pod).text;
+            let release = release_remedy(model, pod).text;
             format!("its former volume on agent {host} {result}. {release}")
         }
         None => {
@@ -118,9 +118,10 @@ fn save_remedy(model: &Model, place: &AbandonedPlacement) -> Option<Remedy> {
 }
 
 /// The command releases all retained volumes of the pod, so its advice depends on all of them.
-fn release_remedy(record: &Record, pod: PodIndex) -> Remedy {
+pub(crate) fn release_remedy(model: &Model, pod: PodIndex) -> Remedy {
+    let record = &model.record;
     let plan = PlanName::Decommission;
-    let release = PlanPart::phase(plan, PhaseName::of(plan, pod)).resume_action();
+    let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
     let volumes_of_pod = || record.releasable().filter(|place| place.pod == pod);
     let unwritable =
         volumes_of_pod().filter(|place| record.is_unwritable(&place.placement));
@@ -131,17 +132,33 @@ fn release_remedy(record: &Record, pod: PodIndex) -> Remedy {
         1 => "the volume".to_owned(),
         count => format!("ALL {count} retained volumes of {pod}"),
     };
+    let has_failed =
+        |place| matches!(retained::state(model, place), VolumeState::Failed(_));
+    let is_unsavable =
+        volumes_of_pod().any(has_failed) || retained::release::keeps_any(model, &part);
+    let needs_save = volumes_of_pod().any(|place| {
+        retained::state(model, place).is_unsaved()
+            && retained::may_have_only_copy(model, place)
+    });
+    let (action, effect) = if is_unsavable {
+        let discard = Action::DiscardVolumes { pod: Pod(pod) };
+        (discard, format!("{volumes} without a backup"))
+    } else if needs_save {
+        (part.resume_action(), format!("{volumes} after a backup"))
+    } else {
+        (part.resume_action(), volumes)
+    };
     let remedy = if hosts.is_empty() {
-        Remedy::command(format!("To delete {volumes}, run"), release)
+        Remedy::command(format!("To delete {effect}, run"), action)
     } else {
         let text = format!(
-            "Repair the volume on agent {}, then run {release}, which deletes {volumes}",
+            "Repair the volume on agent {}, then run {action}, which deletes {effect}",
             hosts.join(" and on ")
         );
         let repairs = hosts.into_iter().map(|host| Action::RepairHost { host });
-        Remedy::new(text, repairs.chain([release]))
+        Remedy::new(text, repairs.chain([action]))
     };
-    if volumes_of_pod().any(|place| is_unread(record, place)) {
+    if is_unsavable {
         remedy.only_if(Precondition::DataNotNeeded)
     } else {
         remedy

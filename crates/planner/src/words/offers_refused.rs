@@ -116,9 +116,9 @@ impl PortCause {
             PortCause::Kept {
                 awaits_approval: true,
                 pod,
-            } => deleting(
+            } => Remedy::command(
                 format!(
-                    "To delete all retained volumes of {pod}, also those with unsaved data, and free their ports, run"
+                    "To save what only the retained volumes of {pod} have, delete them and free their ports, run"
                 ),
                 PlanPart::phase(
                     PlanName::Decommission,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_conditions::{Code, Condition, Precondition};
+use etcd_conditions::{Code, Condition};
 use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::observed::{NewestBackup, NoAnswer};
@@ -126,7 +126,7 @@ fn no_advice_releases_an_unwritable_volume_before_its_repair() {
                 .text
                 .starts_with("Repair the volume on agent 10.0.0.3")
         );
-        assert_eq!(remedy.only_if, Some(Precondition::DataNotNeeded));
+        assert!(remedy.text.ends_with("after a backup"), "{remedy:?}");
     }
 }
 

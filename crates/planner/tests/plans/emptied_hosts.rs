@@ -330,7 +330,11 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
         run.model.see(TWO, |it| it.healthy_since = Some(since));
         take_turn(&mut run);
         let old = &run.model.record.abandoned[0];
-        assert_eq!(old.fate == Fate::GiveBack, expected, "{healthy_for_ms} ms");
+        assert_eq!(
+            old.fate == Fate::Superseded,
+            expected,
+            "{healthy_for_ms} ms"
+        );
     }
 }
 

@@ -383,7 +383,7 @@ fn a_forced_step_ends_with_its_pod() {
 /// It may be the volume of a voter, since a pod had more volumes than seats.
 #[test]
 fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
-    for (cluster_id, expected) in [(0, Fate::KeepForOperator), (1, Fate::GiveBack)] {
+    for (cluster_id, expected) in [(0, Fate::KeepForOperator), (1, Fate::Superseded)] {
         let mut model = service(Parallel, 3);
         if let Cluster::Formed(incarnation) = &mut model.record.cluster {
             incarnation.cluster_id = ClusterId(cluster_id);
@@ -402,7 +402,7 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         };
         let is_taken = plan_commands::judge(&model, &command).is_ok();
         assert_eq!(advice.contains("`plan resume"), is_taken, "{advice}");
-        assert_eq!(is_taken, expected == Fate::GiveBack);
+        assert_eq!(is_taken, expected == Fate::Superseded);
         model.apply(Event::PlanCommand(command), NOW);
         assert_eq!(model.record.abandoned[0].fate, expected);
     }

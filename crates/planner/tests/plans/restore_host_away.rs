@@ -122,7 +122,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
 }
 
 #[test]
-fn an_unread_volume_is_destroyed_only_if_its_pod_is_named() {
+fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
     let (mut run, former) = (Run::new(|_| {}), PodIndex(3));
     let placement = pod(former.0).placement.unwrap();
     run.model
@@ -137,24 +137,17 @@ fn an_unread_volume_is_destroyed_only_if_its_pod_is_named() {
         Fate::GiveBack,
     ));
     let plan = PlanName::Decommission;
-    for (part, is_destroyed) in [
-        (None, false),
-        (Some(PlanPart::plan(plan)), false),
-        (
-            Some(PlanPart::phase(plan, PhaseName::of(plan, former))),
-            true,
-        ),
+    let resume = Event::PlanCommand(PlanCommand {
+        verb: PlanVerb::Continue,
+        part: PlanPart::plan(plan),
+        by: "alice".into(),
+    });
+    for (command, is_destroyed) in [
+        (Event::Tick, false),
+        (resume, false),
+        (Event::VolumesDiscarded { pod: former }, true),
     ] {
-        if let Some(part) = part {
-            run.model.apply(
-                Event::PlanCommand(PlanCommand {
-                    verb: PlanVerb::Continue,
-                    part,
-                    by: "alice".into(),
-                }),
-                NOW,
-            );
-        }
+        run.model.apply(command, NOW);
         run.model
             .apply(Event::Offers(vec![offer_of_place(former, NOW)]), NOW);
         let effects = run.decides().effects;

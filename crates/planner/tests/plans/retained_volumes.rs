@@ -61,6 +61,14 @@ fn release(hosts: &mut Hosts) -> Option<String> {
     remarks
 }
 
+/// `plan resume decommission etcd-1 --discard-unsaved`. Returns what the operator is told.
+fn discard(hosts: &mut Hosts) -> Option<String> {
+    let command = Command::DiscardVolumes { pod: POD };
+    let (event, remarks) = command.judge(&hosts.run.model, "alice".into()).unwrap();
+    hosts.run.model.apply(event, hosts.run.now);
+    remarks
+}
+
 fn state(hosts: &Hosts) -> VolumeState {
     retained::volumes(&hosts.run.model).remove(0).state
 }
@@ -128,13 +136,26 @@ fn a_release_waits_for_the_save_and_is_withdrawn_if_that_fails() {
 }
 
 #[test]
-fn an_operator_who_releases_an_unsaved_volume_is_told_so() {
+fn a_release_saves_an_unread_volume_first() {
+    for store_error in [None, Some("the store is full")] {
+        let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+        hosts.store_error = store_error;
+        let told = release(&mut hosts).unwrap();
+        assert!(told.contains("saved as a backup first"), "{told}");
+        hosts.pass(60);
+        assert_eq!(hosts.exported, [(5, EARLIER)].into());
+        assert_eq!(hosts.destroyed.is_empty(), store_error.is_some());
+    }
+}
+
+#[test]
+fn an_operator_who_discards_an_unsaved_volume_is_told_so() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.makes_offers = false;
     hosts.run.model.observed.offers.clear();
     retained::save(&mut hosts.run.model, POD).unwrap();
     hosts.pass(125);
-    let told = release(&mut hosts).unwrap();
+    let told = discard(&mut hosts).unwrap();
     assert!(
         told.contains("NOT saved: the agent does not offer"),
         "{told}"
@@ -245,7 +266,7 @@ fn a_volume_without_data_is_called_empty_only_after_it_was_read() {
 }
 
 #[test]
-fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_released() {
+fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_discarded() {
     let absent = Host {
         is_up: false,
         ..Host::new(1, EARLIER, 40)
@@ -255,7 +276,17 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_released() {
         retained::save(&mut hosts.run.model, POD),
         Err(SaveError::AgentAway(_))
     ));
-    release(&mut hosts);
+    let plan = PlanName::Decommission;
+    let release = Command::TellPlan {
+        verb: PlanVerb::Continue,
+        part: PlanPart::phase(plan, PhaseName::of(plan, POD)),
+    };
+    let refusal = release.judge(&hosts.run.model, "alice".into()).unwrap_err();
+    assert!(
+        refusal.to_string().contains("--discard-unsaved"),
+        "{refusal}"
+    );
+    discard(&mut hosts);
     assert_eq!(hosts.run.model.record.abandoned[0].fate, Fate::GiveBack);
 
     let mut hosts = retaining(&[absent, Host::new(1, 0, 0)]);

@@ -432,7 +432,7 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     });
     assert_eq!(run.decides().record.abandoned[0].fate, Fate::Keep);
     run.model.apply(Event::KeptDataDiscarded, run.now);
-    assert_eq!(run.decides().record.abandoned[0].fate, Fate::GiveBack);
+    assert_eq!(run.decides().record.abandoned[0].fate, Fate::Superseded);
 }
 
 /// It had blocked the clients and saved their data before it persisted this state.

@@ -89,6 +89,7 @@ impl Digest {
                 | Event::RestoreAsked { .. }
                 | Event::ReseedAsked { .. }
                 | Event::KeptDataDiscarded
+                | Event::VolumesDiscarded { .. }
         ) {
             self.add_command();
         }

@@ -50,6 +50,7 @@ mod flapping;
 mod hidden_faults;
 mod host_away;
 mod injected;
+mod last_copies;
 mod lies;
 mod lineage;
 mod lost_record;
@@ -343,6 +344,7 @@ pub(crate) struct World {
     view: disturbed_view::View,
     updates: updates::Updates,
     lineage: lineage::Lineage,
+    last_copies: last_copies::LastCopies,
     /// Whether tasks name their cluster in a label, as from 1.6.0 on.
     labels_tasks: bool,
     /// Those of the present pass, if each pass is checked.
@@ -624,6 +626,7 @@ impl World {
             view: disturbed_view::View::default(),
             updates: updates::Updates::default(),
             lineage: lineage::Lineage::default(),
+            last_copies: last_copies::LastCopies::default(),
             labels_tasks: true,
             reasons: None,
             codes: None,

@@ -6,15 +6,18 @@
 //! The release guard goes by that mark, so the volume stays protected even if the result of its save is forgotten.
 
 mod exports;
+pub(crate) mod release;
 mod results;
 
 use etcd_launch::PodIndex;
 use etcd_launch::volume_jobs::KeptData;
 
 pub(crate) use self::exports::{job, record_issued, record_pass, record_upload};
+pub use self::release::ReleaseError;
 pub(crate) use self::results::progress;
 pub use self::results::{RetainedVolume, SaveResult, resume, volumes};
 use crate::changes::lifecycle::selection;
+use crate::health::quorum;
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::record::{
@@ -60,14 +63,18 @@ pub enum SaveError {
 pub fn save(model: &mut Model, pod: PodIndex) -> Result<Vec<Hostname>, SaveError> {
     let volumes = validate(model, pod)?;
     for (volume, _) in &volumes {
-        if model.inventory.is_being_saved(volume) {
-            continue;
-        }
-        step(model, volume, Input::Requested);
-        let reader = model.inventory.readers.entry(volume.clone()).or_default();
-        (reader.wanted_since, reader.failures) = (model.clock, Failures::default());
+        begin_save(model, volume);
     }
     Ok(volumes.into_iter().map(|(_, host)| host).collect())
+}
+
+fn begin_save(model: &mut Model, volume: &ReservationId) {
+    if model.inventory.is_being_saved(volume) {
+        return;
+    }
+    step(model, volume, Input::Requested);
+    let reader = model.inventory.readers.entry(volume.clone()).or_default();
+    (reader.wanted_since, reader.failures) = (model.clock, Failures::default());
 }
 
 /// The volumes of a pod that can be saved now.
@@ -130,13 +137,25 @@ pub(crate) fn state<'m>(
     former: &AbandonedPlacement,
 ) -> &'m VolumeState {
     let volume = &former.placement.reservation_id;
-    let is_released =
-        former.fate == Fate::GiveBack && model.record.protection(volume).is_none();
+    let is_released = match former.fate {
+        Fate::Keep | Fate::KeepForOperator => false,
+        Fate::Superseded => !may_have_only_copy(model, former),
+        Fate::GiveBack => model.record.protection(volume).is_none(),
+    };
     match model.inventory.retained.get(volume) {
         Some(state) => state,
         None if is_released => &VolumeState::Released,
         None => &VolumeState::Unread,
     }
+}
+
+/// Whether a former voter's volume may have an acknowledged write that the voters lack. Its backups do not count here.
+pub(crate) fn may_have_only_copy(model: &Model, former: &AbandonedPlacement) -> bool {
+    let record = &model.record;
+    record
+        .protection(&former.placement.reservation_id)
+        .is_some()
+        || !release_guard::is_covered(record, former, quorum::is_confirmed(model))
 }
 
 /// Whether `backup create --retained` would save this volume, which is not known to be saved or empty.
@@ -181,15 +200,6 @@ fn enter(model: &mut Model, volume: &ReservationId, state: VolumeState) {
         VolumeState::Released => {}
     }
     model.inventory.retained.insert(volume.clone(), state);
-}
-
-/// Takes in an operator's release of a volume. One that is being saved is deleted only if that succeeds.
-pub(crate) fn release(model: &mut Model, volume: &ReservationId) {
-    release_guard::release_for_operator(&mut model.record, volume);
-    step(model, volume, Input::Released);
-    if model.inventory.is_being_saved(volume) {
-        model.record.mark_unread(volume);
-    }
 }
 
 /// Notes that Mesos was told to delete a volume. It cannot be read or kept any more, whatever happens to its backup.

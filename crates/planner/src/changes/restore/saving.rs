@@ -121,6 +121,10 @@ pub(crate) fn record_stop(
     // A removed member has nothing that the others lack, as long as enough of them are left.
     let is_complete =
         preview::safety_backup(model, &restore.fenced) == preview::SafetyBackup::Complete;
+    // Each voter has all that a superseded volume has, so one intact copy that is to be saved is enough.
+    let is_intact =
+        |copy: &DataCopy| copy.is_voter && !copy.is_corrupt && copy.reached != u64::MAX;
+    let saves_voter = !restore.without_saving && data.copies.iter().any(is_intact);
     let former = record.abandoned.iter().filter(|former| {
         let is_member = record
             .seats
@@ -134,6 +138,7 @@ pub(crate) fn record_stop(
                 Fate::Keep => is_member || !is_complete,
                 // An operator can release it at any time, also after the others were lost unsaved.
                 Fate::KeepForOperator => true,
+                Fate::Superseded => !saves_voter && former.has_data_of(data.cluster_id),
                 Fate::GiveBack => false,
             }
     });
@@ -330,6 +335,19 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
     }
 }
 
+/// The last members' copies of this cluster are lost unsaved, so its former voters may have all that is left.
+fn protect_former_volumes(record: &mut Record, cluster: ClusterId) {
+    let volumes: Vec<ReservationId> = record
+        .abandoned
+        .iter()
+        .filter(|former| former.fate != Fate::GiveBack && former.has_data_of(cluster))
+        .map(|former| former.placement.reservation_id.clone())
+        .collect();
+    for volume in &volumes {
+        record.mark_unread(volume);
+    }
+}
+
 /// Forgets copies whose volume is gone, and data without copies.
 fn forget_deleted(record: &mut Record) {
     let mut all = std::mem::take(&mut record.replaced);
@@ -350,6 +368,9 @@ fn forget_deleted(record: &mut Record) {
     // Until the next cluster has formed, an entry also tells which cluster was the last one.
     let is_formed = record.cluster.is_formed();
     for data in all.extract_if(.., |it| it.copies.is_empty() && is_formed) {
+        if !data.is_released {
+            protect_former_volumes(record, data.cluster_id);
+        }
         let was_known = data.cluster_id != ClusterId(0) && data.replaced_by.is_some();
         let restore = record.restore.as_mut().filter(|it| !it.without_saving);
         if let Some(restore) = restore.filter(|_| was_known && !data.is_released) {

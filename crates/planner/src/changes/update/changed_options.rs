@@ -3,7 +3,7 @@
 use etcd_launch::{PodIndex, Tuning};
 
 use crate::members::recipe;
-use crate::model::record::{Fate, Placement, Record};
+use crate::model::record::{Placement, Record};
 use crate::model::target::{Needs, Recipe, Target};
 
 /// Appends the options in which the target differs from what the pod's member last ran with.
@@ -43,7 +43,7 @@ fn previous_placement(record: &Record, pod: PodIndex) -> Option<&Placement> {
     let former = record
         .abandoned
         .iter()
-        .rfind(|old| old.pod == pod && old.fate != Fate::GiveBack)?;
+        .rfind(|old| old.pod == pod && !old.fate.is_due())?;
     Some(&former.placement)
 }
 

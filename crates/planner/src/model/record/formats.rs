@@ -128,6 +128,9 @@ impl<'de> Deserialize<'de> for Seats {
 pub(super) struct StoredFate {
     awaits_approval: bool,
     can_be_missed: bool,
+    /// Releases before 2.0.0 did not store why a volume could go, so theirs need a quorum.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_unconditional: bool,
 }
 
 impl From<StoredFate> for Fate {
@@ -135,7 +138,8 @@ impl From<StoredFate> for Fate {
         match (stored.awaits_approval, stored.can_be_missed) {
             (true, _) => Fate::KeepForOperator,
             (false, false) => Fate::Keep,
-            (false, true) => Fate::GiveBack,
+            (false, true) if stored.is_unconditional => Fate::GiveBack,
+            (false, true) => Fate::Superseded,
         }
     }
 }
@@ -144,7 +148,8 @@ impl From<Fate> for StoredFate {
     fn from(fate: Fate) -> Self {
         StoredFate {
             awaits_approval: fate == Fate::KeepForOperator,
-            can_be_missed: fate == Fate::GiveBack,
+            can_be_missed: fate.is_due(),
+            is_unconditional: fate == Fate::GiveBack,
         }
     }
 }

@@ -284,6 +284,12 @@ pub struct AbandonedPlacement {
 }
 
 impl AbandonedPlacement {
+    /// Whether a member of this cluster has used the volume.
+    pub(crate) fn has_data_of(&self, cluster: ClusterId) -> bool {
+        let mut members = self.superseded.iter();
+        members.any(|member| member.cluster_id == cluster)
+    }
+
     /// A place that a pod leaves now.
     pub fn new(
         pod: PodIndex,
@@ -314,6 +320,16 @@ pub enum Fate {
     Keep,
     /// It is kept until an operator gives it up, even if all members are healthy.
     KeepForOperator,
+    /// Its pod no longer needs it. It is released when it is offered, if the voters then have a quorum.
+    Superseded,
     /// The cluster needs nothing of it, whatever happens. It is given back as soon as it is offered.
     GiveBack,
+}
+
+impl Fate {
+    /// Whether the reservation is due for release, which the release guard may still refuse.
+    #[must_use]
+    pub fn is_due(self) -> bool {
+        matches!(self, Fate::Superseded | Fate::GiveBack)
+    }
 }

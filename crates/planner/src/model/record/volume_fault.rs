@@ -70,7 +70,7 @@ impl Record {
 
     /// One command releases all retained volumes of a pod. With an unwritable one, only the advice to repair it may name that command.
     pub(crate) fn retains_unwritable_volume(&self, pod: PodIndex) -> bool {
-        self.kept_for_operator()
+        self.releasable()
             .any(|former| former.pod == pod && self.is_unwritable(&former.placement))
     }
 

@@ -238,7 +238,7 @@ impl World {
     /// Old places that nobody needs any more.
     pub(crate) fn places_to_give_back(&self) -> u64 {
         let places = self.model.record.abandoned.iter();
-        places.filter(|place| place.fate == Fate::GiveBack).count() as u64
+        places.filter(|place| place.fate.is_due()).count() as u64
     }
 
     /// Whichever way the cluster came about: as many voters as wanted, and nobody

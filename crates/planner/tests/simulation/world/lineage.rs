@@ -130,7 +130,7 @@ impl World {
         Some(format!("the store has a backup of {later}"))
     }
 
-    fn has_settled(&self, agent: usize) -> bool {
+    pub(super) fn has_settled(&self, agent: usize) -> bool {
         let switched_at = self.lineage.switched_at.get(&agent);
         switched_at.is_none_or(|at| self.tick >= at + NOTICED_AFTER)
     }
@@ -148,9 +148,10 @@ impl World {
         *times += 1;
         // A pod's volumes may return one after the other, and each is saved and released.
         let allowed = match action {
-            Action::SaveVolume { .. } | Action::Plan { .. } | Action::DiscardKeptData => {
-                4
-            }
+            Action::SaveVolume { .. }
+            | Action::Plan { .. }
+            | Action::DiscardVolumes { .. }
+            | Action::DiscardKeptData => 4,
             _ => 1,
         };
         if *times > allowed {

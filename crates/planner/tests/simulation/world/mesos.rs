@@ -60,9 +60,7 @@ impl World {
 
     pub(super) fn list_agents(&mut self) {
         self.inbox.push(Event::Agents(self.agent_facts()));
-        if self.stored.adopted.is_some() {
-            self.observe(Observation::Reservations(self.places_on_agents()));
-        }
+        self.observe(Observation::Reservations(self.places_on_agents()));
     }
 
     /// What the master knows of its agents.
@@ -773,6 +771,11 @@ impl World {
         let is_warned = self.restores.warned.contains(&placement.reservation_id);
         if is_kept && logs.any(|wal| is_of_a_member(&wal.identity)) {
             self.destroyed_data = Some(placement.hostname.to_string());
+        }
+        for disk in held.volumes.values().filter(|_| is_kept) {
+            for wal in disk.wal.iter().chain(&disk.kept) {
+                self.check_not_last_copy(&placement.reservation_id, wal);
+            }
         }
         for disk in held.volumes.values().filter(|_| is_kept && !is_warned) {
             disk.wal

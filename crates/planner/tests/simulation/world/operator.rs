@@ -1,7 +1,10 @@
 //! An operator who tells plans this and that, and looks whether it is obeyed.
 
 use etcd_conditions::{Action, Code, Condition};
+use etcd_planner::changes::restore::retained;
 use etcd_planner::changes::{agents, defragment, pause, replace, restart, restore};
+use etcd_planner::commands::judging::{Command, CommandRefusal};
+use etcd_planner::model::retained::VolumeState;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::programs::EtcdVersion;
@@ -101,11 +104,7 @@ impl World {
                     .unread_volumes
                     .contains(&former.placement.reservation_id)
                 {
-                    let plan = PlanName::Decommission;
-                    self.tell_plan(
-                        PlanVerb::Continue,
-                        PlanPart::phase(plan, PhaseName::of(plan, former.pod)),
-                    );
+                    self.release_volumes(former.pod);
                 }
             }
             let forced = self.model.record.overrides.forced.iter();
@@ -646,6 +645,28 @@ impl World {
                 .map(|_| ())
                 .ok_or("member not found".into())
         })
+    }
+
+    /// Has a pod's retained volumes saved and deleted, and gives up those that cannot be saved.
+    fn release_volumes(&mut self, pod: PodIndex) {
+        let plan = PlanName::Decommission;
+        let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
+        let release = Command::TellPlan {
+            verb: PlanVerb::Continue,
+            part: part.clone(),
+        };
+        let is_refused = matches!(
+            release.judge(&self.model, String::new()),
+            Err(CommandRefusal::Release(_))
+        );
+        let has_failed = retained::volumes(&self.model).iter().any(|volume| {
+            volume.pod == pod && matches!(volume.state, VolumeState::Failed(_))
+        });
+        if is_refused || has_failed {
+            self.inbox.push(Event::VolumesDiscarded { pod });
+        } else if !self.is_saving() {
+            self.tell_plan(PlanVerb::Continue, part);
+        }
     }
 
     pub(super) fn tell_plan(&mut self, verb: PlanVerb, part: PlanPart) {

@@ -31,7 +31,7 @@ pub(super) struct Restores {
 }
 
 impl World {
-    /// Applies an event. Only an operator's command can release a volume that may have unsaved data.
+    /// Applies an event. Only `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
         let retained = |record: &Record| -> BTreeSet<ReservationId> {
             let places = record.abandoned.iter();
@@ -39,8 +39,9 @@ impl World {
             ids.filter(|id| record.unread_volumes.contains(id))
                 .collect()
         };
-        let before =
-            matches!(event, Event::PlanCommand(_)).then(|| retained(&self.model.record));
+        let before = matches!(event, Event::VolumesDiscarded { .. })
+            .then(|| retained(&self.model.record));
+        self.note_discarded(&event);
         if matches!(event, Event::KeptDataDiscarded)
             && (self.faults.restores > 0 || self.lineage.is_checked)
         {
@@ -247,6 +248,7 @@ impl World {
         };
         disk.kept.extend(old.take_if(is_kept));
         if let Some((cluster, log)) = reseeded {
+            self.last_copies.note_continued(cluster, log);
             self.restores
                 .protected
                 .entry(cluster)

@@ -1,0 +1,87 @@
+//! The property that no volume is destroyed with an acknowledged write that no other copy has, unless an operator has
+//! asked for that. It looks at the simulated disks and backups, and never at what the scheduler believes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_launch::ClusterId;
+use etcd_planner::Event;
+use etcd_planner::offer::ReservationId;
+
+use super::World;
+use super::lineage::wals;
+use crate::etcd::Wal;
+
+#[derive(Default)]
+pub(super) struct LastCopies {
+    /// The volumes that an operator has released with `--discard-unsaved`.
+    discarded_volumes: BTreeSet<ReservationId>,
+    /// The clusters whose replaced data an operator has given up.
+    discarded_clusters: BTreeSet<ClusterId>,
+    /// How many writes of each cluster a reseed or rollback has taken into the next one.
+    continued: BTreeMap<ClusterId, u64>,
+}
+
+impl LastCopies {
+    pub(super) fn note_continued(&mut self, cluster: ClusterId, writes: u64) {
+        let continued = self.continued.entry(cluster).or_default();
+        *continued = writes.max(*continued);
+    }
+}
+
+impl World {
+    /// Notes the data that an operator's command gives up, before the scheduler takes it in.
+    pub(super) fn note_discarded(&mut self, event: &Event) {
+        let (record, copies) = (&self.model.record, &mut self.last_copies);
+        match event {
+            Event::VolumesDiscarded { pod } => {
+                let of_pod = record.abandoned.iter().filter(|former| former.pod == *pod);
+                let volumes =
+                    of_pod.map(|former| former.placement.reservation_id.clone());
+                copies.discarded_volumes.extend(volumes);
+            }
+            Event::KeptDataDiscarded => {
+                let clusters = record.unsaved().map(|data| data.cluster_id);
+                copies.discarded_clusters.extend(clusters);
+            }
+            Event::RestoreAsked {
+                without_saving: true,
+                ..
+            } => {
+                let current = record.cluster.incarnation();
+                copies
+                    .discarded_clusters
+                    .extend(current.map(|cluster| cluster.cluster_id));
+            }
+            _ => {}
+        }
+    }
+
+    /// Fails if a WAL on a volume that has just been destroyed had acknowledged writes that nothing else has.
+    pub(super) fn check_not_last_copy(&mut self, volume: &ReservationId, wal: &Wal) {
+        let (cluster, copies) = (wal.identity.cluster_id, &self.last_copies);
+        let is_given_up = copies.discarded_volumes.contains(volume)
+            || copies.discarded_clusters.contains(&cluster);
+        // In its first term, a member has only what its cluster began with.
+        if is_given_up || wal.term == 1 || wal.is_damaged {
+            return;
+        }
+        let committed = self.etcd.clusters.get(&cluster);
+        let acknowledged = wal
+            .log
+            .min(committed.map_or(0, |cluster| cluster.committed));
+        // A host that is off may never return. The scheduler needs a moment to notice that it is.
+        let hosts = (0..self.agents.len())
+            .filter(|host| !self.agents[*host].is_dead || !self.has_settled(*host));
+        let elsewhere = hosts
+            .flat_map(|host| wals(&self.agents[host], true))
+            .filter(|other| other.identity.cluster_id == cluster)
+            .map(|other| other.log)
+            .chain(copies.continued.get(&cluster).copied())
+            .fold(self.best_backup(cluster), u64::max);
+        if elsewhere < acknowledged {
+            self.broken = Some(format!(
+                "a destroyed volume had {acknowledged} acknowledged writes of {cluster}, and other copies have {elsewhere}"
+            ));
+        }
+    }
+}
