@@ -391,7 +391,7 @@ codes! {
     OptionsIgnored before OptionsOverridden = "options_ignored", Some(Info), Healthy, Notice, "The stored options have keys that this release does not know";
 
     // Since 1.7.0.
-    OtherCluster before ShutOut = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks name a cluster that the scheduler's state has never known, so that state may be out of date";
+    OtherCluster before ShutOut = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks belong to a cluster or to members that the scheduler's state has never known, so that state may be out of date";
     ExcludedHost before NotReplaced = "excluded_host", Some(Warning), Healthy, Notice, "A member is on a host that `node.placement_constraint` excludes";
     ReplacementOnHold before NotReplaced = "replacement_on_hold", Some(Info), Healthy, Notice, "A member fails, but `service.replace_after` does not count that time, or cannot act";
 }

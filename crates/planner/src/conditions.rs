@@ -71,7 +71,7 @@ pub fn all(
         }
         reason => reason.and_then(of_service),
     });
-    if let Some(later) = other_clusters::of_later_cluster(model) {
+    if let Some(later) = other_clusters::of_outdated_state(model) {
         // All else follows from a state that may be out of date, and its remedies could destroy the current data.
         conditions.push(later);
         let held = waiting

@@ -12,6 +12,7 @@ pub(crate) mod history;
 pub(crate) mod links;
 pub(crate) mod member_list;
 pub mod member_status;
+pub(crate) mod newer_members;
 pub(crate) mod other_clusters;
 pub mod planned;
 pub mod quorum;

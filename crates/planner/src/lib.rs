@@ -40,6 +40,7 @@ pub mod view;
 pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
 pub use changes::update::rolling::restart_order;
 pub use commands::plan_commands;
+pub use health::newer_members::is_unknown_member_task;
 pub use health::other_clusters::needs_task_list;
 pub use health::{alarms, quorum};
 pub use members::recipe::has_failed_update;

@@ -11,19 +11,20 @@ use crate::changes::{
 };
 use crate::commands::finished;
 use crate::floor::stopping;
-use crate::health::{alarms, assess, history};
+use crate::health::{alarms, assess, history, newer_members};
 use crate::members::{
     by_hand, ended_launches, joining, launching, own_places, recipe, reconciling,
     reinstatement,
 };
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::model::observed::MesosLink;
 use crate::model::time::Turn;
 use crate::offers;
 use crate::places::{giving_back, placing, reserving, surplus};
 use crate::turn::decision::Decision;
 use crate::turn::draft::Draft;
-use crate::view::explain;
+use crate::view::{explain, other_clusters};
 use crate::words::WaitingReason;
 
 /// The event loop plans at least this often. So a forgotten timer costs seconds and not a
@@ -52,6 +53,10 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
         return draft.finish();
     }
     reconciling::ask_about_tasks(&mut draft);
+    if let Some(reason) = outdated_state(model) {
+        hold(&mut draft, reason);
+        return draft.finish();
+    }
     stopping::kill_strays(&mut draft);
     if is_uninstalled {
         uninstall::remove_service(&mut draft);
@@ -77,6 +82,22 @@ fn report_without_master(draft: &mut Draft<'_>, why: &str) {
         None => waits!(NotConnected, "not connected to a Mesos master: {why}"),
     });
     explain::explain(draft);
+}
+
+/// Why the state may be older than the cluster's members.
+fn outdated_state(model: &Assessment<'_>) -> Option<WaitingReason> {
+    if let Some(condition) = other_clusters::of_newer_members(model) {
+        return Some(condition.into());
+    }
+    newer_members::awaits_tasks(model)
+        .then(|| waits!(Reconciling, "waiting for Mesos to list the service's tasks"))
+}
+
+/// Every procedure would act on members and volumes that are no longer what the state says, so the planner only reports.
+fn hold(draft: &mut Draft<'_>, reason: WaitingReason) {
+    draft.service_waiting = Some(reason);
+    explain::explain(draft);
+    offers::settle(draft);
 }
 
 /// First, so that every later phase sees what has happened to the pods.

@@ -170,6 +170,7 @@ async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
         context.needs_task_list.subscribe(),
         api.published.clone(),
         observer.clone(),
+        &api.readers.client,
     );
     let fetches = fetch_errors::watch_fetches(
         &master,

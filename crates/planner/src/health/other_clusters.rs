@@ -2,7 +2,7 @@
 //!
 //! Such a state knows nothing of a later restore or reseed. It would take the members that serve for stray tasks and kill
 //! them, and then start the replaced cluster on its retained volumes, without the writes since. Each member's task names
-//! its cluster in a label, which is the evidence against that.
+//! its cluster in a label, which is the evidence against that. [`newer_members`] covers a state that is outdated within its cluster.
 //!
 //! | While the recorded cluster is not seen to serve, a task of | is killed | holds back launches |
 //! |---|---|---|
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use etcd_launch::{ClusterId, SupersededIdentity};
 
-use super::answers;
+use super::{newer_members, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::TaskId;
@@ -43,12 +43,14 @@ pub(crate) enum Hold {
 pub fn needs_task_list(model: &Model) -> bool {
     let labels = &model.inventory.labels;
     let is_outdated = labels.outdated_since().is_some();
-    let is_due = model.clock.since(labels.listed_at) >= REFRESH_INTERVAL
+    let is_old = model.clock.since(labels.listed_at) >= REFRESH_INTERVAL;
+    let is_due = is_old
         && of_unknown_clusters(model)
             .any(|task| task.is_reachable || may_be_later(model, task));
-    let serves = || answers::all(model).any(|(_, answer)| answer.linearizable);
     model.session().is_some()
-        && (awaits_list(model) || (is_outdated || is_due) && !serves())
+        && (awaits_list(model)
+            || is_old && newer_members::tasks(model).next().is_some()
+            || (is_outdated || is_due) && !quorum::is_confirmed(model))
 }
 
 /// Whether the list of tasks is about to be renewed.
@@ -70,9 +72,9 @@ pub(crate) fn spared<'m>(
     of_unknown_clusters(model).filter(|_| is_state_in_doubt(model))
 }
 
-/// Whether a task that is no pod's has to keep running.
+/// Whether a task that is no pod's has to keep running. Until the master has listed it, it may be a newer voter's.
 pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
-    awaits_list(model) && is_state_in_doubt(model)
+    awaits_list(model) && model.record.uninstall.is_none()
         || spared(model).any(|task| task.task_id == *task_id)
 }
 

@@ -3,7 +3,8 @@
 use etcd_launch::{ClusterId, PodIndex};
 
 use super::adoption::TaskFound;
-use super::offer::{AgentId, ReservationId, TaskId};
+use super::observed::MemberAnswer;
+use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::time::Timestamp;
 
 /// A member's task that has not ended, and whose label names its cluster.
@@ -12,6 +13,8 @@ use super::time::Timestamp;
 pub struct LabelledTask {
     /// The task.
     pub task_id: TaskId,
+    /// Its executor, which names the address of its etcd.
+    pub executor_id: ExecutorId,
     /// Its pod.
     pub pod: PodIndex,
     /// Its agent.
@@ -24,6 +27,8 @@ pub struct LabelledTask {
     pub started_ms: u64,
     /// Whether the master reaches its agent.
     pub is_reachable: bool,
+    /// What its etcd has answered. Only a task that the state does not know is asked.
+    pub answer: Option<MemberAnswer>,
 }
 
 impl LabelledTask {
@@ -32,12 +37,14 @@ impl LabelledTask {
     pub fn new(task: &TaskFound, pod: PodIndex, cluster_id: ClusterId) -> Self {
         LabelledTask {
             task_id: task.task_id.clone(),
+            executor_id: task.executor_id.clone(),
             pod,
             agent_id: task.agent_id.clone(),
             reservation_id: task.reservation_id.clone(),
             cluster_id,
             started_ms: task.since.0,
             is_reachable: true,
+            answer: None,
         }
     }
 }

@@ -27,7 +27,7 @@ const FILES_IN_RESERVE: u64 = 5;
 /// Sets a reason for every unhealthy pod that has none yet. Also for the service, if it
 /// has lost quorum.
 pub(crate) fn explain(draft: &mut Draft<'_>) {
-    if let Some(later) = other_clusters::of_later_cluster(draft.model) {
+    if let Some(later) = other_clusters::of_outdated_state(draft.model) {
         draft.service_waiting = Some(later.into());
     }
     // The remedies for a full database and for inconsistent data need a quorum.

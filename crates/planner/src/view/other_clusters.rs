@@ -1,4 +1,4 @@
-//! What `status` says about the tasks of a cluster that the persisted state has never known.
+//! What `status` says about the tasks of a cluster or of members that the persisted state has never known.
 
 use std::collections::BTreeSet;
 
@@ -6,13 +6,40 @@ use etcd_conditions::{Candidate, Code, Condition, Pod, Precondition, Remedy, Ver
 use etcd_launch::ClusterId;
 
 use crate::changes::lifecycle::candidates;
+use crate::health::newer_members;
 use crate::health::other_clusters::{self, Hold};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::task_list::LabelledTask;
 
-/// The fault of a service whose members are held back, with the copies of both clusters.
-pub(crate) fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
+const ADOPT: &str = "stop the scheduler, move its state aside, and start it again, so that it adopts that cluster. See \
+    \"An older state\" in recovery/scheduler-loss.md of the manual";
+
+/// The fault of a service whose state may be out of date, and whose members are held back for that.
+pub(crate) fn of_outdated_state(model: &Assessment<'_>) -> Option<Condition> {
+    of_later_cluster(model).or_else(|| of_newer_members(model))
+}
+
+/// The fault of a state that lacks some of its cluster's members.
+pub(crate) fn of_newer_members(model: &Assessment<'_>) -> Option<Condition> {
+    let mut tasks: Vec<&LabelledTask> = newer_members::tasks(model).collect();
+    tasks.sort_by_key(|task| task.pod);
+    let cluster = tasks.first()?.cluster_id;
+    let cause = format!(
+        "cluster {cluster} has members on {} that the scheduler's state has never had, so that state may be an older \
+         copy. No member is stopped, started, added or removed",
+        hosts(model, &tasks)
+    );
+    let adopt = Remedy::manual(format!(
+        "To continue with all members of cluster {cluster}, {ADOPT}"
+    ));
+    let mut condition = Condition::of_service(Code::OtherCluster, cause).with([adopt]);
+    condition.candidates = tasks.iter().map(|task| row(model, task)).collect();
+    Some(candidates::attach(model, condition))
+}
+
+/// The fault of a state from before a restore or reseed, with the copies of both clusters.
+fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
     let Some(Hold::LaterCluster(later)) = other_clusters::hold(model) else {
         return None;
     };
@@ -23,10 +50,7 @@ pub(crate) fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
         hosts(model, &tasks),
         recorded(model)
     );
-    let adopt = Remedy::manual(format!(
-        "To continue with cluster {later}, stop the scheduler, move its state aside, and start it again, so that it \
-         adopts that cluster. See \"An older state\" in recovery/scheduler-loss.md of the manual"
-    ));
+    let adopt = Remedy::manual(format!("To continue with cluster {later}, {ADOPT}"));
     let give_up = Remedy::manual(format!(
         "Only if the data of cluster {later} is not needed: end its tasks, and the recorded members start"
     ));

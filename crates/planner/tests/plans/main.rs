@@ -31,6 +31,7 @@ mod lost_state;
 mod maintenance;
 mod moved_hosts;
 mod moving;
+mod newer_members;
 mod next_step;
 mod older_state;
 mod only_voter;

@@ -93,7 +93,7 @@ fn conditions(run: &mut Run) -> Vec<Condition> {
 }
 
 #[test]
-fn only_a_cluster_that_may_be_later_holds_back_the_members() {
+fn only_a_task_that_may_be_later_holds_back_the_members() {
     let own = with_stray(false)
         .model
         .record
@@ -105,7 +105,8 @@ fn only_a_cluster_that_may_be_later_holds_back_the_members() {
         (TaskList::Pending, (false, false)),
         (later(), (false, false)),
         (listed(OTHER, Timestamp(0)), (false, true)),
-        (listed(own, NOW), (true, true)),
+        // It may be a newer member than the state has.
+        (listed(own, NOW), (false, false)),
         // A reader, a verification, or a member without a label.
         (TaskList::Listed(Vec::new()), (true, true)),
         (TaskList::Unavailable, (true, true)),

@@ -855,7 +855,7 @@ fn retained_volumes_are_saved() {
     }
 }
 
-/// After up to three restores, reseeds, replacements or shrinks, the state store or hosts are lost at any moment.
+/// After up to three restores, reseeds, replacements, growths or shrinks, the state store or hosts are lost at any moment.
 #[test]
 fn a_service_with_a_past_recovers() {
     check_seeds("a_service_with_a_past_recovers", seeds(300), |seed| {

@@ -1,6 +1,6 @@
 //! A service with a past loses its state store, any of its hosts, or both. The operator follows only the remedies.
 //!
-//! Earlier restores, reseeds, replacements and shrinks leave volumes behind that nobody has released, and tasks on hosts
+//! Earlier restores, reseeds, replacements, growths and shrinks leave volumes behind that nobody has released, and tasks on hosts
 //! that never return. The loss comes at rest, at any moment of the last operation, or after the scheduler has run with
 //! an older copy of its state. The hosts then return in any order, or never.
 
@@ -27,6 +27,7 @@ enum Operation {
     Restore(usize),
     Reseed,
     Shrink,
+    Grow,
     /// Of a pod whose host has died.
     Replace,
     /// A restore that the operator stops once its members start.
@@ -45,14 +46,11 @@ impl World {
         let (mut older_state, mut never_return) = (None, Vec::new());
         for _ in 0..self.chance.below(4) {
             let operation = self.pick_operation();
-            let copy = self.stored.clone();
+            let copy = self.copy_state();
             let fenced = self.begin_operation(operation)?;
             self.finish(operation)?;
-            match operation {
-                Operation::Restore(_) | Operation::Reseed => older_state = Some(copy),
-                // The options are not a part of the copy.
-                Operation::Shrink => older_state = None,
-                Operation::Replace | Operation::Rollback => {}
+            if older_state.is_none() || self.chance.once_in(2) {
+                older_state = Some(copy);
             }
             for agent in fenced {
                 if operation == Operation::Replace && self.chance.once_in(2) {
@@ -93,7 +91,8 @@ impl World {
     fn pick_operation(&mut self) -> Operation {
         let members = self.model.target.members;
         let tolerated = usize::from(members / 2);
-        match self.chance.below(8) {
+        match self.chance.below(9) {
+            8 if members < 5 => Operation::Grow,
             5.. => Operation::Replace,
             0 | 1 if members > 3 => Operation::Shrink,
             0 => Operation::Restore(self.pick(tolerated as u64 + 2)),
@@ -111,7 +110,7 @@ impl World {
             Operation::Restore(fenced) => fenced,
             Operation::Reseed => quorum::majority(members.into()),
             Operation::Replace => 1,
-            Operation::Shrink | Operation::Rollback => 0,
+            Operation::Shrink | Operation::Grow | Operation::Rollback => 0,
         };
         let mut pods: Vec<PodIndex> = (0..members).map(PodIndex).collect();
         let fenced: Vec<PodIndex> = (0..off)
@@ -131,7 +130,7 @@ impl World {
             // That gives up the volume and no write, since the other members have all of them.
             let volume = self.stored.reservation_of(fenced[0]).cloned();
             self.restores.warned.extend(volume);
-        } else if operation != Operation::Shrink {
+        } else if !matches!(operation, Operation::Shrink | Operation::Grow) {
             self.lineage.given_up.extend(&hosts);
             self.lineage.is_replacement_ordered = true;
         }
@@ -153,6 +152,12 @@ impl World {
             },
             Operation::Shrink => {
                 self.set_target(3, self.model.target.tuning.heartbeat_interval_ms);
+                return self.pass(1).map(|()| hosts);
+            }
+            Operation::Grow => {
+                self.add_an_agent();
+                self.add_an_agent();
+                self.set_target(5, self.model.target.tuning.heartbeat_interval_ms);
                 return self.pass(1).map(|()| hosts);
             }
         };

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use etcd_conditions::Code;
 use etcd_launch::{ClusterId, MemberId};
 use etcd_planner::offer::TaskId;
-use etcd_planner::quorum;
 use etcd_planner::record::Record;
+use etcd_planner::{Target, quorum};
 
 use super::lineage::wals;
 use super::{TaskPhase, World};
@@ -15,6 +16,12 @@ const SERVES_WITHIN: u64 = 240;
 
 /// Longer than every wait of a scheduler that has just started.
 const OLDER_STATE_RUNS: u64 = 200;
+
+/// A copy of the state store.
+pub(super) struct OlderState {
+    record: Record,
+    target: Target,
+}
 
 impl World {
     /// Returns whether the newest cluster has to start by itself, so that the operator types nothing meanwhile.
@@ -70,30 +77,56 @@ impl World {
         by_task || on_volumes.any(|wal| is_new(wal.identity.cluster_id))
     }
 
-    /// The scheduler runs for a while with a copy of its state from before the last restore or reseed.
-    pub(super) fn run_with_older_state(&mut self, copy: Record) -> Result<(), String> {
+    pub(super) fn copy_state(&self) -> OlderState {
+        OlderState {
+            record: self.stored.clone(),
+            target: self.model.target.clone(),
+        }
+    }
+
+    /// The scheduler runs for a while with a copy of its state from before some operations. The options are then those of
+    /// the copy, as on plain Mesos, or the current ones, as on DC/OS.
+    pub(super) fn run_with_older_state(
+        &mut self,
+        copy: OlderState,
+    ) -> Result<(), String> {
         self.note(|| "an older copy of the state is put back".into());
         let newest = *self.lineage.clusters.last().ok_or("no cluster")?;
-        let serving: Vec<TaskId> = self
+        let serving: Vec<(TaskId, MemberId)> = self
             .tasks
             .iter()
             .filter(|(_, task)| matches!(task.phase, TaskPhase::Up { .. }))
             .filter(|(_, task)| task.spec.identity.cluster_id == newest)
-            .map(|(id, _)| id.clone())
+            .map(|(id, task)| (id.clone(), task.spec.identity.member_id))
             .collect();
-        let recorded = copy.cluster.incarnation().ok_or("no cluster")?.cluster_id;
-        self.stored = copy;
+        let recorded = copy.record.cluster.incarnation().ok_or("no cluster")?;
+        let recorded = recorded.cluster_id;
+        let is_known = |member: MemberId| {
+            let mut seats = copy.record.seats.values();
+            seats.any(|seat| seat.membership.member_id() == Some(member))
+        };
+        // After a shrink alone, nothing runs that the copy lacks, and the scheduler carries on.
+        let must_hold = serving.iter().any(|(_, member)| !is_known(*member));
+
+        let current = (self.model.target_id.clone(), self.model.target.clone());
+        self.stored = copy.record;
+        if must_hold && self.chance.once_in(2) {
+            self.model.target_id = self.stored.target.clone();
+            self.model.target = copy.target;
+        } else {
+            self.stored.target = current.0.clone();
+        }
         self.lineage.is_state_outdated = true;
         self.formed.clear();
         self.crash();
 
         for _ in 0..OLDER_STATE_RUNS {
             self.step()?;
-            let is_up = |id: &&TaskId| {
-                let task = self.tasks.get(*id);
+            let is_up = |id: &TaskId| {
+                let task = self.tasks.get(id);
                 task.is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
             };
-            if let Some(id) = serving.iter().find(|id| !is_up(id)) {
+            if let Some((id, _)) = serving.iter().find(|(id, _)| !is_up(id)) {
                 return Err(format!("the older state has stopped {id} of {newest}"));
             }
             let mut clusters = self.etcd.clusters.iter();
@@ -103,13 +136,18 @@ impl World {
                 return Err(format!("the older state has started {id} beside {newest}"));
             }
         }
-        let status = format!("{:?}", self.conditions());
-        if ![recorded, newest]
+        let conditions = self.conditions();
+        let status = format!("{conditions:?}");
+        let is_held = conditions
             .iter()
-            .all(|id| status.contains(&id.to_string()))
-        {
-            return Err(format!("`status` does not show both clusters: {status}"));
+            .any(|condition| condition.code == Code::OtherCluster);
+        let shows_clusters = [recorded, newest]
+            .iter()
+            .all(|id| status.contains(&id.to_string()));
+        if is_held != must_hold || is_held && !shows_clusters {
+            return Err(format!("`status` is wrong about the older state: {status}"));
         }
+        (self.model.target_id, self.model.target) = current;
         Ok(())
     }
 }

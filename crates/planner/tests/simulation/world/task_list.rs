@@ -2,7 +2,7 @@
 
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::needs_task_list;
+use etcd_planner::{is_unknown_member_task, needs_task_list};
 
 use super::World;
 
@@ -26,6 +26,10 @@ impl World {
             let mut listed =
                 LabelledTask::new(&found, task.spec.pod.successor(), task.label?);
             listed.is_reachable = !task.told_unreachable;
+            if listed.is_reachable && is_unknown_member_task(&self.model.record, &listed)
+            {
+                listed.answer = self.answer_of(&task.spec.identity);
+            }
             Some(listed)
         });
         let list = TaskList::Listed(labelled.collect());

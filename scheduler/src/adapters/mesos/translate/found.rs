@@ -42,16 +42,20 @@ pub fn is_member(task: &v1::Task) -> bool {
     is_alive && PodIndex::of_task_name(&task.name).is_some()
 }
 
+/// Where the etcd of an executor serves clients.
+pub(crate) fn client_url(executor: &v1::ExecutorInfo) -> Option<&str> {
+    let variables = &executor.command.as_ref()?.environment.as_ref()?.variables;
+    let variable = variables
+        .iter()
+        .find(|variable| variable.name == CLIENT_URL)?;
+    variable.value.as_deref()
+}
+
 impl Known<'_> {
     /// Where the members serve clients.
     pub fn client_urls(&self) -> Vec<String> {
-        let commands = self.executors.iter().filter_map(|it| it.command.as_ref());
-        let variables = commands.filter_map(|it| it.environment.as_ref());
-        variables
-            .flat_map(|environment| &environment.variables)
-            .filter(|variable| variable.name == CLIENT_URL)
-            .filter_map(|variable| variable.value.clone())
-            .collect()
+        let urls = self.executors.iter().filter_map(client_url);
+        urls.map(str::to_owned).collect()
     }
 
     /// The service, without its members' answers.

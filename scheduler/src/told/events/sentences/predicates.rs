@@ -159,7 +159,7 @@ fn service_fault(code: Code) -> Option<Predicate> {
         Code::NoStore => Is("waiting for the state store"),
         Code::NotConnected => Is("disconnected from the Mesos master"),
         Code::NotManaged => Is("without persisted state"),
-        Code::OtherCluster => Is("affected by tasks of an unknown cluster"),
+        Code::OtherCluster => Is("affected by tasks that its state has never known"),
         Code::SchedulerHost => Has("a scheduler that cannot check the members reliably"),
         Code::SchedulerStalled => Has("a stalled scheduler"),
         Code::SettingDiffers => Has("a setting that was changed manually"),

@@ -1,0 +1,169 @@
+//! The scheduler starts with a copy of its state from before a growth or a replacement.
+
+use std::time::Duration;
+
+use etcd_conditions::Code;
+use etcd_planner::Effect;
+use etcd_planner::adoption::TaskFound;
+use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::task_list::{LabelledTask, TaskList};
+use etcd_planner::observed::TaskEnd;
+
+use super::resizing::Run;
+use super::*;
+
+/// The member, pod and agent that the state has never had.
+const NEWER: u16 = 3;
+
+/// What an etcd answers.
+#[derive(Clone, Copy, Debug)]
+enum Reply {
+    Silent,
+    /// With a quorum or without, and with so many members.
+    Lists(bool, u16),
+}
+
+use Reply::{Lists, Silent};
+
+fn reply(member: u16, reply: Reply) -> Option<MemberAnswer> {
+    let Lists(linearizable, members) = reply else {
+        return None;
+    };
+    Some(MemberAnswer {
+        linearizable,
+        members: (0..members).map(member_seen).collect(),
+        ..answer(PodIndex(member))
+    })
+}
+
+fn stray() -> TaskId {
+    TaskId("not-in-the-state".into())
+}
+
+fn report_stray(run: &mut Run, verdict: TaskVerdict) {
+    let status = TaskStatus {
+        task_id: stray(),
+        agent_id: Some(AgentId("agent-3".into())),
+        verdict,
+        words: String::new(),
+        report: None,
+    };
+    run.model.apply(Event::TaskStatus(status), run.now);
+}
+
+fn list(run: &mut Run, list: TaskList) {
+    let now = MonotonicTime::new(run.now, Duration::ZERO);
+    run.model.observe(Observation::Tasks(list), now, now);
+}
+
+/// The recorded members answer so, and Mesos has reported a task that the state does not know.
+fn with_stray(recorded: Reply) -> Run {
+    let mut run = Run::new(|_| {});
+    for member in 0..3 {
+        let answer = reply(member, recorded).ok_or("no answer".into());
+        let probe = Probe { at: NOW, answer };
+        run.model
+            .see(PodIndex(member), |seen| seen.probe = Some(probe));
+    }
+    list(&mut run, TaskList::Pending);
+    report_stray(&mut run, TaskVerdict::Alive(TaskState::Running));
+    run
+}
+
+/// That task, as it runs this member on the volume of this agent.
+fn task(member: u16, agent: u16, own: Reply) -> TaskList {
+    let found = TaskFound {
+        reservation_id: pod(agent).placement.unwrap().reservation_id,
+        task_id: stray(),
+        executor_id: ExecutorId(stray().0),
+        agent_id: AgentId("agent-3".into()),
+        since: NOW,
+        has_answered: true,
+    };
+    let mut task = LabelledTask::new(&found, PodIndex(member), ClusterId(1));
+    task.answer = reply(member, own);
+    TaskList::Listed(vec![task])
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Killed,
+    Held,
+    Neither,
+}
+
+use Verdict::{Held, Killed, Neither};
+
+fn verdict(run: &Run) -> Verdict {
+    let decision = run.decide_without_absorbing();
+    let mut effects = decision.effects.iter();
+    let reason = decision.service_waiting.as_ref();
+    if effects.any(|effect| matches!(effect, Effect::Kill { .. })) {
+        Killed
+    } else if reason.is_some_and(|reason| reason.condition_code() == Code::OtherCluster) {
+        Held
+    } else {
+        Neither
+    }
+}
+
+#[test]
+fn a_task_of_a_member_that_the_state_has_never_had_holds_the_scheduler() {
+    // What the recorded members answer; the task's member, volume and answer.
+    for (recorded, (member, agent, own), expected) in [
+        (Lists(true, 4), (NEWER, NEWER, Lists(true, 4)), Held),
+        (Lists(true, 4), (NEWER, NEWER, Silent), Held),
+        (Lists(false, 4), (NEWER, NEWER, Silent), Held),
+        (Lists(false, 3), (NEWER, NEWER, Lists(true, 4)), Held),
+        (Silent, (NEWER, NEWER, Lists(false, 4)), Held),
+        (Silent, (NEWER, NEWER, Silent), Held),
+        // It has replaced a member on that one's volume.
+        (Silent, (NEWER, 1, Lists(true, 4)), Held),
+        // It has been removed, and does not know that.
+        (Lists(true, 3), (NEWER, NEWER, Lists(false, 4)), Killed),
+        (Lists(true, 3), (NEWER, NEWER, Silent), Killed),
+        // A recorded member has only been restarted. The fourth one was added by hand.
+        (Lists(true, 4), (1, 1, Lists(true, 4)), Killed),
+        (Silent, (1, 1, Silent), Killed),
+    ] {
+        let mut run = with_stray(recorded);
+        assert_eq!(verdict(&run), Neither, "before the master has listed it");
+        list(&mut run, task(member, agent, own));
+        assert_eq!(verdict(&run), expected, "{recorded:?} {member} {own:?}");
+    }
+}
+
+#[test]
+fn a_reader_or_a_task_from_before_an_adoption_proves_nothing() {
+    let mut run = with_stray(Lists(true, 4));
+    list(&mut run, TaskList::Listed(Vec::new()));
+    assert_eq!(verdict(&run), Killed);
+
+    let mut run = with_stray(Silent);
+    run.model.record.adopted = Some(NOW.plus(Duration::from_secs(1)));
+    list(&mut run, task(NEWER, NEWER, Lists(false, 4)));
+    assert_eq!(verdict(&run), Killed);
+}
+
+#[test]
+fn the_hold_ends_with_the_task_and_with_an_uninstall() {
+    let held = || {
+        let mut run = with_stray(Lists(true, 4));
+        list(&mut run, task(NEWER, NEWER, Lists(true, 4)));
+        run
+    };
+    let mut run = held();
+    run.wait(10);
+    assert!(etcd_planner::needs_task_list(&run.model));
+    report_stray(&mut run, TaskVerdict::Over(TaskEnd::Gone));
+    assert_eq!(verdict(&run), Neither);
+
+    let mut run = held();
+    let uninstall = Event::UninstallAsked {
+        by: "alice".into(),
+        skip_lost_agents: false,
+    };
+    run.model.apply(uninstall, run.now);
+    assert_eq!(verdict(&run), Killed);
+}
