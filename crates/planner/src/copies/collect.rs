@@ -283,7 +283,7 @@ fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> 
     }
     match reader {
         Some(reader) if reader.contents().is_some() => Access::Readable,
-        _ if !idle::are_candidates(model) => Access::NotRead,
+        _ if !idle::are_awaited(model) => Access::NotRead,
         Some(reader) if reader.failures.in_a_row >= READER_ATTEMPTS => {
             Access::Unreadable(reader.failures.last.clone().unwrap_or_default())
         }

@@ -1,5 +1,7 @@
 //! The volumes that may have data and no member, and when a reader is needed for them.
 
+use std::time::Duration;
+
 use etcd_launch::PodIndex;
 
 use crate::health::quorum;
@@ -8,6 +10,9 @@ use crate::model::inventory::Inventory;
 use crate::model::record::{
     Fate, Lifecycle, Placement, Protection, Record, Seat, SwitchStep,
 };
+
+/// An election or a restart of the scheduler has ended after this time, and should not cause any reader task.
+const READ_AFTER_OUTAGE_OF: Duration = Duration::from_secs(10);
 
 /// A volume whose contents only a reader task can report.
 #[derive(Clone, Copy)]
@@ -49,7 +54,7 @@ fn is_idle(seat: &Seat) -> bool {
     seat.notes().was_used && seat.membership.enrolled().is_none() && !seat.runs()
 }
 
-/// Whether the next cluster may have to start from an idle volume. While a voter has its data, none has more.
+/// Whether the next cluster may have to start from an idle volume, since no voter has its data.
 pub(crate) fn are_candidates(model: &Model) -> bool {
     let record = &model.record;
     match record.lifecycle() {
@@ -61,4 +66,37 @@ pub(crate) fn are_candidates(model: &Model) -> bool {
         }
         _ => false,
     }
+}
+
+/// For how long a known cluster has had no quorum. A recovery may be advised then.
+///
+/// A state that is out of date does not know which volumes have the newest writes, and nothing shows that it is. So the
+/// idle ones are read before any recovery, even if a voter has its data.
+fn outage(model: &Model) -> Option<Duration> {
+    let record = &model.record;
+    let is_running =
+        matches!(record.lifecycle(), Lifecycle::Running | Lifecycle::Joining);
+    let since = model.observed.without_quorum_since;
+    let since = since.filter(|_| is_running && record.uninstall.is_none())?;
+    Some(model.clock.since(since))
+}
+
+/// Whether a known cluster has been without a quorum for longer than an election takes.
+pub(crate) fn is_outage_lasting(model: &Model) -> bool {
+    outage(model).is_some_and(|outage| outage >= READ_AFTER_OUTAGE_OF)
+}
+
+/// Whether the ranking is incomplete until the idle volumes have been read.
+pub(crate) fn are_awaited(model: &Model) -> bool {
+    are_candidates(model) || outage(model).is_some()
+}
+
+/// Whether readers are launched on the idle volumes now.
+pub(crate) fn need_readers(model: &Model) -> bool {
+    are_candidates(model) || is_outage_lasting(model)
+}
+
+/// Whether Mesos lists volumes of this service that the state lacks, and that will be retained and read if the outage lasts.
+pub(crate) fn are_some_unknown(model: &Model) -> bool {
+    model.inventory.has_unknown_volumes && outage(model).is_some()
 }

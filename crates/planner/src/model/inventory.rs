@@ -85,6 +85,8 @@ pub(crate) struct Inventory {
     pub(crate) has_restored_cas: bool,
     /// When a volume last came within reach. A wait for unread volumes counts from then.
     pub(crate) grown_at: Timestamp,
+    /// Whether the master's last list of agents had a volume of this service that the record lacks.
+    pub(crate) has_unknown_volumes: bool,
     /// Every reservation that this scheduler has had. An outdated list of agents may still show a released one.
     pub(crate) known_reservations: BTreeSet<ReservationId>,
 }

@@ -96,7 +96,7 @@ fn founders_begin_with_the_same_data() {
 const ARCHIVE: &str = "/artifacts/1/archive";
 
 /// As it is once the old members have stopped, and their data is kept.
-fn restore() -> Restore {
+pub(super) fn restore() -> Restore {
     let from = RestoreSource::Backup {
         id: "1".into(),
         path: ARCHIVE.into(),

@@ -23,6 +23,7 @@ mod flapping;
 mod founding;
 mod hidden_faults;
 mod hosts;
+mod last_copy;
 mod learners;
 mod lent_memory;
 mod lost_hosts;

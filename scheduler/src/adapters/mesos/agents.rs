@@ -157,13 +157,10 @@ pub(crate) async fn watch_agents(
                     return;
                 }
                 let now = Arc::clone(&published.borrow());
-                if now.record.adopted.is_some() {
-                    let places =
-                        found::own_places(&answer.agents, &now.record, &now.target);
-                    observer
-                        .send(asked, Observation::Reservations(places))
-                        .await;
-                }
+                let places = found::own_places(&answer.agents, &now.record, &now.target);
+                observer
+                    .send(asked, Observation::Reservations(places))
+                    .await;
                 if *age.0.borrow() != Age::Young {
                     // Changes of options are judged by the picture.
                     let shown = published.wait_for(|published| published.at >= sent);

@@ -17,7 +17,8 @@ use etcd_launch::{MemberId, PodGeneration, PodIndex, SupersededIdentity, TlsStag
 
 use super::comparison;
 use super::transition::{self, Input};
-use crate::health::quorum;
+use crate::copies::idle;
+use crate::health::{assess, newer_members, other_clusters, quorum};
 use crate::members::peer_url::is_same_address;
 use crate::model::Model;
 use crate::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
@@ -239,22 +240,36 @@ pub(super) fn retain(record: &mut Record, mut place: PlaceFound, now: Timestamp)
     });
 }
 
-/// Retains the volumes on agents that were away during the adoption. They may have the newest data.
-pub(crate) fn take_in_late(model: &mut Model, places: Vec<PlaceFound>) {
-    let record = &mut model.record;
-    if record.adopted.is_none() || !record.has_begun() || record.uninstall.is_some() {
+/// Retains the service's volumes that the record lacks, if they may have the newest data: their agents were away during an
+/// adoption, or the cluster has no quorum and the state may be older than they are.
+pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
+    let record = &model.record;
+    if !record.has_begun() || record.uninstall.is_some() {
+        return;
+    }
+    places.retain(|place| {
+        let id = &place.placement.reservation_id;
+        !record.has_reservation(id)
+            && !model.inventory.known_reservations.contains(id)
+            && !place.placement.volume_id.0.is_empty()
+    });
+    // A volume that a newer member runs on is the evidence that the state is out of date.
+    let may_be_in_use = record.known_cluster().is_some()
+        && (other_clusters::awaits_list(model)
+            || newer_members::tasks(model).next().is_some());
+    let are_taken = !may_be_in_use
+        && (record.adopted.is_some()
+            || idle::is_outage_lasting(model)
+                && other_clusters::hold(&assess(model)).is_none());
+    model.inventory.has_unknown_volumes = !places.is_empty() && !are_taken;
+    if !are_taken {
         return;
     }
     for place in places {
-        let id = &place.placement.reservation_id;
-        let is_new = !record.has_reservation(id)
-            && !model.inventory.known_reservations.contains(id);
-        if is_new && !place.placement.volume_id.0.is_empty() {
-            retain(record, place, model.clock);
-            model.inventory.grown_at = model.clock;
-            // An offer may have shown it first. Those that stay unknown are offered again.
-            model.observed.unknown_reservations.clear();
-        }
+        retain(&mut model.record, place, model.clock);
+        model.inventory.grown_at = model.clock;
+        // An offer may have shown it first. Those that stay unknown are offered again.
+        model.observed.unknown_reservations.clear();
     }
 }
 

@@ -11,7 +11,7 @@ use super::transition;
 use crate::changes::restore::{
     RestoreRefusal, judge, judge_member, judge_unsaved, retained,
 };
-use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume};
+use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume, idle};
 use crate::health::quorum_loss::{self, Outage};
 use crate::health::{links, quorum};
 use crate::model::Model;
@@ -117,7 +117,12 @@ fn newest<'r>(
     ranking: &'r Ranking,
 ) -> Result<Option<&'r KnownCopy>, Vec<Remedy>> {
     let wait = |text: &str| vec![Remedy::manual(text)];
-    let best = ranking.newest_readable();
+    if idle::are_some_unknown(model) {
+        return Err(wait(WAITING_FOR_MEMBERS));
+    }
+    let best = ranking.iter().find(|copy| {
+        copy.access == Access::Readable && !copy.is_empty() && !is_spent(model, copy)
+    });
     let may_be_newer = |copy: &&KnownCopy| {
         Some(*copy) != best && best.is_none_or(|best| ranking.may_be_newer(copy, best))
     };
@@ -148,6 +153,14 @@ fn newest<'r>(
         return Err(wait(WAITING_FOR_MEMBERS));
     }
     Ok(best)
+}
+
+/// Whether a retained copy has no command left while a voter has data: it can then only be saved, and that has been tried.
+pub(super) fn is_spent(model: &Model, copy: &KnownCopy) -> bool {
+    let volume = copy.volume().filter(|volume| volume.is_retained);
+    let state =
+        volume.and_then(|volume| model.inventory.retained.get(&volume.reservation));
+    state.is_some_and(|state| !state.is_in_progress()) && !idle::are_candidates(model)
 }
 
 /// Whether a member has to report its WAL before it can be ranked with a backup. etcd's own answer names the commit

@@ -31,8 +31,8 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 /// The volumes that need a reader now.
 fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
     let inventory = &model.inventory;
-    let are_candidates = idle::are_candidates(model);
-    if !are_candidates && inventory.retained.is_empty() {
+    let are_all_wanted = idle::need_readers(model);
+    if !are_all_wanted && inventory.retained.is_empty() {
         return Vec::new();
     }
     let is_wanted = |volume: &IdleVolume<'_>| {
@@ -46,7 +46,7 @@ fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
             .retained
             .get(id)
             .is_some_and(VolumeState::needs_reader);
-        is_requested || are_candidates && !is_read
+        is_requested || are_all_wanted && !is_read
     };
     idle::volumes(&model.record, inventory)
         .filter(is_wanted)
@@ -311,7 +311,7 @@ pub(crate) fn record_report(model: &mut Model, mut report: VolumeReport) {
 
 /// Ends the readers that are done or silent, and forgets what a member may have changed since it was read.
 pub(crate) fn record_pass(model: &mut Model) {
-    if model.inventory.readers.is_empty() && !idle::are_candidates(model) {
+    if model.inventory.readers.is_empty() && !idle::need_readers(model) {
         return;
     }
     let id_of = |volume: IdleVolume<'_>| volume.placement.reservation_id.clone();

@@ -8,7 +8,7 @@ use super::selection::{self, Doubt, Selection};
 use super::transition::Request;
 use super::{advice, backup_comparison, reseed, switching};
 use crate::changes::restore::{judge_member, judge_unsaved};
-use crate::copies::{self, Access, KnownCopy, Location};
+use crate::copies::{self, Access, KnownCopy, Location, Ranking, idle};
 use crate::health::{other_clusters, quorum};
 use crate::model::Model;
 use crate::model::record::{Initiator, Record, Seat, VolumeFault};
@@ -59,6 +59,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
         return;
     };
     if advice::awaits_end_of_wal(model, &ranking, copy)
+        || may_miss_writes(model, &ranking, copy)
         || backup_comparison::validate(model, Some(copy)).is_err()
     {
         return;
@@ -87,6 +88,24 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
         }
         Some(_) => {}
     }
+}
+
+/// Whether a volume without a member has yet to be read, or has newer data of the cluster than the survivor.
+fn may_miss_writes(model: &Model, ranking: &Ranking, survivor: &KnownCopy) -> bool {
+    let is_retained =
+        |copy: &&KnownCopy| copy.volume().is_some_and(|volume| volume.is_retained);
+    let is_in_the_way = |copy: &KnownCopy| match copy.access {
+        Access::Reading => true,
+        Access::Readable => {
+            copy.cluster == survivor.cluster
+                && ranking.may_be_newer(copy, survivor)
+                && !advice::is_spent(model, copy)
+        }
+        _ => false,
+    };
+    model.record.known_cluster().is_some()
+        && (idle::are_some_unknown(model)
+            || ranking.iter().filter(is_retained).any(is_in_the_way))
 }
 
 /// Whether a majority may still have its data. Those members may come back with newer writes.

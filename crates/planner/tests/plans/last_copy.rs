@@ -1,0 +1,220 @@
+//! A volume without a member may have the last copy of the data, or the newest.
+
+use etcd_conditions::{Action, Code, Pod};
+use etcd_launch::SupersededIdentity;
+use etcd_planner::changes::restore::retained;
+use etcd_planner::commands::judging::Command;
+use etcd_planner::record::{
+    AbandonedPlacement, Fate, Restore, RestoreSource, RestoreStage, VolumeFault,
+};
+
+use super::hosts::{Host, Hosts};
+use super::resizing::Run;
+use super::*;
+
+const POD: PodIndex = PodIndex(1);
+const OLD_AGENT: u16 = 5;
+
+/// A healthy service beside a host that is off, and has a volume of etcd-1 with this last Raft index.
+fn beside_volume(fate: Option<Fate>, index: u64) -> Hosts {
+    let mut run = Run::new(|_| {});
+    if let Some(fate) = fate {
+        let member = SupersededIdentity {
+            cluster_id: ClusterId(1),
+            member_id: member_id(OLD_AGENT),
+        };
+        let placement = pod(OLD_AGENT).placement.unwrap();
+        run.model.record.abandoned.push(AbandonedPlacement {
+            superseded: [member].into(),
+            ..AbandonedPlacement::new(POD, placement, NOW, "replaced", fate)
+        });
+    }
+    let old = Host {
+        is_up: false,
+        ..Host::new(POD.0, 1, index)
+    };
+    let members = (0..3).map(|pod| (pod, Host::new(pod, 1, 11)));
+    let mut hosts = Hosts::beside(run, members.chain([(OLD_AGENT, old)]).collect());
+    hosts.pass(15);
+    hosts
+}
+
+/// These members' volumes are emptied, and the others answer without a quorum.
+fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
+    let (model, at) = (&mut hosts.run.model, hosts.run.now);
+    for index in 0..3 {
+        let pod = PodIndex(index);
+        let answer = if lost.contains(&index) {
+            let volume = model.record.reservation_of(pod).unwrap().clone();
+            model
+                .record
+                .volume_faults
+                .insert(volume, VolumeFault::Missing);
+            Err("connection refused".into())
+        } else {
+            Ok(MemberAnswer {
+                linearizable: false,
+                leader: None,
+                members: (0..3).map(member_seen).collect(),
+                ..answer(pod)
+            })
+        };
+        let probe = Probe { at, answer };
+        model.apply(Event::Probed { pod, probe }, at);
+    }
+}
+
+fn advised(hosts: &Hosts) -> Vec<Action> {
+    let remedies = hosts.condition(Code::NoQuorum).remedies.iter();
+    let actions = remedies.flat_map(|remedy| remedy.actions.clone());
+    let is_recovery = |action: &Action| {
+        matches!(
+            action,
+            Action::Reseed { .. } | Action::Restore { .. } | Action::SaveVolume { .. }
+        )
+    };
+    actions.filter(is_recovery).collect()
+}
+
+fn release(hosts: &mut Hosts, phase: &[&str]) {
+    let command = Command::TellPlan {
+        verb: PlanVerb::Continue,
+        part: part(&[&["decommission"], phase].concat()),
+    };
+    let (event, _) = command.judge(&hosts.run.model, "alice".into()).unwrap();
+    hosts.run.model.apply(event, hosts.run.now);
+}
+
+#[test]
+fn a_former_voters_volume_is_destroyed_beside_a_quorum() {
+    let mut hosts = beside_volume(Some(Fate::Keep), 7);
+    assert_eq!(hosts.run.model.record.abandoned[0].fate, Fate::Superseded);
+    hosts.power_on(OLD_AGENT);
+    assert_eq!(hosts.destroyed, [OLD_AGENT].into());
+    assert!(hosts.exported.is_empty());
+}
+
+#[test]
+fn it_stays_if_the_voters_have_lost_their_data_and_is_reseeded_from() {
+    let mut hosts = beside_volume(Some(Fate::Keep), 7);
+    lose_data(&mut hosts, &[0, 1, 2]);
+    hosts.power_on(OLD_AGENT);
+    assert!(hosts.destroyed.is_empty());
+    assert_eq!(advised(&hosts), [Action::Reseed { pod: Pod(POD) }]);
+
+    retained::save(&mut hosts.run.model, POD).unwrap();
+    hosts.pass(10);
+    assert_eq!(hosts.exported, [(OLD_AGENT, 1)].into());
+    assert!(hosts.destroyed.is_empty());
+}
+
+#[test]
+fn the_release_after_a_scale_in_needs_a_quorum_too() {
+    let mut hosts = beside_volume(Some(Fate::KeepForOperator), 7);
+    release(&mut hosts, &[]);
+    lose_data(&mut hosts, &[0, 1, 2]);
+    hosts.power_on(OLD_AGENT);
+    assert!(hosts.destroyed.is_empty());
+
+    release(&mut hosts, &["etcd-1"]);
+    hosts.pass(15);
+    assert_eq!(hosts.exported, [(OLD_AGENT, 1)].into());
+    assert_eq!(hosts.destroyed, [OLD_AGENT].into());
+}
+
+#[test]
+fn a_release_that_1_7_0_has_approved_needs_a_quorum() {
+    let stored = serde_json::json!({"awaits_approval": false, "can_be_missed": true});
+    assert_eq!(
+        serde_json::from_value::<Fate>(stored).unwrap(),
+        Fate::Superseded
+    );
+    for fate in [
+        Fate::Keep,
+        Fate::KeepForOperator,
+        Fate::Superseded,
+        Fate::GiveBack,
+    ] {
+        let stored = serde_json::to_value(fate).unwrap();
+        assert_eq!(serde_json::from_value::<Fate>(stored).unwrap(), fate);
+    }
+}
+
+#[test]
+fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_volume() {
+    let mut hosts = beside_volume(Some(Fate::Keep), 7);
+    let record = &mut hosts.run.model.record;
+    record.cluster = Cluster::Unborn;
+    for seat in record.seats.values_mut() {
+        (seat.membership, seat.launch) = (Membership::Absent, None);
+    }
+    let from = RestoreSource::Backup {
+        id: "1".into(),
+        path: "/v1/artifacts/1/snapshot".into(),
+        newer_revisions: 0,
+        bytes: 1,
+    };
+    record.restore = Some(Restore {
+        stage: RestoreStage::Restoring {
+            replaces: Some(ClusterId(1)),
+            from,
+        },
+        ..super::founding::restore()
+    });
+    // No pod has a reservation that fits, so the restore waits.
+    for seat in record.seats.values_mut() {
+        seat.placement = None;
+    }
+    hosts.run.model.target.needs.mem = Megabytes(1 << 30);
+    hosts.power_on(OLD_AGENT);
+    assert!(hosts.destroyed.is_empty());
+
+    let action = hosts.condition(Code::VolumeLeft).remedies[0].actions[0].clone();
+    assert_eq!(action.to_string(), "`plan resume decommission etcd-1`");
+    hosts.follow(&action);
+    assert_eq!(hosts.exported, [(OLD_AGENT, 1)].into());
+    assert_eq!(hosts.destroyed, [OLD_AGENT].into());
+}
+
+/// The state may be older than the volume, so one that it has never had counts too.
+#[test]
+fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
+    for fate in [None, Some(Fate::KeepForOperator)] {
+        for (index, expected) in [
+            (
+                7,
+                Action::Reseed {
+                    pod: Pod(PodIndex(0)),
+                },
+            ),
+            (40, Action::SaveVolume { pod: Pod(POD) }),
+        ] {
+            let mut hosts = beside_volume(fate, index);
+            hosts.makes_offers = false;
+            hosts.power_on(OLD_AGENT);
+            hosts.run.model.target.reseed_after_ms = Some(1_000);
+            lose_data(&mut hosts, &[1, 2]);
+            for _ in 0..60 {
+                hosts.pass(1);
+                assert_eq!(advised(&hosts), [], "{fate:?}");
+            }
+            assert_eq!(hosts.run.model.record.restore, None);
+
+            hosts.run.model.target.reseed_after_ms = None;
+            hosts.makes_offers = true;
+            hosts.pass(5);
+            assert_eq!(advised(&hosts), [expected], "{fate:?}");
+        }
+    }
+}
+
+#[test]
+fn a_read_that_has_failed_holds_back_no_advice() {
+    let mut hosts = beside_volume(None, 40);
+    hosts.makes_offers = false;
+    hosts.power_on(OLD_AGENT);
+    lose_data(&mut hosts, &[1, 2]);
+    hosts.pass(140);
+    let pod = Pod(PodIndex(0));
+    assert_eq!(advised(&hosts), [Action::Reseed { pod }]);
+}
