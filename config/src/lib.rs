@@ -61,6 +61,7 @@ pub use quantities::{Megabytes, MemberCount, MilliCpus, Millis, Port, Seconds};
 pub use schedule::Schedule;
 pub use service_name::ServiceName;
 pub use table::{Kind, OptionRow, Value, find_option, option_table, section_title};
+pub use text_rules::LATEST_BACKUP;
 pub use url_passwords::hide_url_passwords;
 
 /// A text that an option does not take. It says what the option takes instead.

@@ -426,11 +426,11 @@ section! {
 section! {
     /// Backups, and what a new cluster is made from.
     pub struct BackupOptions in backup {
-        /// A new cluster is bootstrapped from this snapshot. It is a URL, or a path on the
-        /// agents. Once the cluster has formed, this option has no effect. An archive must
-        /// contain `etcd_snapshot.db`. Everyone who can read the state of the Mesos master sees
-        /// the URL.
-        restore_from: Option<String> = None, Kind::OptionalText(text::URL_OR_PATH), FREE;
+        /// A new cluster is bootstrapped from this snapshot, and never serves without its data. `latest` is the
+        /// newest backup in `backup.store`. Otherwise it is a URL, or a path on the agents. Once the cluster has
+        /// formed, this option has no effect. An archive must contain `etcd_snapshot.db`. Everyone who can read the
+        /// state of the Mesos master sees the URL.
+        restore_from: Option<String> = None, Kind::OptionalText(text::SNAPSHOT_SOURCE), FREE;
 
         /// Where backups are stored: `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`,
         /// `az://CONTAINER/FOLDER` or `file:///DIRECTORY`. For WebDAV, SFTP and all others,

@@ -142,6 +142,14 @@ pub(crate) const URL_OR_PATH: TextRule = string(
     },
 );
 
+/// The value of `backup.restore_from` that stands for the newest backup of the store.
+pub const LATEST_BACKUP: &str = "latest";
+
+pub(crate) const SNAPSHOT_SOURCE: TextRule = string(
+    "latest, a URL that starts with http:// or https://, or a path that starts with /",
+    |text| text == LATEST_BACKUP || (URL_OR_PATH.accepts)(text),
+);
+
 pub(crate) const SECRET_PLACE: TextRule = string(
     "a path that starts with /, a URL that starts with http:// or https://, or \
               secret:PATH for the secret store of DC/OS",

@@ -394,6 +394,9 @@ codes! {
     OtherCluster before ShutOut = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks belong to a cluster or to members that the scheduler's state has never known, so that state may be out of date";
     ExcludedHost before NotReplaced = "excluded_host", Some(Warning), Healthy, Notice, "A member is on a host that `node.placement_constraint` excludes";
     ReplacementOnHold before NotReplaced = "replacement_on_hold", Some(Info), Healthy, Notice, "A member fails, but `service.replace_after` does not count that time, or cannot act";
+
+    // Since 2.0.0.
+    NoBackupToRestore before ShutOut = "no_backup_to_restore", Some(Serious), Down, Waiting(Exceptional) => Operator, "`backup.restore_from` is `latest`, and the backup store is empty, unreadable or ambiguous";
 }
 
 #[cfg(test)]

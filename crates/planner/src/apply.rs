@@ -4,7 +4,9 @@ use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 
 use crate::changes::lifecycle::transition::Request;
-use crate::changes::lifecycle::{adoption, comparison, readers, reseed, switching};
+use crate::changes::lifecycle::{
+    adoption, comparison, readers, rebuild, reseed, switching,
+};
 use crate::changes::update::trial;
 use crate::changes::{
     agents, authentication, defragment, pause, replacement, restart, restore, uninstall,
@@ -160,7 +162,8 @@ impl Model {
                 {
                     restore::staging::set_candidate(self, &from);
                 }
-                switching::record_check(&mut self.record, since, Ok(from))
+                switching::record_check(&mut self.record, since, Ok(from.clone()));
+                rebuild::record_check(self, Ok(from));
             }
             Event::NotAtHand { programs, why } => {
                 if self.observed.why_not_at_hand(&programs).is_none() {
@@ -466,7 +469,8 @@ impl Model {
                 self.observed.snapshot_failed = Some((now, why));
             }
             Effect::PrepareRestore { since, .. } => {
-                switching::record_check(&mut self.record, since, Err(why));
+                switching::record_check(&mut self.record, since, Err(why.clone()));
+                rebuild::record_check(self, Err(why));
             }
             Effect::SwitchAuthentication { .. } => {
                 self.observed.authentication_refused = Some((now, why));

@@ -187,6 +187,8 @@ pub enum WaitingReason {
     // The whole cluster.
     #[error("all members stop, and the cluster is re-bootstrapped: {why}")]
     AbandoningBirth { why: String },
+    #[error("{}", self.explanation())]
+    NoBackupToRestore { why: String },
     #[error("no quorum: {what}")]
     NoQuorum { what: String },
     #[error("{}", self.explanation())]
@@ -245,6 +247,7 @@ impl WaitingReason {
             WaitingReason::DataDiffers { .. } => Code::DataDiffers,
             WaitingReason::BeforeAnotherEtcd { .. } => Code::BeforeAnotherEtcd,
             WaitingReason::Launching { .. } => Code::Launching,
+            WaitingReason::NoBackupToRestore { .. } => Code::NoBackupToRestore,
             WaitingReason::NoQuorum { .. } => Code::NoQuorum,
             WaitingReason::ShutOut { .. } => Code::ShutOut,
             WaitingReason::NotHealthy { .. } => Code::NotHealthy,

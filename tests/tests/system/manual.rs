@@ -264,17 +264,6 @@ fn runbooks_work_and_fit_a_terminal() {
     recording.quorum_loss(&lost);
     lost.down(&["--clean"]).unwrap();
 
-    let new = Machine::new("etcd-manual-rebuilt").unwrap();
-    new.up(&[]).unwrap();
-    recording.shell = Shell::new(&new);
-    recording.shell.run(&enable_backups);
-    recording.shell.healthy(3);
-    recording.screen(
-        "rebuild-dry-run",
-        "dcos-etcd restore latest --dry-run",
-        "Dry run",
-    );
-
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut unused: BTreeSet<_> = recording.outputs.keys().copied().collect();
     for path in pages(&root.join("docs"))

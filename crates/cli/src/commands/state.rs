@@ -32,7 +32,8 @@ pub(crate) async fn restore(
         .ask(&Request::of(given).with("id", Some(&preview.id)))
         .await?;
     eprintln!(
-        "Restored. The scheduler adopts the members that are left, or else starts an empty cluster for `restore latest`."
+        "Restored. The scheduler adopts the members that are left, or else starts a new cluster: from \
+         backup.restore_from if that is set, and otherwise an empty one."
     );
     if given.is_set(arg::WAIT) {
         wait::recovery::until_healthy(client, waiting).await?;

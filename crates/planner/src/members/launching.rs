@@ -308,7 +308,7 @@ fn launch_spec(
         _ if !is_new => (None, None),
         // The option may have come while several founders start. They must not differ.
         None if peers.len() > 1 => (None, None),
-        None => (draft.model.target.restore_from.clone(), None),
+        None => (draft.model.target.snapshot_to_fetch().cloned(), None),
         Some(RestoreSource::Backup { path, bytes, .. }) => {
             restored_bytes = *bytes;
             (Some(path.clone()), None)

@@ -69,6 +69,8 @@ pub struct Observed {
     pub hashes: Option<HashRound>,
     /// When a snapshot could last not be taken, and why not.
     pub snapshot_failed: Option<(Timestamp, String)>,
+    /// When the backup for `backup.restore_from=latest` has last failed its check, and why.
+    pub rebuild_failure: Option<(Timestamp, String)>,
     /// When etcd last refused to go back by a minor version, or to leave that, and why.
     pub downgrade_refused: Option<(Timestamp, String)>,
     /// When etcd last refused to switch its users on or off, and why.

@@ -74,7 +74,7 @@ pub struct Target {
     /// service of this name.
     #[serde(default)]
     pub new_cluster: bool,
-    /// The snapshot that a new cluster begins with.
+    /// The snapshot that a new cluster begins with, or `latest`.
     #[serde(default)]
     pub restore_from: Option<String>,
     /// Whether the number of members may be reduced.
@@ -110,6 +110,22 @@ pub struct Target {
     /// Whether `etcd.reclaim_history` is off, so that the scheduler compacts only on request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_history: bool,
+}
+
+impl Target {
+    /// Whether a new cluster begins with the newest backup of the store.
+    #[must_use]
+    pub fn restores_latest(&self) -> bool {
+        self.restore_from.as_deref() == Some(etcd_config::LATEST_BACKUP)
+    }
+
+    /// The URL or path of the snapshot that a new cluster's first agent fetches.
+    #[must_use]
+    pub fn snapshot_to_fetch(&self) -> Option<&String> {
+        self.restore_from
+            .as_ref()
+            .filter(|_| !self.restores_latest())
+    }
 }
 
 /// When databases are defragmented without a request.

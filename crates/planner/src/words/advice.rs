@@ -105,6 +105,18 @@ impl WaitingReason {
                     vec![Remedy::new(format!("Add an agent{}", alternative.unwrap_or_default()), [Action::AddAgent])],
                 )
             }
+            WaitingReason::NoBackupToRestore { why } => {
+                let restore = Action::Restore { backup: "BACKUP".to_owned(), without_saving: false };
+                (
+                    format!("backup.restore_from is latest, and no cluster starts without that backup: {why}"),
+                    vec![
+                        Remedy::manual("Check backup.store and backup.credentials. The scheduler tries again by itself"),
+                        Remedy::command("To choose a backup of `backup list`, run", restore),
+                        Remedy::command("To start with an empty cluster instead, run", Action::set(&[("backup.restore_from", "")]))
+                            .only_if(Precondition::DataNotNeeded),
+                    ],
+                )
+            }
             WaitingReason::ShutOut { is_served, members } => shut_out(*is_served, members),
             other => (other.to_string(), Vec::new()),
         }

@@ -38,6 +38,7 @@ mod older_state;
 mod only_voter;
 mod outage_messages;
 mod planned_maintenance;
+mod rebuild;
 mod refused_operations;
 mod removals;
 mod repairs;

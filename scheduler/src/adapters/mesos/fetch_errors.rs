@@ -80,7 +80,7 @@ fn describe(lines: &[String], target: &Target) -> Option<String> {
             "scheduler.executor_uri",
             executor.and_then(|executor| executor.uri.as_ref()),
         ),
-        ("backup.restore_from", target.restore_from.as_ref()),
+        ("backup.restore_from", target.snapshot_to_fetch()),
     ];
     let option = sources
         .into_iter()

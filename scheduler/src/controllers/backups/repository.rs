@@ -469,7 +469,7 @@ fn current_cluster(published: &Published, listing: &Listing) -> Option<catalog::
         }
         Some(RestoreStage::Complete) => Origin::Restored(None),
         _ if cluster.first_raft_index.is_some()
-            || published.target.restore_from.is_some() =>
+            || published.target.snapshot_to_fetch().is_some() =>
         {
             Origin::Restored(None)
         }

@@ -6,8 +6,8 @@ const OTHER_KEY: &str =
     "AGE-SECRET-KEY-1JGDHT7UJTS2FCH5FZUDPS43G4PNN8TMDFX9SK6Z42R2CNVQK8ZRS28NPC0";
 
 impl Recorded {
-    /// Deletes Mesos, all volumes and the scheduler's state, installs again, and follows the manual.
-    async fn rebuild(mut self) -> Recorded {
+    /// Deletes Mesos, all volumes and the scheduler's state, and returns a new Mesos with the same store.
+    async fn lose_all_but_the_store(mut self) -> Service {
         self.service.kill_scheduler().unwrap();
         let survivor =
             tempfile::tempdir_in(self.service.root().parent().unwrap()).unwrap();
@@ -15,22 +15,35 @@ impl Recorded {
         drop(self);
         let service = Service::on_agents(1).await.unwrap();
         fs::rename(survivor.path().join("store"), service.root().join("store")).unwrap();
+        service
+    }
+
+    /// Installs again, and follows the manual.
+    async fn rebuild(self) -> Recorded {
+        let mut service = self.lose_all_but_the_store().await;
+        service.set_option("backup", "restore_from", json!("latest"));
         let new = Recorded::on(service, 1).await;
+        let manual = include_str!("../../../../docs/recovery/scheduler-loss.md");
+        let (_, section) = manual.split_once("## Rebuild from a backup").unwrap();
+        for command in section
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("dcos-etcd "))
+        {
+            let asks = command.contains("--release");
+            new.type_in(&format!("{command}{}", if asks { " --yes" } else { "" }))
+                .await;
+        }
+        new
+    }
+
+    /// Installs an empty cluster, and restores `latest` after that has had a backup of its own.
+    async fn reinstall_and_restore(self) -> Recorded {
+        let new = Recorded::on(self.lose_all_but_the_store().await, 1).await;
         new.wait_for("a backup of the empty cluster", |list| {
             list.backups.iter().any(|backup| backup.doubt.is_some())
         })
         .await;
-        let manual = include_str!("../../../../docs/recovery/scheduler-loss.md");
-        let (_, section) = manual.split_once("## Rebuild from a backup").unwrap();
-        for line in section
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix("dcos-etcd "))
-        {
-            let command = line.split('#').next().unwrap().trim();
-            let asks = command.starts_with("restore") || command.contains("--release");
-            new.type_in(&format!("{command}{}", if asks { " --yes" } else { "" }))
-                .await;
-        }
+        new.type_in("restore latest --wait --yes").await;
         new
     }
 
@@ -84,7 +97,7 @@ async fn a_store_of_the_previous_release_opens_whole() {
     let (last, _) = old.put_and_time("key", "evening").await;
     let before = old.wait_for("a list", |_| true).await;
 
-    let mut new = Box::pin(old.rebuild()).await;
+    let mut new = Box::pin(old.reinstall_and_restore()).await;
     assert_eq!(new.get("key").await.unwrap(), "evening");
     assert_eq!(
         new.type_in(&format!("backup get key --at {noon}")).await,

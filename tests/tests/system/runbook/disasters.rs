@@ -124,6 +124,6 @@ async fn the_kept_copy_repairs_the_loss_of_the_schedulers_and_then_of_everything
     site.lose_schedulers_and_zookeeper().await;
     site.replace_all_agents().await;
     client.wait_for("! etcdctl get /app/hello");
-    site.recover(&["state restore", "restore latest --wait"]);
+    site.recover(&["state restore"]);
     site.assert_clients_work(&client);
 }

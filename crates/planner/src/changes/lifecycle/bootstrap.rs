@@ -8,6 +8,7 @@ use etcd_launch::{
     ClusterId, ClusterToken, Founder, Phase, PodIndex, SupersededIdentity,
 };
 
+use super::rebuild;
 use super::transition::{self, Input};
 use crate::floor::{plan_order, stopping};
 use crate::health::{quorum, quorum_loss};
@@ -39,6 +40,9 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
     let pods = initial_pods(draft);
     if pods.is_empty() || is_held(draft, &pods) || lacks_reservations(draft, &pods) {
         return;
+    }
+    if rebuild::awaits_backup(&draft.record, &draft.model.target) {
+        return rebuild::check_backup(draft, &pods);
     }
 
     let founders = as_founders(draft, &pods);
@@ -143,7 +147,7 @@ fn initial_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
 fn deployed_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
     let target = &draft.model.target;
     // Each agent would fetch this snapshot by itself, and it may change between.
-    let fetches_snapshot = target.restore_from.is_some();
+    let fetches_snapshot = target.snapshot_to_fetch().is_some();
     let at_most = match target.deploy_strategy {
         DeployStrategy::Parallel if !fetches_snapshot => usize::MAX,
         DeployStrategy::Parallel

@@ -19,7 +19,8 @@
 //! # Flow
 //!
 //! 1. **Absent.** A scheduler without state first looks for an earlier service. If there is none, [`bootstrap`] chooses
-//!    the initial members, and the service is **bootstrapping** until one of them proves a quorum.
+//!    the initial members, and the service is **bootstrapping** until one of them proves a quorum. With
+//!    `backup.restore_from=latest`, [`rebuild`] begins a restore instead.
 //! 2. **Adopting.** If there is one, [`adoption`] rebuilds the record. Without a quorum to ask, [`comparison`] and
 //!    [`readers`] have the volumes read, and [`selection`] decides which may start. In doubt, an operator chooses.
 //! 3. **Running.** Members come and go, and other modules look after them. If no quorum can return, [`advice`] names
@@ -39,6 +40,7 @@ pub(crate) mod candidates;
 pub(crate) mod comparison;
 pub(crate) mod fencing;
 pub(crate) mod readers;
+pub(crate) mod rebuild;
 pub(crate) mod reseed;
 mod reseed_policy;
 pub(crate) mod rollback;

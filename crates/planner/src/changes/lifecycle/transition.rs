@@ -122,6 +122,7 @@ pub(super) fn transition(state: Lifecycle, input: &Input) -> Option<Lifecycle> {
         (Input::MembersNamed(..), Adopting | Staging(Current::Adopting, _)) => Running,
         (Input::MembersNamed(..), _) => return None,
 
+        (Input::RequestRestore(..), Absent) => CheckingSource(Stopped),
         (Input::RequestRestore(..), Adopting) => Staging(Current::Adopting, Unchecked),
         (Input::RequestRestore(..), Running | Joining) => {
             Staging(Current::Running, Unchecked)

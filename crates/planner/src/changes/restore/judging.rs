@@ -6,7 +6,7 @@ use etcd_launch::{Phase, PodIndex};
 
 use super::preview::{self, SafetyBackup};
 use super::saving;
-use crate::changes::lifecycle::reseed;
+use crate::changes::lifecycle::{rebuild, reseed};
 use crate::copies;
 use crate::floor::stopping;
 use crate::health::{assess, links, quorum, quorum_loss, serving};
@@ -143,7 +143,10 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
         if is_busy && record.lifecycle() != Lifecycle::Joining {
             return Err(RestoreRefusal::UnderWay(restore.what.clone()));
         }
-    } else if !is_formed && !record.lifecycle().lacks_source() {
+    } else if !is_formed
+        && !record.lifecycle().lacks_source()
+        && !rebuild::awaits_backup(record, &model.target)
+    {
         return Err(RestoreRefusal::NotFormed);
     }
     if let Some(members) = why_shut_out(model).filter(|_| is_formed) {

@@ -10,6 +10,7 @@ named! {
         VolumeComparison = "the search for the newest data",
         MaintenanceWindow = "the maintenance schedule of Mesos",
         ReseedPolicy = "service.reseed_after",
+        RestoreFrom = "backup.restore_from",
     }
 }
 

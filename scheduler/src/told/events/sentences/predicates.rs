@@ -113,6 +113,7 @@ fn obstacle(code: Code) -> Option<Predicate> {
         Code::NoCertificates => Is("waiting for its certificates"),
         Code::NoPlaceToMove => Is("waiting for an agent with enough capacity"),
         Code::NoRoomToGrow => Is("waiting for capacity on its agent"),
+        Code::NoBackupToRestore => Is("waiting for a backup to start from"),
         Code::NotAdopted => Is("waiting to take over an earlier service"),
         Code::OperationRefused => Has("an operation that Mesos or etcd keeps refusing"),
         Code::Overdue => Is("waiting longer than expected"),

@@ -21,7 +21,8 @@ use etcd_planner::observed::{
 use etcd_planner::offer::{Bundle, Domain, ExecutorId, Megabytes, ReservationId, TaskId};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{
-    AbandonedPlacement, Fate, RestoreSource, Rotation, RotationStage, VolumeFault,
+    AbandonedPlacement, Cluster, Fate, Membership, RestoreSource, Rotation,
+    RotationStage, VolumeFault,
 };
 use etcd_planner::record::{Resize, ResizeStage};
 
@@ -340,6 +341,17 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.apply(Event::RestartAsked { pod: POD });
     }),
     (Code::OtherCluster, list_task_of_later_cluster),
+    (Code::NoBackupToRestore, |scenario| {
+        // After a minute without offers, pods without a member would leave their agents.
+        scenario.subscribe();
+        scenario.model.target.restore_from = Some("latest".into());
+        scenario.model.record.cluster = Cluster::Unborn;
+        for seat in scenario.model.record.seats.values_mut() {
+            (seat.membership, seat.launch) = (Membership::Absent, None);
+        }
+        let why = "there is no complete backup".to_owned();
+        scenario.model.observed.rebuild_failure = Some((scenario.model.clock, why));
+    }),
     // Certificates.
     (Code::CertificateExpires, |scenario| {
         present_certificates(scenario, 0, 2)

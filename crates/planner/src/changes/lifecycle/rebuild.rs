@@ -1,0 +1,80 @@
+//! `backup.restore_from=latest`: a new service begins with the newest backup of its store.
+//!
+//! No cluster is bootstrapped until that backup has passed the check of a restore, so clients never see an empty one.
+//! From then on it is an ordinary restore. A failed check is not stored: the service stays absent, and the check is
+//! repeated, so a repaired store or changed options need no further command.
+
+use std::time::Duration;
+
+use etcd_config::LATEST_BACKUP;
+use etcd_launch::PodIndex;
+
+use super::transition::{self, Input, Request};
+use crate::model::Model;
+use crate::model::effect::Effect;
+use crate::model::record::{Initiator, Lifecycle, Record, RestoreSource};
+use crate::model::target::Target;
+use crate::turn::draft::Draft;
+use crate::words::WaitingReason;
+
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(15);
+
+/// Whether the first cluster has to wait for a backup.
+pub(crate) fn awaits_backup(record: &Record, target: &Target) -> bool {
+    target.restores_latest() && record.lifecycle() == Lifecycle::Absent
+}
+
+/// Has the scheduler look for the newest backup and check it, and says why these initial members wait.
+pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[PodIndex]) {
+    let model = draft.model;
+    let failure = model.observed.rebuild_failure.as_ref();
+    let retry_at = failure.map(|(at, _)| at.plus(CHECK_AGAIN_AFTER));
+    let is_checking =
+        model.is_in_flight(|effect| matches!(effect, Effect::PrepareRestore { .. }));
+    match retry_at {
+        _ if is_checking => {}
+        Some(at) if at > draft.now() => draft.wake_at(at),
+        _ => draft.effects.push(Effect::PrepareRestore {
+            backup: LATEST_BACKUP.to_owned(),
+            must_save: false,
+            without_saving: true,
+            since: draft.now(),
+        }),
+    }
+    let reason = match failure {
+        Some((_, why)) => WaitingReason::NoBackupToRestore { why: why.clone() },
+        None => waits!(
+            PreparingRestore,
+            "checking the newest backup, for backup.restore_from"
+        ),
+    };
+    for &pod in pods {
+        let text = "waiting for the backup to restore".to_owned();
+        let code = reason.code();
+        draft.wait(pod, WaitingReason::Said { code, text });
+    }
+    draft.service_waiting = Some(reason);
+}
+
+/// Takes in the result of that check, unless the service has stopped waiting for it.
+pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, String>) {
+    if !awaits_backup(&model.record, &model.target) {
+        return;
+    }
+    let source = match result {
+        Ok(source) => source,
+        Err(why) => {
+            model.observed.rebuild_failure = Some((model.clock, why));
+            return;
+        }
+    };
+    model.observed.rebuild_failure = None;
+    let request = Request {
+        by: Initiator::RestoreFrom.as_str().to_owned(),
+        since: model.clock,
+        ..Request::default()
+    };
+    let backup = LATEST_BACKUP.to_owned();
+    transition::apply(&mut model.record, Input::RequestRestore(backup, request));
+    transition::apply(&mut model.record, Input::SourceChecked(source));
+}

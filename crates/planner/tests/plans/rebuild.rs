@@ -1,0 +1,119 @@
+//! A new service with `backup.restore_from=latest`.
+
+use std::time::Duration;
+
+use etcd_conditions::Code;
+use etcd_planner::changes::restore;
+use etcd_planner::record::{Membership, RestoreSource};
+use etcd_planner::{Effect, Outcome};
+
+use super::*;
+
+/// All three pods have reservations, and none has a member.
+struct NewService {
+    model: Model,
+    now: Timestamp,
+    waiting: Option<Code>,
+}
+
+impl NewService {
+    fn new() -> Self {
+        let mut model = service(DeployStrategy::Parallel, 0);
+        model.target.restore_from = Some("latest".into());
+        for index in 0..3 {
+            let seat = Seat {
+                membership: Membership::Absent,
+                launch: None,
+                ..pod(index)
+            };
+            model.record.seats.insert(PodIndex(index), seat);
+        }
+        NewService {
+            model,
+            now: NOW,
+            waiting: None,
+        }
+    }
+
+    /// One pass after so many seconds. Returns whether it checks the backup, which then has this result.
+    fn pass(&mut self, seconds: u64, result: Result<(), &str>) -> bool {
+        self.now = self.now.plus(Duration::from_secs(seconds));
+        self.model.apply(Event::Tick, self.now);
+        let turn = Turn {
+            now: self.now,
+            entropy: 7,
+            identify_founders: |_, founders| {
+                let ids = (0..).map(member_id).take(founders.len());
+                Ok((ClusterId(1), ids.collect()))
+            },
+        };
+        let decision = plan(&self.model, &turn);
+        let reason = decision.service_waiting.as_ref();
+        self.waiting = reason.map(|reason| reason.condition_code());
+        for (id, effect) in self.model.absorb(decision, self.now) {
+            let Effect::PrepareRestore { backup, since, .. } = effect else {
+                continue;
+            };
+            assert_eq!(backup, "latest");
+            let outcome = match result {
+                Ok(()) => {
+                    let from = backup_source();
+                    self.model
+                        .apply(Event::RestorePrepared { since, from }, self.now);
+                    Outcome::Done
+                }
+                Err(why) => Outcome::Failed { why: why.into() },
+            };
+            self.model
+                .apply(Event::EffectDone { id, outcome }, self.now);
+            return true;
+        }
+        false
+    }
+
+    fn initial_members(&self) -> usize {
+        let seats = self.model.record.seats.values();
+        seats
+            .filter(|seat| matches!(seat.membership, Membership::Founder(_)))
+            .count()
+    }
+
+    fn source(&self) -> Option<&RestoreSource> {
+        self.model.record.restore.as_ref()?.source()
+    }
+}
+
+fn backup_source() -> RestoreSource {
+    RestoreSource::Backup {
+        id: "1".into(),
+        path: "/v1/artifacts/1/snapshot".into(),
+        newer_revisions: 0,
+        bytes: 1,
+    }
+}
+
+#[test]
+fn no_member_starts_until_a_backup_has_passed_its_check() {
+    let mut service = NewService::new();
+    assert!(service.pass(0, Err("there is no complete backup")));
+    assert!(!service.pass(1, Ok(())), "the check backs off");
+    assert_eq!(service.waiting, Some(Code::NoBackupToRestore));
+    assert_eq!(service.initial_members(), 0);
+
+    assert!(service.pass(15, Ok(())));
+    assert!(!service.pass(1, Ok(())));
+    assert_eq!(service.initial_members(), 3);
+    assert_eq!(service.source(), Some(&backup_source()));
+}
+
+#[test]
+fn an_operator_can_choose_a_backup_or_an_empty_cluster() {
+    let mut service = NewService::new();
+    service.pass(0, Err("several clusters qualify"));
+    assert_eq!(restore::judge(&service.model, &[]), Ok(()));
+
+    service.model.target.restore_from = None;
+    assert!(restore::judge(&service.model, &[]).is_err());
+    assert!(!service.pass(16, Ok(())));
+    assert_eq!((service.initial_members(), service.source()), (3, None));
+}
