@@ -16,8 +16,8 @@ use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::record::{
-    AbandonedPlacement, Fate, HowToReplace, NewPlace, Paused, Placement, PlacementStage,
-    Record, Replace, ReplaceCause, Seat,
+    AbandonedPlacement, Fate, HowToReplace, Lifecycle, NewPlace, Paused, Placement,
+    PlacementStage, Record, Replace, ReplaceCause, Seat,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -129,10 +129,11 @@ pub(crate) fn note_gone(record: &mut Record, host: &Hostname) {
 }
 
 /// An executor has read this member's WAL, so its host is not gone. Without a quorum, its etcd may never answer, and
-/// a recovery would leave its data out. A restore that has begun relies on the operator's word.
+/// a recovery would leave its data out. A restore relies on the operator's word until its cluster has formed.
 pub(crate) fn note_returned(model: &mut Model, pod: PodIndex) {
-    let is_needed =
-        model.observed.without_quorum_since.is_some() && !model.record.is_restoring();
+    let is_switching =
+        model.record.is_restoring() && model.record.lifecycle() != Lifecycle::Joining;
+    let is_needed = model.observed.without_quorum_since.is_some() && !is_switching;
     if let Some(seat) = model.record.seats.get_mut(pod).filter(|_| is_needed) {
         seat.note(|notes| notes.host_gone = false);
     }
