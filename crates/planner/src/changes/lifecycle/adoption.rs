@@ -102,16 +102,21 @@ fn take_over(
 ) -> Result<Record, NotAdopted> {
     let mut record = begin(found, (target_id, target), now);
     transition::apply(&mut record, Input::MembersNamed(newest.cluster_id, now));
-    seat_members(
-        &mut record,
-        newest,
-        found.places.iter().cloned().map(without_notes).collect(),
-        now,
-        |member, place| {
-            let task = place.as_ref().and_then(|place| task_in(found, place));
-            seat(member, place, task, (target_id, target), now)
-        },
-    );
+    // Of a pod's places on unreachable agents, the first is taken for its member's. A replaced host's task is older.
+    let mut places: Vec<PlaceFound> =
+        found.places.iter().cloned().map(without_notes).collect();
+    places.sort_by_key(|place| {
+        let is_unreachable = place.placement.address.is_empty();
+        Reverse(
+            task_in(found, place)
+                .filter(|_| is_unreachable)
+                .map(|task| task.since),
+        )
+    });
+    seat_members(&mut record, newest, places, now, |member, place| {
+        let task = place.as_ref().and_then(|place| task_in(found, place));
+        seat(member, place, task, (target_id, target), now)
+    });
     let mut answering = found.answers.iter().map(|answer| answer.member_id);
     match answering.any(|id| lacks_task(&record, newest, id)) {
         true => Err(NotAdopted::PlacesUnknown),
