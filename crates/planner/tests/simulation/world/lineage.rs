@@ -231,7 +231,13 @@ impl World {
             } else {
                 self.has_settled(number)
             };
-            let mut all = wals(agent, true);
+            // No command starts from a learner's data. A restore saves it, which `check_deleted` holds it to.
+            let is_learner = |wal: &&Wal| {
+                self.stored.seats.values().any(|seat| {
+                    matches!(&seat.membership, Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
+                })
+            };
+            let mut all = wals(agent, true).filter(|wal| !is_learner(wal));
             if counts
                 && all
                     .any(|wal| wal.term > 1 && is_newer(wal.identity.cluster_id, wal.log))
