@@ -174,6 +174,15 @@ pub enum What {
         /// The same after.
         bytes_after: u64,
     },
+    /// The scheduler has compacted the older part of the history, for `etcd.reclaim_history`.
+    HistoryCompacted {
+        /// This revision and all later ones are kept.
+        revision: i64,
+    },
+    /// Such a compaction has failed, and is retried. Further failures in a row are no events.
+    CompactionFailed,
+    /// The scheduler has started `defragment --free-space` against NOSPACE, for `etcd.reclaim_history`.
+    FreeSpaceStarted,
     /// Authentication was enabled or disabled.
     UsersSwitched {
         /// On or off.

@@ -52,6 +52,7 @@ pub mod record;
 pub mod refusal;
 pub mod retained;
 pub(crate) mod retries;
+pub mod revisions;
 #[expect(
     clippy::disallowed_fields,
     reason = "the derived traits read every field"

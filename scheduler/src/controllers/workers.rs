@@ -1,5 +1,6 @@
 //! Wires the workers for backups, prefix restores and key scans. The public methods only delegate.
 
+mod history;
 mod persisted;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etcd_admin::{CallLimits, EtcdError};
 use etcd_launch::PodIndex;
 use etcd_launch::certificates::SchedulerMessage;
-use etcd_planner::effect::{Operation, Outcome};
+use etcd_planner::effect::{CompactionScope, Operation, Outcome};
 use etcd_planner::offer::{AgentId, ExecutorId, OfferId, TaskId};
 use etcd_planner::record::Launch;
 use etcd_planner::{Effect, EffectId, Event};
@@ -498,9 +498,16 @@ async fn ask_members(
     {
         return Err("a client is reading a snapshot from this member".to_owned());
     }
-    // Only `defragment --free-space` compacts, and its round begins with that command.
+    // An operator's round begins with the command, and so passes the suspensions from before.
     let initiator = match effect {
-        Effect::Compact { round, .. } => Initiator::Operator { asked_at: *round },
+        Effect::Compact {
+            scope:
+                CompactionScope::Round {
+                    since,
+                    is_automatic: false,
+                    ..
+                },
+        } => Initiator::Operator { asked_at: *since },
         _ => Initiator::Scheduler,
     };
     let members = readers.client.on_behalf_of(initiator);
@@ -565,8 +572,8 @@ async fn ask(
         Effect::Defragment {
             member_id, limit, ..
         } => Ok(maintenance::defragment(client, *member_id, *limit).await?),
-        Effect::Compact { keep_revisions, .. } => {
-            maintenance::compact(client, *keep_revisions, COMPACTION_LIMIT).await?
+        Effect::Compact { scope } => {
+            maintenance::compact(client, *scope, COMPACTION_LIMIT).await?
         }
         Effect::Disarm { alarm } => {
             client.disarm(alarm.member_id.0, alarm.kind.as_str()).await

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::cycle::{self, Shell};
+use etcd_planner::effect::CompactionScope;
 use etcd_planner::effect::Outcome;
 use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
@@ -448,7 +449,11 @@ impl EventLoop {
         let urls = self.client_urls(&effect);
         let backups = Arc::clone(&self.wiring.backups);
         spawn_detached(async move {
-            if matches!(effect, Effect::Compact { .. }) {
+            // Before NOSPACE the planner has considered the continuous backup, and writes cannot wait.
+            if let Effect::Compact {
+                scope: CompactionScope::Round { .. },
+            } = effect
+            {
                 backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
             }
             Box::pin(effects::ask_etcd(

@@ -116,6 +116,7 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
         Backups::compare_large_databases,
     );
     supervisor.spawn("usage", &api.backups, Backups::watch_usage);
+    supervisor.spawn("revisions", &api.backups, Backups::watch_revisions);
     supervisor.spawn("history", api, |api| {
         api.history.record(api.published, api.readers.client.tls)
     });

@@ -229,6 +229,7 @@ async fn two_of_three_agents_are_killed() {
 async fn a_full_database_ends_nobody() {
     let mut service = Service::on_agents(3).await.unwrap();
     service.set_option("etcd", "quota", json!(16));
+    service.set_option("etcd", "reclaim_history", json!(false));
     service.start_scheduler(None).unwrap();
     let mut service = UnderClients::of(service).await.unwrap();
     let before = service.before.clone();

@@ -1,6 +1,8 @@
 //! Databases on real Mesos with real etcd: filled, emptied and defragmented under
 //! checked clients; filled up to their quota, and given room again.
 
+mod history;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -8,7 +10,7 @@ use etcd_api::plans::PlanInfo;
 use etcd_api::{EventList, ServiceStatus, What};
 use etcd_client::{Client, CompactionOptions, DeleteOptions, Error};
 use etcd_tests::service::PATIENCE;
-use etcd_tests::{UnderClients, etcd};
+use etcd_tests::{Service, UnderClients, etcd};
 use serde_json::json;
 
 /// One value, bytes: large enough that a few hundred fill the tests' quota of 64 MB.
@@ -155,7 +157,10 @@ async fn the_schedule_needs_nobody(service: &mut UnderClients, before: usize) {
 
 #[tokio::test]
 async fn databases_are_given_room() {
-    let mut service = UnderClients::on_agents(3).await.unwrap();
+    let mut service = Service::on_agents(3).await.unwrap();
+    service.set_option("etcd", "reclaim_history", json!(false));
+    service.start_scheduler(None).unwrap();
+    let mut service = UnderClients::of(service).await.unwrap();
     let before = service.before.clone();
     let mut client = etcd::client(&before).await.unwrap();
     fill(&mut client, 75).await.unwrap();

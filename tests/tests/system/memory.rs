@@ -68,6 +68,7 @@ async fn service_with(megabytes: u32) -> Service {
     service.set_option("node", "mem", json!(megabytes));
     service.set_option("node", "disk", json!(6_000));
     service.set_option("etcd", "quota", json!(2_048));
+    service.set_option("etcd", "reclaim_history", json!(false));
     service
 }
 

@@ -215,11 +215,12 @@ const WORK: [(&str, &str, &str); 20] = [
 ];
 
 /// Their work needs more than a shell, or another scheduler. The login to DC/OS has a unit test.
-const CHECKED_APART: [&str; 8] = [
+const CHECKED_APART: [&str; 9] = [
     "backup-state",
     "master-discovery",
     "newest-backup",
     "restored-users",
+    "revisions",
     "standby-list",
     "state-file",
     "statsd",

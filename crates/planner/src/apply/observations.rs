@@ -1,5 +1,6 @@
 //! Takes in what the scheduler has seen by itself.
 
+use crate::changes::defragment;
 use crate::changes::lifecycle::adoption;
 use crate::changes::restore::retained;
 use crate::health::history;
@@ -31,6 +32,9 @@ impl Model {
             }
             Observation::ClientCheck(pod, result) => {
                 history::record_client_check(self, pod, began, result)
+            }
+            Observation::History(reading) => {
+                defragment::record_reading(self, reading, began)
             }
             Observation::Backups(backups) => {
                 self.inventory.backups = backups;

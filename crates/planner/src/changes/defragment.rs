@@ -12,13 +12,15 @@
 //! first, since otherwise there would be nothing to free. The alarm is cleared last, when
 //! every database is small enough. Otherwise the next write would raise it again
 //! (measured with etcd 3.5.30).
+//!
+//! `reclaim.rs` compacts before it comes to that, and begins such a round without an operator.
 
 use etcd_launch::{MemberId, PodIndex};
 
 use crate::floor::{guard, stopping};
 use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
 use crate::health::{alarms, defragmenting, quorum};
-use crate::model::effect::{Effect, Outcome};
+use crate::model::effect::{CompactionScope, Effect, Outcome};
 use crate::model::overrides::PlanName;
 use crate::model::record::{Failures, Record, RoundEnd, Stage, Step};
 use crate::model::time::Timestamp;
@@ -29,6 +31,7 @@ mod asking;
 mod disk_room;
 mod full_database;
 mod obstacles;
+mod reclaim;
 mod schedule;
 
 pub use asking::{MaintenanceRefusal, judge};
@@ -36,14 +39,16 @@ pub(crate) use asking::{Plan, ask};
 pub(crate) use disk_room::note as note_disk_room;
 use full_database::{compact, finish, is_compacted, unsteady_room};
 use obstacles::has_to_wait;
+pub(crate) use reclaim::record_reading;
 
 /// A round ends after this many failed attempts. OpenShift uses the same number.
 const ATTEMPTS: u32 = 3;
 
 /// Does the next step of the present round, or begins the next round.
 pub(crate) fn maintain(draft: &mut Draft<'_>) {
-    schedule::begin_round(draft);
     note_sizes(draft);
+    reclaim::advance(draft);
+    schedule::begin_round(draft);
     if draft.record.maintenance.open().is_none() {
         return;
     }
@@ -320,6 +325,12 @@ pub(crate) fn note_outcome(
     outcome: &Outcome,
     now: Timestamp,
 ) {
+    if let Effect::Compact {
+        scope: CompactionScope::Before { .. },
+    } = effect
+    {
+        reclaim::record_outcome(&mut record.maintenance.reclaim, outcome, now);
+    }
     let Some(open) = record.maintenance.open_mut() else {
         return;
     };
@@ -346,7 +357,12 @@ pub(crate) fn note_outcome(
         (Effect::Defragment { pod, .. }, Outcome::Failed { why }) => {
             fail(record, *pod, why, now);
         }
-        (Effect::Compact { round, .. }, outcome) if *round == open.since => {
+        (
+            Effect::Compact {
+                scope: CompactionScope::Round { since, .. },
+            },
+            outcome,
+        ) if *since == open.since => {
             if let Some(space) = &mut open.space {
                 match outcome {
                     Outcome::Done => space.compacted = Some(now),

@@ -177,10 +177,8 @@ pub enum Effect {
     },
     /// Compact old revisions in the whole cluster.
     Compact {
-        /// The round, named by the time of its request.
-        round: Timestamp,
-        /// How many of the newest revisions to keep.
-        keep_revisions: u64,
+        /// How far, and for whom.
+        scope: CompactionScope,
     },
     /// Write a snapshot to the scheduler's disk.
     TakeSnapshot {
@@ -294,6 +292,25 @@ pub struct LaunchOrder {
     pub spec: LaunchSpec,
     /// The programs that the agent downloads.
     pub programs: Programs,
+}
+
+/// What a compaction deletes. It keeps a few revisions more if the boundary is not safe from etcd#22376.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CompactionScope {
+    /// The first step of a round that frees space.
+    Round {
+        /// The round, named by the time of its request.
+        since: Timestamp,
+        /// How many of the newest revisions to keep.
+        keep_revisions: u64,
+        /// Whether the scheduler has begun the round by itself.
+        is_automatic: bool,
+    },
+    /// The older part of the history, before the database is full.
+    Before {
+        /// The oldest revision to keep.
+        revision: i64,
+    },
 }
 
 impl Effect {
@@ -558,9 +575,14 @@ impl fmt::Display for Effect {
             Effect::Defragment { pod, member_id, .. } => {
                 write!(f, "defragment {pod} ({member_id})")
             }
-            Effect::Compact { keep_revisions, .. } => {
-                write!(f, "compact, keeping {keep_revisions} revisions")
-            }
+            Effect::Compact { scope } => match scope {
+                CompactionScope::Round { keep_revisions, .. } => {
+                    write!(f, "compact, keeping {keep_revisions} revisions")
+                }
+                CompactionScope::Before { revision } => {
+                    write!(f, "compact the history before revision {revision}")
+                }
+            },
             Effect::TryRecipe { pod, .. } => write!(f, "try options beside {pod}"),
             Effect::TakeSnapshot { .. } => f.write_str("take a snapshot"),
             Effect::PrepareRestore { backup, .. } => {

@@ -9,6 +9,7 @@ use etcd_launch::{MemberId, PodGeneration, PodIndex};
 
 use super::interruptions::Interruptions;
 use super::retries::Retries;
+use super::revisions::RevisionLog;
 use super::waits::Waits;
 use crate::model::Model;
 use crate::model::offer::{AgentId, ReservationId};
@@ -51,6 +52,7 @@ pub(crate) struct Evidence {
     /// When that change ended.
     pub(crate) authentication_changed_at: Timestamp,
     pub(crate) revision: Option<RevisionSeen>,
+    pub(crate) revisions: RevisionLog,
     /// When a member was last seen to be added or removed.
     pub(crate) members_changed_at: Timestamp,
     pub(crate) leader_moved_at: Option<Timestamp>,

@@ -16,6 +16,7 @@ use super::inventory::StoredBackups;
 use super::observed::{HashRound, HashSeen, MemberAnswer, NoAnswer, Probe};
 use super::offer::AgentId;
 use super::retained::{BackupChecks, VolumeBackup};
+use super::revisions::HistoryReading;
 use super::task_list::TaskList;
 use super::time::Timestamp;
 
@@ -57,6 +58,8 @@ pub enum Observation {
     ClientCheck(PodIndex, Result<(), ClientCheckError>),
     /// The revision of the key space, from a linearizable read.
     Revision(i64),
+    /// The revisions that etcd has, and the work that needs them.
+    History(HistoryReading),
     /// etcd's authentication, as it was read back.
     Authentication(AuthState),
     /// The hashes of the members' keys at this revision.
@@ -104,6 +107,7 @@ impl Observation {
                 hashes,
             }),
             Self::HostError(_)
+            | Self::History(_)
             | Self::Pause
             | Self::Backups(_)
             | Self::Reservations(_)

@@ -29,6 +29,7 @@ mod lifecycle;
 mod maintenance;
 mod membership;
 mod placement;
+mod reclaim;
 mod replaced;
 mod restore;
 mod seat;
@@ -52,6 +53,7 @@ pub use placement::{
     AbandonedPlacement, AvoidedAgent, Fate, Holds, PlaceNotes, Placement, PlacementStage,
     Resize, ResizeStage,
 };
+pub use reclaim::{AutomaticRound, Compaction, Reclaim};
 pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
 pub use restore::{Restore, RestoreSource, RestoreStage};
 pub use seat::{Reached, Seat};

@@ -97,6 +97,7 @@ fn alarms_of_former_members_are_taken_back() {
     let said = "service: the database is full, and etcd refuses writes: etcd-1 uses 2048 MB of 2048 MB (0 MB of keys and their old revisions). Run `defragment --free-space`, which deletes old revisions. Only if `usage` shows few of them, delete keys, or raise etcd.quota";
     let alarm = "memberID:2 alarm:NOSPACE ";
     let mut full = with(alarm, &ALL_EQUAL);
+    full.target.keeps_history = true;
     for probe in full.observed.probes_mut() {
         probe.answer.as_mut().unwrap().db_size_bytes = 2 << 30;
     }

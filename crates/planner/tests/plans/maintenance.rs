@@ -1,5 +1,7 @@
 //! When databases are defragmented, in which order, and what holds it back.
 
+mod history;
+
 use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
 use etcd_planner::effect::Outcome;
@@ -528,6 +530,7 @@ fn round_when(free_percent: u64) -> Option<DefragmentWhen> {
 /// forgotten.
 fn full() -> Cared {
     let mut cared = Cared::of(3);
+    cared.model.target.keeps_history = true;
     cared.all_say(|answer| {
         answer.db_size_bytes = 2048 * MIB;
         answer.db_size_in_use_bytes = 2000 * MIB;

@@ -475,6 +475,7 @@ fn a_failing_member_that_does_not_stop_is_removed() {
 #[test]
 fn a_full_database_names_the_member_that_its_repair_waits_for() {
     let mut service = Service::healthy(3);
+    service.model.target.keeps_history = true;
     let is_full_and_down = |pod, sources: &mut Sources| {
         let answer = answer_of(sources);
         answer.db_size_bytes = 3 << 30;
@@ -498,6 +499,7 @@ fn a_full_database_names_the_member_that_its_repair_waits_for() {
 #[test]
 fn four_of_five_members_free_space_without_the_fifth() {
     let mut service = Service::healthy(5);
+    service.model.target.keeps_history = true;
     for second in 0..80 {
         if second == 6 {
             service.apply(maintenance(None, Some(0)));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_admin::EtcdError;
 use etcd_keys::compaction::{CompactionError, SafeRevisionSearch};
 use etcd_launch::MemberId;
+use etcd_planner::effect::CompactionScope;
 
 use super::client::Connection;
 use super::snapshots::GuardedStream;
@@ -29,14 +30,14 @@ pub(crate) async fn defragment(
     defragmented.map_err(|error| error.to_string())
 }
 
-/// Forgets all revisions but the newest ones, and waits until the member that is asked
+/// Forgets the revisions in `scope`, and waits until the member that is asked
 /// has cleared them away. The outer error holds for all members.
 pub(crate) async fn compact(
     client: &Arc<Connection>,
-    keep_revisions: u64,
+    scope: CompactionScope,
     limit: Duration,
 ) -> Result<Result<(), EtcdError>, String> {
-    let compacted = match safe_revision(client, keep_revisions).await {
+    let compacted = match safe_revision(client, scope).await {
         Ok(None) => Ok(()),
         Ok(Some(found)) => {
             let revision = found.map_err(|error| error.to_string())?;
@@ -54,10 +55,16 @@ pub(crate) async fn compact(
 /// `None` if there are no more revisions than are to be kept.
 async fn safe_revision(
     client: &Arc<Connection>,
-    keep_revisions: u64,
+    scope: CompactionScope,
 ) -> Result<Option<Result<i64, CompactionError>>, EtcdError> {
     let newest = client.linearizable_read().await?;
-    let wanted = newest.saturating_sub_unsigned(keep_revisions);
+    let wanted = match scope {
+        CompactionScope::Round { keep_revisions, .. } => {
+            newest.saturating_sub_unsigned(keep_revisions)
+        }
+        // The search needs a snapshot that has the revision.
+        CompactionScope::Before { revision } => revision.min(newest),
+    };
     // Revision 1 is the empty store.
     if wanted <= 1 {
         return Ok(None);

@@ -12,6 +12,7 @@ pub(crate) mod metrics_page;
 mod next_entry;
 pub mod probing;
 pub mod reading;
+pub(crate) mod revisions;
 pub mod snapshots;
 pub(crate) mod tls;
 pub mod trials;

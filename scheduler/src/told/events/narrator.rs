@@ -85,6 +85,7 @@ impl Narrator {
             events.extend(pod.status(before, after));
         }
         events.extend(defragmented(&before.record, &after.record));
+        events.extend(reclaimed(&before.record, &after.record));
         events.extend(expiring(before, after));
         let on = after.record.authentication;
         if before.record.authentication != on {
@@ -237,6 +238,37 @@ fn has_left(member_id: MemberId, record: &Record) -> bool {
     let mut pods = record.seats.values();
     record.cluster.is_formed()
         && pods.all(|pod| pod.membership.member_id() != Some(member_id))
+}
+
+/// What the scheduler has done by itself against a growing history.
+fn reclaimed(before: &Record, after: &Record) -> Vec<NewEvent> {
+    let compacted = |record: &Record| {
+        let compaction = record.maintenance.reclaim.compaction?;
+        compaction.is_done.then_some(compaction.revision)
+    };
+    let failure = |record: &Record| record.maintenance.reclaim.failures.last.clone();
+    let frees_space = |record: &Record| {
+        let round = record.maintenance.automatic_round();
+        round.is_some_and(|round| round.end.is_none())
+    };
+    let mut events = Vec::new();
+    if let Some(revision) = compacted(after)
+        && compacted(before) != Some(revision)
+    {
+        let why =
+            "three quarters of etcd.quota were in use, and etcd.reclaim_history is on";
+        events.push(
+            NewEvent::of_service(What::HistoryCompacted { revision }).because(Some(why)),
+        );
+    }
+    if let (None, Some(why)) = (failure(before), failure(after)) {
+        events.push(NewEvent::of_service(What::CompactionFailed).because(Some(why)));
+    }
+    if frees_space(after) && !frees_space(before) {
+        let why = "etcd has raised NOSPACE, and etcd.reclaim_history is on";
+        events.push(NewEvent::of_service(What::FreeSpaceStarted).because(Some(why)));
+    }
+    events
 }
 
 /// Databases whose size after defragmentation is known.

@@ -591,3 +591,61 @@ fn an_agent_that_registers_again_repeats_no_crash() {
         ]
     );
 }
+
+#[test]
+fn each_automatic_act_against_history_is_one_event() {
+    use etcd_planner::record::{AutomaticRound, Compaction, Maintenance, Round};
+    let mut model = samples::healthy_model();
+    let mut texts = |change: &dyn Fn(&mut Maintenance)| {
+        let before = samples::published(&model);
+        change(&mut model.record.maintenance);
+        let events = Narrator::default().tell(&before, &samples::published(&model));
+        let events = events
+            .into_iter()
+            .filter(|it| !matches!(it.what, What::LeaderMoved { .. }));
+        events.map(line).collect::<Vec<_>>().join("\n")
+    };
+    let compaction = |is_done| {
+        Some(Compaction {
+            revision: 70,
+            next_from: 140,
+            is_done,
+            lowest_in_use: None,
+        })
+    };
+    assert_eq!(texts(&|it| it.reclaim.compaction = compaction(false)), "");
+    assert_eq!(
+        texts(&|it| it.reclaim.failures.last = Some("no answer".into())),
+        "the scheduler could not compact the history, and retries because no answer"
+    );
+    assert_eq!(
+        texts(&|it| it.reclaim.failures.last = Some("no leader".into())),
+        ""
+    );
+    let told = texts(&|it| it.reclaim.compaction = compaction(true));
+    assert!(
+        told.contains("compacted the history before revision 70"),
+        "{told}"
+    );
+    let round = Round {
+        since: samples::NOW,
+        by: "etcd.reclaim_history".into(),
+        space: None,
+        steps: [].into(),
+        end: None,
+    };
+    let automatic = AutomaticRound {
+        since: samples::NOW,
+        count: 1,
+        revision: None,
+        has_failed_to_compact: false,
+    };
+    let told = texts(&|it| {
+        (it.round, it.reclaim.round) = (Some(round.clone()), Some(automatic))
+    });
+    assert!(
+        told.starts_with("the scheduler compacts all history"),
+        "{told}"
+    );
+    assert_eq!(texts(&|_| {}), "");
+}

@@ -51,6 +51,15 @@ pub(crate) fn sentence(
                 if *on { "enabled" } else { "disabled" }
             )
         }
+        What::HistoryCompacted { revision } => {
+            format!("the scheduler compacted the history before revision {revision}")
+        }
+        What::CompactionFailed => {
+            "the scheduler could not compact the history, and retries".to_owned()
+        }
+        What::FreeSpaceStarted => {
+            "the scheduler compacts all history and defragments the members".to_owned()
+        }
         What::BackupDeleted { id } => format!("backup {id} was deleted"),
         What::OptionsChanged { options } => {
             format!("options changed: {}", options.join(", "))

@@ -174,6 +174,10 @@ impl Fault {
             Fault::DatabaseBelongsToRoot => {
                 site.service.set_option("service", "user", json!("nobody"))
             }
+            Fault::DatabaseIsFull => {
+                site.service
+                    .set_option("etcd", "reclaim_history", json!(false))
+            }
             Fault::CaExpires => {
                 let ca = write_ca(site, CA_IS_VALID_FOR);
                 site.service.set_option("etcd", "tls_enabled", json!(true));

@@ -151,6 +151,7 @@ async fn the_next_step_is_first_and_nothing_sticks_out() {
     let rules = etcd_local::setup::browser::ensure(&cache, &|step| println!("{step}"));
     let mut service = Service::on_agents(3).await.unwrap();
     service.set_option("etcd", "quota", json!(16));
+    service.set_option("etcd", "reclaim_history", json!(false));
     service.start_scheduler(None).unwrap();
     service.wait_until_healthy().await.unwrap();
     let browser = Browser::start().await.unwrap();

@@ -6,10 +6,11 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use super::obstacles::retry_reason;
+use super::reclaim::is_compacting;
 use super::{end, has_to_wait, say, step, wait_for};
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::alarm::AlarmKind;
-use crate::model::effect::Effect;
+use crate::model::effect::{CompactionScope, Effect};
 use crate::model::record::Stage;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -39,10 +40,7 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: PodIndex) {
         return;
     };
     let since = round.since;
-    let is_in_flight = draft
-        .model
-        .is_in_flight(|effect| matches!(effect, Effect::Compact { .. }));
-    if is_in_flight {
+    if is_compacting(draft.model) {
         say(draft, first, Cause::Compacting);
         return;
     }
@@ -52,10 +50,12 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: PodIndex) {
         draft.wait(first, reason);
         draft.wake_at(until);
     } else if !has_to_wait(draft, first, None) {
-        draft.effects.push(Effect::Compact {
-            round: since,
+        let scope = CompactionScope::Round {
+            since,
             keep_revisions: space.keep_revisions,
-        });
+            is_automatic: draft.record.maintenance.automatic_round().is_some(),
+        };
+        draft.effects.push(Effect::Compact { scope });
         say(draft, first, Cause::Compacting);
     }
 }

@@ -4,6 +4,7 @@
 use etcd_conditions::Action;
 use etcd_launch::PodIndex;
 
+use super::reclaim::is_compacting;
 use super::{ATTEMPTS, step};
 use crate::changes::update::rolling;
 use crate::changes::{self, decommission, upgrade};
@@ -53,6 +54,12 @@ pub(super) fn retry_reason(
 
 /// Why a member may not be defragmented yet.
 fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+    // Its snapshot would block the defragmentation, and with it the member.
+    let mut issued = draft.effects.iter();
+    if is_compacting(draft.model) || issued.any(|it| matches!(it, Effect::Compact { .. }))
+    {
+        return Some(Cause::Compacting);
+    }
     let absent = alarms::absent_members(draft.model);
     if !absent.is_empty() {
         // Clients cannot write, so only the quorum guard holds it back.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use etcd_launch::PodIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::model::record::Failures;
+use crate::model::record::{Failures, Reclaim};
 use crate::model::time::Timestamp;
 
 /// The newest round, and when the schedule was last checked.
@@ -15,12 +15,21 @@ pub struct Maintenance {
     pub round: Option<Round>,
     /// When the schedule was last checked, or came into force.
     pub looked: Option<Timestamp>,
+    /// What the scheduler has done by itself against a growing history.
+    #[serde(default, skip_serializing_if = "Reclaim::is_empty")]
+    pub reclaim: Reclaim,
 }
 
 impl Maintenance {
     /// The present round.
     pub fn open(&self) -> Option<&Round> {
         self.round.as_ref().filter(|round| round.end.is_none())
+    }
+
+    /// The newest round, if the scheduler has begun it against a NOSPACE alarm that is not settled yet.
+    pub fn automatic_round(&self) -> Option<&Round> {
+        let since = self.reclaim.round?.since;
+        self.round.as_ref().filter(|round| round.since == since)
     }
 
     pub(crate) fn open_mut(&mut self) -> Option<&mut Round> {

@@ -163,7 +163,16 @@ fn of_placement(placement: &mut Placement, visit: Visitor<'_>) {
 }
 
 fn of_maintenance(maintenance: &mut Maintenance, visit: Visitor<'_>) {
-    past([maintenance.looked.as_mut()], visit);
+    let reclaim = &mut maintenance.reclaim;
+    past(
+        [
+            maintenance.looked.as_mut(),
+            reclaim.client_compacted_at.as_mut(),
+            reclaim.round.as_mut().map(|round| &mut round.since),
+        ],
+        visit,
+    );
+    of_failures(&mut reclaim.failures, visit);
     let Some(round) = &mut maintenance.round else {
         return;
     };

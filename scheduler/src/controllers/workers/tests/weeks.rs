@@ -13,6 +13,7 @@ mod world;
 use etcd_api::backups::PinReason;
 use etcd_api::keys::PartialState;
 use etcd_backup::catalog::Warning;
+use etcd_planner::effect::CompactionScope;
 use etcd_planner::{Effect, EffectId, Outcome};
 
 use self::world::{DAY, HOUR, World};
@@ -347,8 +348,11 @@ impl World {
         let urls = vec![self.line.url()];
         self.retry("defragment --free-space", async || {
             let effect = Effect::Compact {
-                round: context.clock.monotonic(),
-                keep_revisions: 0,
+                scope: CompactionScope::Round {
+                    since: context.clock.monotonic(),
+                    keep_revisions: 0,
+                    is_automatic: false,
+                },
             };
             let (results, mut events) = mpsc::channel(1);
             let (readers, metrics) = (context.readers.clone(), Arc::default());

@@ -1,0 +1,308 @@
+//! `etcd.reclaim_history`: gathers the facts for [`policy::decide`], carries out its action, and records the results.
+
+mod policy;
+
+use std::time::Duration;
+
+use policy::{Action, Alarm, Database, Facts, FailedRound};
+
+use super::{ask, is_begun, is_formed};
+use crate::health::{alarms, defragmenting, quorum};
+use crate::model::Model;
+use crate::model::alarm::AlarmKind;
+use crate::model::effect::{CompactionScope, Effect, Outcome};
+use crate::model::overrides::PlanName;
+use crate::model::record::{
+    AutomaticRound, Compaction, Failures, MaintenanceRequest, Reclaim, Record, Restore,
+    Round, Stage, back_off,
+};
+use crate::model::revisions::HistoryReading;
+use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
+
+/// The name under which operators see automatic rounds.
+const BY_OPTION: &str = "etcd.reclaim_history";
+
+/// An older reading may lack a prefix restore that has begun since.
+const READING_COUNTS_FOR: Duration = Duration::from_secs(5);
+
+/// A compaction lands up to this many revisions early, if the requested one is not safe from etcd#22376.
+const SAFE_REVISION_WITHIN: i64 = 15;
+
+/// The compaction of a round shows in a reading within this time.
+const ROUND_SEEN_WITHIN: Duration = Duration::from_secs(60);
+
+/// Compacts history, or begins a round that frees space, if the policy says so.
+pub(super) fn advance(draft: &mut Draft<'_>) {
+    if !is_formed(&draft.record) {
+        return;
+    }
+    if draft.model.target.keeps_history {
+        // No readings come meanwhile, so a later one cannot tell when a compaction was.
+        draft.record.maintenance.reclaim.oldest_revision = None;
+    }
+    track_compaction(draft);
+    track_round(draft);
+    match policy::decide(&facts(draft)) {
+        None => {}
+        Some(Action::Compact {
+            revision,
+            next_from,
+        }) => {
+            draft.record.maintenance.reclaim.compaction = Some(Compaction {
+                revision,
+                next_from,
+                is_done: false,
+                lowest_in_use: None,
+            });
+            let scope = CompactionScope::Before { revision };
+            draft.effects.push(Effect::Compact { scope });
+        }
+        Some(Action::FreeSpace) => begin_round(draft),
+    }
+}
+
+fn begin_round(draft: &mut Draft<'_>) {
+    let now = draft.now();
+    let request = MaintenanceRequest {
+        pod: None,
+        keep_revisions: Some(0),
+        by: BY_OPTION.to_owned(),
+    };
+    ask(&mut draft.record, &request, now);
+    let reclaim = &mut draft.record.maintenance.reclaim;
+    reclaim.round = Some(AutomaticRound {
+        since: now,
+        count: reclaim.round.map_or(0, |last| last.count) + 1,
+        revision: None,
+        has_failed_to_compact: false,
+    });
+    // The round compacts everything, so what an earlier compaction has left says nothing any more.
+    reclaim.compaction = None;
+}
+
+fn facts(draft: &Draft<'_>) -> Facts {
+    let (model, now) = (draft.model, draft.now());
+    let reclaim = &draft.record.maintenance.reclaim;
+    let restore = draft.record.restore.as_ref();
+    let raised = alarms::raised(model);
+    let alarm = alarm(draft);
+    // A round can wait for a member for days after its compaction, while the history grows again.
+    let open = draft.record.maintenance.open();
+    let space = open.and_then(|round| round.space.as_ref());
+    let is_left_to_round =
+        space.is_some_and(|it| it.compacted.is_none() || alarm.is_some());
+    let is_busy = is_compacting(model)
+        || is_left_to_round
+        || defragmenting::busy(model, &draft.record, now).is_some()
+        || restore.is_some_and(Restore::is_under_way)
+        || raised.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
+    Facts {
+        is_enabled: !model.target.keeps_history,
+        is_busy,
+        alarm,
+        has_auto_compaction: model.target.tuning.auto_compaction.is_some(),
+        client_compacted_ago: reclaim.client_compacted_at.map(|at| now.since(at)),
+        is_backing_off: reclaim.failures.retry_at.is_some_and(|at| now < at),
+        database: database(draft),
+        last: reclaim.compaction.filter(|last| last.is_done),
+    }
+}
+
+fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
+    let model = draft.model;
+    if alarms::of_members(model, &AlarmKind::NoSpace).is_empty() {
+        return None;
+    }
+    let limit = roomy_bytes(model);
+    let mut readings = model.all_readings();
+    let newest = model.evidence.revisions.latest().map(|(_, it)| it.newest);
+    let last = draft.record.maintenance.reclaim.round;
+    Some(Alarm {
+        fits_quota: readings.all(|(_, it)| it.db_size_bytes() <= limit),
+        failed_round: last.map(|last| FailedRound {
+            count: last.count,
+            begun_ago: draft.now().since(last.since),
+            has_failed_to_compact: last.has_failed_to_compact,
+            has_deletions_since: last.revision.is_some() && newest > last.revision,
+        }),
+    })
+}
+
+fn database(draft: &Draft<'_>) -> Option<Database> {
+    let (log, now) = (&draft.model.evidence.revisions, draft.now());
+    let (at, reading) = log.latest()?;
+    if now.since(at) > READING_COUNTS_FOR || !is_of_cluster(&draft.record, &reading) {
+        return None;
+    }
+    let (in_use, quota) = fullest(draft.model)?;
+    Some(Database {
+        quota,
+        in_use,
+        growth_per_minute: log.growth_per_minute(now, in_use),
+        oldest: reading.oldest,
+        newest: reading.newest,
+        last_old: log.last_old_revision(now),
+        recorded: reading.recorded,
+        is_restoring_prefix: reading.is_restoring_prefix,
+    })
+}
+
+/// The bytes in use and the quota of the voter that is closest to its quota.
+fn fullest(model: &Model) -> Option<(u64, u64)> {
+    let voters = quorum::voters(&model.record).into_iter();
+    let sizes = voters.filter_map(|pod| {
+        let recipe = model.record.seats.get(pod)?.launched_recipe()?;
+        let in_use = model.readings(pod)?.db_size_in_use_bytes();
+        Some((in_use, recipe.tuning.quota_backend_bytes))
+    });
+    sizes.max_by_key(|(in_use, quota)| in_use.saturating_mul(1000) / quota.max(&1))
+}
+
+/// The largest file that leaves space under the configured quota.
+fn roomy_bytes(model: &Model) -> u64 {
+    model.target.tuning.quota_backend_bytes / 100 * alarms::ROOMY_BELOW_PERCENT
+}
+
+fn is_of_cluster(record: &Record, reading: &HistoryReading) -> bool {
+    let cluster = record.cluster.incarnation();
+    cluster.is_some_and(|cluster| cluster.cluster_id == reading.cluster_id)
+}
+
+pub(super) fn is_compacting(model: &Model) -> bool {
+    model.is_in_flight(|effect| matches!(effect, Effect::Compact { .. }))
+}
+
+/// Records how far the data in use has fallen since the last compaction.
+fn track_compaction(draft: &mut Draft<'_>) {
+    let Some(last) = &mut draft.record.maintenance.reclaim.compaction else {
+        return;
+    };
+    let Some((in_use, quota)) = fullest(draft.model) else {
+        return;
+    };
+    // Steps of 1% bound the writes to the state store.
+    let is_lower = last
+        .lowest_in_use
+        .is_none_or(|lowest| in_use + quota / 100 < lowest);
+    if last.is_done && is_lower && !is_compacting(draft.model) {
+        last.lowest_in_use = Some(in_use);
+    }
+}
+
+/// Records how the automatic round has ended, and withdraws it if its reason ends before it has deleted anything.
+fn track_round(draft: &mut Draft<'_>) {
+    let model = draft.model;
+    let maintenance = &mut draft.record.maintenance;
+    let Some(mut automatic) = maintenance.reclaim.round else {
+        return;
+    };
+    let raised = alarms::raised(model);
+    let is_alarm_gone = model.all_readings().next().is_some()
+        && raised.iter().all(|alarm| alarm.kind != AlarmKind::NoSpace);
+    let mut is_settled = is_alarm_gone;
+    if let Some(round) = maintenance.automatic_round() {
+        let is_uncompacted = round
+            .space
+            .as_ref()
+            .is_some_and(|it| it.compacted.is_none());
+        let has_begun =
+            !is_uncompacted || is_compacting(model) || round.steps.values().any(is_begun);
+        if round.end.is_some() {
+            automatic.has_failed_to_compact = is_uncompacted;
+            // A fast writer can raise the next alarm before the end of this one is seen.
+            is_settled |= has_made_space(round, roomy_bytes(model));
+        } else if !has_begun && (is_alarm_gone || model.target.keeps_history) {
+            maintenance.round = None;
+            draft.record.overrides.plan_completed(PlanName::Maintenance);
+            is_settled = true;
+        } else {
+            is_settled &= !is_uncompacted;
+        }
+    }
+    maintenance.reclaim.round = (!is_settled).then_some(automatic);
+}
+
+fn has_made_space(round: &Round, limit: u64) -> bool {
+    let is_small = |stage: &Stage| matches!(stage, Stage::Done { size_after: Some(size), .. } if *size <= limit);
+    round.space.is_some() && round.steps.values().all(|step| is_small(&step.stage))
+}
+
+/// Takes in a reading that `began` at that time, and finds out who has compacted since the one before.
+pub(crate) fn record_reading(
+    model: &mut Model,
+    reading: HistoryReading,
+    began: Timestamp,
+) {
+    let now = model.clock;
+    let is_current = now.since(began) <= READING_COUNTS_FOR;
+    if !is_current || !is_of_cluster(&model.record, &reading) {
+        return;
+    }
+    let in_use = fullest(model).map(|(in_use, _)| in_use);
+    model.evidence.revisions.record(now, reading, in_use);
+
+    let maintenance = &mut model.record.maintenance;
+    let is_by_round = maintenance
+        .round
+        .as_ref()
+        .is_some_and(|round| may_have_just_compacted(round, now));
+    let reclaim = &mut maintenance.reclaim;
+    if reclaim
+        .cluster_id
+        .is_some_and(|id| id != reading.cluster_id)
+    {
+        *reclaim = Reclaim::default();
+    }
+    reclaim.cluster_id = Some(reading.cluster_id);
+    if let Some(round) = &mut reclaim.round
+        && began > round.since
+    {
+        round.revision.get_or_insert(reading.newest);
+    }
+    // The first reading does not tell when its compaction was. A restored cluster begins with one.
+    if reading.oldest <= *reclaim.oldest_revision.get_or_insert(reading.oldest) {
+        return;
+    }
+    reclaim.oldest_revision = Some(reading.oldest);
+    if let Some(own) = &mut reclaim.compaction
+        && (0..=SAFE_REVISION_WITHIN).contains(&(own.revision - reading.oldest))
+    {
+        // Its result may have been lost with an earlier scheduler.
+        own.is_done = true;
+    } else if is_by_round {
+        reclaim.compaction = None;
+    } else {
+        reclaim.client_compacted_at = Some(now);
+    }
+}
+
+fn may_have_just_compacted(round: &Round, now: Timestamp) -> bool {
+    let Some(space) = &round.space else {
+        return false;
+    };
+    // A compaction that has timed out may have happened too.
+    let ended = space.compacted.or(round.end.as_ref().map(|end| end.at));
+    ended.is_none_or(|at| now.since(at) <= ROUND_SEEN_WITHIN)
+}
+
+/// Records the result of a compaction before NOSPACE.
+pub(super) fn record_outcome(reclaim: &mut Reclaim, outcome: &Outcome, now: Timestamp) {
+    let Some(compaction) = &mut reclaim.compaction else {
+        return;
+    };
+    match outcome {
+        Outcome::Done => {
+            compaction.is_done = true;
+            reclaim.failures = Failures::default();
+        }
+        Outcome::Failed { why } => {
+            let failed_before = reclaim.failures.in_a_row;
+            reclaim.failures = Failures {
+                in_a_row: failed_before + 1,
+                last: Some(why.clone()),
+                retry_at: Some(now.plus(back_off(failed_before))),
+            };
+        }
+    }
+}

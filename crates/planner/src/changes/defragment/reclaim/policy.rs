@@ -1,0 +1,186 @@
+//! Decides when the scheduler compacts history by itself, so that history alone never stops writes.
+//!
+//! [`decide`] is the only place with these rules. The first row that applies counts:
+//!
+//! | Situation | Action |
+//! |---|---|
+//! | `etcd.reclaim_history` is off, or other work has the database | none |
+//! | NOSPACE, and the databases fit the configured quota | none: the alarm is cleared without a compaction |
+//! | NOSPACE, and no round has failed against this alarm | `FreeSpace` |
+//! | NOSPACE, and keys were deleted since that round, or it could not compact | `FreeSpace`, after a backoff |
+//! | NOSPACE otherwise | none: live keys fill the database, or an operator has stopped the round |
+//! | etcd compacts by itself, or a client has compacted within an hour | none |
+//! | A prefix restore is in progress, or a failed compaction is in its backoff | none |
+//! | Less than 75% of the quota is in use | none |
+//! | The last compaction left 70% or more, and less than half of the remaining space was used since | none |
+//! | The older half has no protected revision | `Compact` the older half |
+//! | More than a quarter of the older half is unprotected | `Compact` that part |
+//! | Writes are about to stop | `Compact` the older half |
+//! | Otherwise | none |
+//!
+//! A revision is *protected* if it is younger than five minutes, or the continuous backup has yet to record it.
+//!
+//! The half is counted in revisions, whose sizes can differ widely. A half that has freed little consisted of live keys
+//! or of small revisions, so the next one is taken from what was written since.
+
+use std::time::Duration;
+
+use etcd_backoff::Backoff;
+
+use crate::health::alarms::ROOMY_BELOW_PERCENT;
+use crate::model::record::Compaction;
+
+/// The data in use at which history is compacted, as a share of the quota.
+const COMPACT_FROM_PERCENT: u64 = 75;
+
+/// A compaction has freed little unless it brings the data in use this far below that share. So much also has to be
+/// written before it is repeated.
+const WORTHWHILE_PERCENT: u64 = 5;
+
+/// A client is trusted to compact again for this long.
+const CLIENT_TRUSTED_FOR: Duration = Duration::from_secs(3600);
+
+/// Between rounds against one alarm. Each pauses every member for its defragmentation.
+const ROUND_BACKOFF: Backoff = Backoff::from_secs(120, 3600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Facts {
+    pub(super) is_enabled: bool,
+    /// Whether a compaction, a defragmentation, a restore or the repair of corrupt data is in progress.
+    pub(super) is_busy: bool,
+    pub(super) alarm: Option<Alarm>,
+    pub(super) has_auto_compaction: bool,
+    pub(super) client_compacted_ago: Option<Duration>,
+    pub(super) is_backing_off: bool,
+    /// `None` without a current reading.
+    pub(super) database: Option<Database>,
+    /// The scheduler's last compaction, if it has succeeded.
+    pub(super) last: Option<Compaction>,
+}
+
+/// A NOSPACE alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Alarm {
+    /// Whether all databases have space under `etcd.quota`, which the members may be about to get.
+    pub(super) fits_quota: bool,
+    /// The last automatic round that has ended without clearing this alarm.
+    pub(super) failed_round: Option<FailedRound>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FailedRound {
+    pub(super) count: u32,
+    pub(super) begun_ago: Duration,
+    pub(super) has_failed_to_compact: bool,
+    pub(super) has_deletions_since: bool,
+}
+
+/// Sizes are those of the fullest member, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Database {
+    pub(super) quota: u64,
+    pub(super) in_use: u64,
+    pub(super) growth_per_minute: u64,
+    pub(super) oldest: i64,
+    pub(super) newest: i64,
+    /// The newest revision that is known to be five minutes old.
+    pub(super) last_old: i64,
+    /// The last revision that the continuous backup has stored, if it is on.
+    pub(super) recorded: Option<i64>,
+    pub(super) is_restoring_prefix: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    /// See [`Compaction`] for the fields.
+    Compact { revision: i64, next_from: i64 },
+    /// Begin a round of `defragment --free-space`.
+    FreeSpace,
+}
+
+pub(super) fn decide(facts: &Facts) -> Option<Action> {
+    if !facts.is_enabled || facts.is_busy {
+        return None;
+    }
+    if let Some(alarm) = facts.alarm {
+        return needs_round(alarm).then_some(Action::FreeSpace);
+    }
+    let client_compacts = facts
+        .client_compacted_ago
+        .is_some_and(|ago| ago < CLIENT_TRUSTED_FOR);
+    if facts.has_auto_compaction || client_compacts {
+        return None;
+    }
+    let database = facts.database?;
+    if database.is_restoring_prefix || facts.is_backing_off {
+        return None;
+    }
+    if database.in_use < database.share(COMPACT_FROM_PERCENT) {
+        return None;
+    }
+
+    let mut oldest = database.oldest;
+    let mut from = oldest;
+    if let Some(last) = facts.last {
+        // The reading may be from before that compaction.
+        oldest = oldest.max(last.revision);
+        from = oldest;
+        let left = last.lowest_in_use.unwrap_or(database.in_use);
+        if left >= database.share(COMPACT_FROM_PERCENT - WORTHWHILE_PERCENT) {
+            let half_of_the_rest = database.quota.saturating_sub(left) / 2;
+            let growth = half_of_the_rest.max(database.share(WORTHWHILE_PERCENT));
+            if database.in_use < left + growth {
+                return None;
+            }
+            from = from.max(last.next_from);
+        }
+    }
+    let half = from.midpoint(database.newest).min(database.newest);
+    if half <= oldest {
+        return None;
+    }
+
+    let unprotected = database.last_old.min(database.recorded.unwrap_or(i64::MAX));
+    let older_half = Action::Compact {
+        revision: half,
+        next_from: database.newest,
+    };
+    if half <= unprotected {
+        return Some(older_half);
+    }
+    if unprotected - oldest > (half - oldest) / 4 {
+        return Some(Action::Compact {
+            revision: unprotected,
+            next_from: unprotected,
+        });
+    }
+    database.is_about_to_fill().then_some(older_half)
+}
+
+fn needs_round(alarm: Alarm) -> bool {
+    if alarm.fits_quota {
+        return false;
+    }
+    let Some(failed) = alarm.failed_round else {
+        return true;
+    };
+    let may_free_more = failed.has_deletions_since || failed.has_failed_to_compact;
+    may_free_more && failed.begun_ago >= ROUND_BACKOFF.delay(failed.count)
+}
+
+impl Database {
+    fn share(&self, percent: u64) -> u64 {
+        self.quota / 100 * percent
+    }
+
+    /// Whether a later compaction would come too late. It first reads a snapshot, for which a minute and another one
+    /// for each GiB are allowed. The file is larger than the data in use, so the limit is below the quota.
+    fn is_about_to_fill(&self) -> bool {
+        let minutes = 1 + (self.in_use >> 30);
+        let expected = self.in_use + self.growth_per_minute.saturating_mul(minutes);
+        self.growth_per_minute > 0 && expected >= self.share(ROOMY_BELOW_PERCENT)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,367 @@
+//! `etcd.reclaim_history` under modelled writers.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use etcd_planner::effect::CompactionScope;
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::revisions::HistoryReading;
+
+use super::*;
+
+const QUOTA: u64 = 2048 * MIB;
+
+/// Seconds from a request to its result.
+const CALLS_TAKE: u64 = 3;
+
+/// A client that writes so many revisions of this size in each second.
+#[derive(Clone, Copy)]
+struct Writer {
+    revisions: u64,
+    bytes: u64,
+    /// Whether each write is a new key, which no compaction frees.
+    is_live: bool,
+}
+
+const IDLE: Writer = Writer::filling_in(1, 0);
+
+impl Writer {
+    const fn filling_in(seconds: u64, revisions: u64) -> Self {
+        let bytes = match revisions {
+            0 => 0,
+            _ => QUOTA / seconds / revisions,
+        };
+        Writer {
+            revisions,
+            bytes,
+            is_live: false,
+        }
+    }
+
+    fn live(self) -> Self {
+        Writer {
+            is_live: true,
+            ..self
+        }
+    }
+}
+
+/// Three members with one key space, and the scheduler's planner.
+struct Cluster {
+    cared: Cared,
+    second: u64,
+    /// When each revision after `oldest` was written, and the bytes that its compaction frees.
+    history: VecDeque<(u64, u64)>,
+    oldest: i64,
+    in_use: u64,
+    files: [u64; 3],
+    leader: MemberId,
+    has_alarm: bool,
+    recorded: Option<i64>,
+    is_restoring_prefix: bool,
+    compaction_fails: bool,
+    written: u64,
+    refused_seconds: u64,
+    /// For each compaction before NOSPACE, the age in seconds of the newest revision that it has deleted.
+    compactions: Vec<u64>,
+    rounds: u32,
+    failures: u32,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        Cluster {
+            cared: Cared::of(3),
+            second: 0,
+            history: VecDeque::new(),
+            oldest: 1,
+            in_use: 0,
+            files: [0; 3],
+            leader: member_id(0),
+            has_alarm: false,
+            recorded: None,
+            is_restoring_prefix: false,
+            compaction_fails: false,
+            written: 0,
+            refused_seconds: 0,
+            compactions: Vec::new(),
+            rounds: 0,
+            failures: 0,
+        }
+    }
+
+    fn newest(&self) -> i64 {
+        self.oldest + i64::try_from(self.history.len()).unwrap()
+    }
+
+    fn run(&mut self, seconds: u64, writer: Writer) {
+        for _ in 0..seconds {
+            self.second += 1;
+            self.cared.now = self.cared.now.plus(Duration::from_secs(1));
+            self.write(writer);
+            self.answer_calls();
+            if self.second.is_multiple_of(2) {
+                self.probe();
+            }
+            self.read_history();
+            self.cared.turn();
+        }
+    }
+
+    fn write(&mut self, writer: Writer) {
+        for _ in 0..writer.revisions {
+            self.has_alarm |= self.in_use + writer.bytes > QUOTA;
+            if self.has_alarm {
+                self.refused_seconds += 1;
+                return;
+            }
+            let freed = if writer.is_live { 0 } else { writer.bytes };
+            self.history.push_back((self.second, freed));
+            self.in_use += writer.bytes;
+            self.written += writer.bytes;
+            self.files = self.files.map(|file| file.max(self.in_use));
+        }
+    }
+
+    /// Returns the age of the newest revision that was deleted.
+    fn compact(&mut self, revision: i64) -> u64 {
+        let mut age = u64::MAX;
+        while self.oldest < revision {
+            let (written_at, bytes) = self.history.pop_front().unwrap();
+            self.oldest += 1;
+            self.in_use -= bytes;
+            age = self.second - written_at;
+        }
+        age
+    }
+
+    fn answer_calls(&mut self) {
+        let now = self.cared.now;
+        for (id, call) in self.cared.model.in_flight.clone() {
+            if now.since(call.since).as_secs() < CALLS_TAKE {
+                continue;
+            }
+            let mut outcome = Outcome::Done;
+            match call.effect {
+                Effect::Compact { .. } if self.compaction_fails => {
+                    self.failures += 1;
+                    let why = "no answer in time".into();
+                    outcome = Outcome::Failed { why };
+                }
+                Effect::Compact {
+                    scope: CompactionScope::Before { revision },
+                } => {
+                    let age = self.compact(revision);
+                    self.compactions.push(age);
+                }
+                Effect::Compact {
+                    scope: CompactionScope::Round { is_automatic, .. },
+                } => {
+                    self.compact(self.newest());
+                    self.rounds += u32::from(is_automatic);
+                }
+                Effect::Defragment { pod, .. } => {
+                    self.files[usize::from(pod.0)] = self.in_use;
+                }
+                Effect::MoveLeader { to, .. } => self.leader = to,
+                Effect::Disarm { .. } => self.has_alarm = false,
+                other => panic!("history is no reason to {other}"),
+            }
+            self.cared
+                .model
+                .apply(Event::EffectDone { id, outcome }, now);
+        }
+    }
+
+    fn probe(&mut self) {
+        let alarm = self.has_alarm.then_some("memberID:1 alarm:NOSPACE ");
+        let (files, in_use, leader) = (self.files, self.in_use, self.leader);
+        self.cared.all_say(|answer| {
+            let pod = (0..3).find(|pod| member_id(*pod) == answer.member_id);
+            answer.db_size_bytes = files[usize::from(pod.unwrap())];
+            answer.db_size_in_use_bytes = in_use;
+            answer.raft_term += u64::from(answer.leader != Some(leader));
+            answer.leader = Some(leader);
+            answer.errors = alarm.into_iter().map(str::to_owned).collect();
+        });
+    }
+
+    fn read_history(&mut self) {
+        let reading = HistoryReading {
+            cluster_id: ClusterId(1),
+            oldest: self.oldest,
+            newest: self.newest(),
+            recorded: self.recorded,
+            is_restoring_prefix: self.is_restoring_prefix,
+        };
+        let now = MonotonicTime::new(self.cared.now, Duration::ZERO);
+        self.cared
+            .model
+            .observe(Observation::History(reading), now, now);
+    }
+
+    /// The numbers of compactions before NOSPACE, and of automatic rounds.
+    fn acts(&self) -> (usize, u32) {
+        (self.compactions.len(), self.rounds)
+    }
+}
+
+#[test]
+fn a_writer_that_takes_a_minute_writes_ten_quotas_without_nospace() {
+    let (large, small) = (Writer::filling_in(60, 1), Writer::filling_in(60, 2000));
+    for writers in [[large; 2], [small; 2], [small, large], [large, small]] {
+        let mut cluster = Cluster::new();
+        for writer in writers {
+            cluster.run(601, writer);
+        }
+        assert_eq!((cluster.refused_seconds, cluster.rounds), (0, 0));
+        assert!(cluster.written >= 20 * QUOTA);
+        // A watch that is a few seconds behind still finds its revisions.
+        let youngest = cluster.compactions.iter().min().unwrap();
+        assert!(*youngest >= CALLS_TAKE, "{:?}", cluster.compactions);
+    }
+}
+
+#[test]
+fn with_the_option_off_history_stops_writes() {
+    let mut cluster = Cluster::new();
+    cluster.cared.model.target.keeps_history = true;
+    cluster.run(300, Writer::filling_in(60, 1));
+    assert!(cluster.has_alarm);
+    assert_eq!(cluster.acts(), (0, 0));
+}
+
+#[test]
+fn a_faster_writer_gets_its_writes_back_each_time() {
+    for seconds in [1, 5] {
+        let mut cluster = Cluster::new();
+        cluster.run(600, Writer::filling_in(seconds, 10));
+        assert!(cluster.rounds >= 9, "{}", cluster.rounds);
+        assert!(cluster.written >= 9 * QUOTA);
+        cluster.run(120, IDLE);
+        assert!(!cluster.has_alarm);
+    }
+}
+
+#[test]
+fn a_slow_writer_keeps_its_last_five_minutes() {
+    for minutes in [10, 60] {
+        let mut cluster = Cluster::new();
+        cluster.run(2 * minutes * 60, Writer::filling_in(minutes * 60, 1));
+        assert_eq!(cluster.refused_seconds, 0);
+        let youngest = cluster.compactions.iter().min().unwrap();
+        assert!(*youngest >= 300, "{:?}", cluster.compactions);
+    }
+}
+
+#[test]
+fn a_continuous_backup_that_is_stuck_is_awaited_until_writes_would_stop() {
+    let mut cluster = Cluster::new();
+    cluster.recorded = Some(1);
+    let writer = Writer::filling_in(3000, 1);
+    cluster.run(2550, writer);
+    assert_eq!(cluster.acts(), (0, 0));
+    cluster.run(550, writer);
+    assert_eq!((cluster.acts(), cluster.refused_seconds), ((1, 0), 0));
+}
+
+#[test]
+fn a_prefix_restore_is_awaited() {
+    let mut cluster = Cluster::new();
+    cluster.is_restoring_prefix = true;
+    cluster.run(55, Writer::filling_in(60, 1));
+    cluster.run(600, IDLE);
+    assert_eq!(cluster.acts(), (0, 0));
+    cluster.is_restoring_prefix = false;
+    cluster.run(10, IDLE);
+    assert_eq!(cluster.acts(), (1, 0));
+}
+
+#[test]
+fn live_keys_are_not_compacted_in_a_loop() {
+    let mut cluster = Cluster::new();
+    let writer = Writer::filling_in(100, 10).live();
+    cluster.run(80, writer);
+    // Each second has a new revision, so there always is an older half.
+    cluster.run(3600, Writer::filling_in(1_000_000, 1));
+    assert_eq!(cluster.acts(), (1, 0));
+
+    cluster.run(3600, writer);
+    let (compactions, rounds) = cluster.acts();
+    assert!(cluster.has_alarm && compactions <= 3, "{compactions}");
+    assert_eq!(rounds, 1);
+
+    // An operator deletes half of the keys, which makes them history.
+    cluster.history.push_back((cluster.second, QUOTA / 2));
+    cluster.run(60, IDLE);
+    assert_eq!((cluster.has_alarm, cluster.rounds), (false, 2));
+}
+
+#[test]
+fn history_on_top_of_many_live_keys_stops_no_writes() {
+    let mut cluster = Cluster::new();
+    cluster.run(650, Writer::filling_in(1000, 100).live());
+    cluster.run(1800, Writer::filling_in(180, 1));
+    assert_eq!((cluster.refused_seconds, cluster.rounds), (0, 0));
+}
+
+#[test]
+fn a_client_that_compacts_is_left_alone_until_nospace() {
+    let mut cluster = Cluster::new();
+    let writer = Writer::filling_in(60, 1);
+    cluster.run(10, writer);
+    cluster.compact(5);
+    cluster.run(70, writer);
+    assert!(cluster.refused_seconds > 0);
+    cluster.run(3500, IDLE);
+    assert_eq!((cluster.acts(), cluster.has_alarm), ((0, 1), false));
+
+    // The client has been silent for an hour, and the round's compaction was not the client's.
+    cluster.run(30, IDLE);
+    cluster.refused_seconds = 0;
+    cluster.run(120, writer);
+    assert_eq!(cluster.refused_seconds, 0);
+}
+
+#[test]
+fn an_operator_who_frees_space_is_no_client_that_compacts() {
+    let mut cluster = Cluster::new();
+    let writer = Writer::filling_in(60, 1);
+    cluster.run(10, writer);
+    cluster.cared.ask(None, Some(0));
+    cluster.run(300, writer);
+    assert_eq!((cluster.refused_seconds, cluster.rounds), (0, 0));
+}
+
+#[test]
+fn a_compaction_that_fails_is_retried_with_a_backoff() {
+    let mut cluster = Cluster::new();
+    cluster.compaction_fails = true;
+    cluster.run(50, Writer::filling_in(60, 1));
+    cluster.run(1200, IDLE);
+    assert!((5..15).contains(&cluster.failures), "{}", cluster.failures);
+    cluster.compaction_fails = false;
+    cluster.run(310, IDLE);
+    assert_eq!(cluster.acts(), (1, 0));
+}
+
+#[test]
+fn a_round_that_an_operator_has_stopped_stays_stopped() {
+    let mut cluster = Cluster::new();
+    cluster.run(8, Writer::filling_in(1, 10));
+    cluster.cared.tell("stop maintenance");
+    cluster.run(3600, IDLE);
+    assert_eq!((cluster.has_alarm, cluster.rounds), (true, 1));
+}
+
+#[test]
+fn a_round_that_has_not_compacted_ends_with_the_option() {
+    let mut cluster = Cluster::new();
+    cluster.compaction_fails = true;
+    cluster.run(15, Writer::filling_in(1, 10));
+    assert!(cluster.cared.model.record.maintenance.open().is_some());
+    cluster.compaction_fails = false;
+    cluster.cared.model.target.keeps_history = true;
+    cluster.run(300, IDLE);
+    assert_eq!((cluster.oldest, cluster.acts()), (1, (0, 0)));
+}

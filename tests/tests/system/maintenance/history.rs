@@ -1,0 +1,187 @@
+//! With the default options, history alone never stops writes.
+
+use std::time::{Duration, Instant};
+
+use etcd_api::{EventList, ServiceStatus, What};
+use etcd_client::{Client, DeleteOptions, Error, Txn, TxnOp, WatchOptions};
+use etcd_tests::service::{PATIENCE, task_ids};
+use etcd_tests::{Service, etcd};
+use serde_json::json;
+use tokio::task::JoinHandle;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+/// The smallest one that is allowed.
+const QUOTA: u32 = 16 << 20;
+
+/// What the database needs for a revision of a key, beside its value.
+const OVERHEAD: u32 = 100;
+
+/// The key that ends a watch.
+const LAST_KEY: &str = "history/last";
+
+async fn start(members: u8) -> (Service, ServiceStatus, Client) {
+    let mut service = Service::on_agents(members).await.unwrap();
+    service.set_option("node", "count", json!(members));
+    service.set_option("etcd", "quota", json!(QUOTA >> 20));
+    service.start_scheduler(None).unwrap();
+    let status = service.wait_until_healthy().await.unwrap();
+    let client = etcd::client(&status).await.unwrap();
+    (service, status, client)
+}
+
+/// The numbers of compactions before NOSPACE, and of automatic rounds, by the events.
+async fn acts(service: &Service) -> (usize, usize) {
+    let (_, body) = service.get("/v1/events").await.unwrap();
+    let list: EventList = serde_json::from_str(&body).unwrap();
+    let count = |is_it: fn(&What) -> bool| {
+        list.events.iter().filter(|it| is_it(&it.what)).count()
+    };
+    (
+        count(|what| matches!(what, What::HistoryCompacted { .. })),
+        count(|what| *what == What::FreeSpaceStarted),
+    )
+}
+
+/// Watches until `LAST_KEY` is written, and fails if a revision is missing.
+async fn watch(client: &mut Client) -> JoinHandle<()> {
+    let first = client.put("history/first", "", None).await.unwrap();
+    let mut seen = first.header().unwrap().revision();
+    let options = WatchOptions::new()
+        .with_prefix()
+        .with_start_revision(seen + 1);
+    let mut watcher = client.watch_client().max_decoding_message_size(usize::MAX);
+    let mut stream = watcher.watch("history/", Some(options)).await.unwrap();
+    tokio::spawn(async move {
+        loop {
+            let response = stream.message().await.unwrap().unwrap();
+            assert!(!response.canceled(), "cancelled after revision {seen}");
+            for pair in response.events().iter().filter_map(|event| event.kv()) {
+                let revision = pair.mod_revision();
+                assert!(revision <= seen + 1, "{revision} follows {seen}");
+                seen = revision;
+                if pair.key() == LAST_KEY.as_bytes() {
+                    return;
+                }
+            }
+        }
+    })
+}
+
+async fn end_watch(client: &mut Client, watch: JoinHandle<()>) {
+    client.put(LAST_KEY, "", None).await.unwrap();
+    timeout(PATIENCE, watch).await.unwrap().unwrap();
+}
+
+fn is_nospace(error: &Error) -> bool {
+    error.to_string().contains("database space exceeded")
+}
+
+/// Writes until etcd refuses it for lack of space.
+async fn fill(client: &mut Client, key: impl Fn(u32) -> String) {
+    let started = Instant::now();
+    for number in 0.. {
+        match client.put(key(number), vec![7; 500_000], None).await {
+            Err(error) if is_nospace(&error) => return,
+            other => assert!(started.elapsed() < PATIENCE, "not full: {other:?}"),
+        }
+    }
+}
+
+async fn wait_until_writable(service: &mut Service, client: &mut Client) {
+    let started = Instant::now();
+    while let Err(error) = client.put("history/again", "", None).await {
+        assert!(started.elapsed() < PATIENCE, "{error}");
+        sleep(Duration::from_millis(500)).await;
+    }
+    let is_settled = |status: &ServiceStatus| status.waiting.is_none();
+    service.wait_for("no alarm", is_settled).await.unwrap();
+}
+
+/// Rewrites `keys` in each transaction, at a pace that fills the quota in a minute.
+async fn write_ten_quotas(members: u8, keys: u32, value_bytes: u32) {
+    let (mut service, before, mut client) = start(members).await;
+    let watch = watch(&mut client).await;
+    let per_quota = QUOTA / (keys * (value_bytes + OVERHEAD));
+    let mut pace = interval(Duration::from_secs(60) / per_quota);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for number in 0..10 * per_quota {
+        pace.tick().await;
+        let value = vec![7; value_bytes as usize];
+        let puts =
+            (0..keys).map(|key| TxnOp::put(format!("history/{key}"), &*value, None));
+        if let Err(error) = client.txn(Txn::new().and_then(Vec::from_iter(puts))).await {
+            // A busy machine may let a request time out.
+            assert!(
+                !is_nospace(&error),
+                "write {number}, with {per_quota} per quota"
+            );
+        }
+    }
+    end_watch(&mut client, watch).await;
+    let (compactions, rounds) = acts(&service).await;
+    println!("{compactions} compactions");
+    assert!(compactions >= 10 && rounds == 0, "{compactions}, {rounds}");
+    let after = service.wait_until_healthy().await.unwrap();
+    assert_eq!(task_ids(&after), task_ids(&before));
+}
+
+#[tokio::test]
+async fn ten_quotas_of_large_values_are_written() {
+    write_ten_quotas(3, 1, 250_000).await;
+}
+
+#[tokio::test]
+async fn ten_quotas_of_small_values_are_written() {
+    write_ten_quotas(1, 50, 100).await;
+}
+
+#[tokio::test]
+async fn a_faster_writer_gets_its_writes_back() {
+    let (mut service, before, mut client) = start(3).await;
+    // After a client's compaction the scheduler acts only at NOSPACE, so the writer wins on any machine.
+    client.put("history/one", "", None).await.unwrap();
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(25) {
+        let put = client.put("history/one", "", None).await.unwrap();
+        let revision = put.header().unwrap().revision();
+        client.compact(revision, None).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+    }
+    let watch = watch(&mut client).await;
+    for _ in 0..2 {
+        fill(&mut client, |_| "history/one".to_owned()).await;
+        wait_until_writable(&mut service, &mut client).await;
+    }
+    end_watch(&mut client, watch).await;
+    assert_eq!(acts(&service).await, (0, 2));
+    let after = service.wait_until_healthy().await.unwrap();
+    assert_eq!(task_ids(&after), task_ids(&before));
+}
+
+#[tokio::test]
+async fn live_keys_get_one_round_and_another_after_deletions() {
+    let (mut service, _, mut client) = start(1).await;
+    let started = Instant::now();
+    // A defragmentation packs the keys, which can make space for a few more.
+    loop {
+        assert!(started.elapsed() < PATIENCE, "the rounds do not end");
+        fill(&mut client, |number| {
+            format!("live/{:?}/{number}", started.elapsed())
+        })
+        .await;
+        let (_, plan) = service.get("/v1/plans/maintenance").await.unwrap();
+        if plan.contains("freed too little") {
+            break;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    let (compactions, rounds) = acts(&service).await;
+    // Longer than the backoff after the first round.
+    sleep(Duration::from_secs(150)).await;
+    assert_eq!(acts(&service).await, (compactions, rounds));
+
+    let all = DeleteOptions::new().with_prefix();
+    client.delete("live/", Some(all)).await.unwrap();
+    wait_until_writable(&mut service, &mut client).await;
+    assert_eq!(acts(&service).await, (compactions, rounds + 1));
+}
