@@ -50,7 +50,7 @@ impl DoctorReport {
 /// One risk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// A stable code for scripts, such as `no_compaction`.
+    /// A stable code for scripts, such as `no_tls`.
     pub code: String,
     /// How much it matters.
     pub severity: Severity,

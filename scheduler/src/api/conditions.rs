@@ -26,14 +26,12 @@ use crate::adapters::store::{StandbyReport, ZooKeeper};
 use crate::controllers::certificates::KEY_FILE;
 use crate::controllers::context::PROBER_TASK;
 use crate::state::published::Published;
-use crate::told::history::Sample;
 
 /// All that the checks read.
 struct Facts<'a> {
     published: &'a Published,
     /// Current for `backup` and for what only a start changes. All else is read from the target.
     options: &'a Options,
-    samples: &'a [Sample],
     scheduler: SchedulerFacts,
 }
 
@@ -132,7 +130,6 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let mut conditions = evaluate(&Facts {
         published,
         options: &options,
-        samples: &state.history.up_to(published),
         scheduler: SchedulerFacts {
             is_on_dcos: state.started.marathon.app.is_some(),
             has_temporary_sandbox: backups.context.has_temporary_sandbox(),

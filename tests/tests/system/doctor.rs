@@ -32,7 +32,6 @@ async fn each_finding_disappears_with_its_command() {
         "backups_fail",
         "no_backup_schedule",
         "no_continuous_backup",
-        "no_compaction",
         "one_zone",
         "runs_as_root",
         "no_tls",

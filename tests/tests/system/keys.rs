@@ -274,6 +274,7 @@ async fn an_operator_looks_into_backups_and_finds_who_fills_the_database() {
     let mut service = Service::on_agents(1).await.unwrap();
     service.set_option("node", "count", json!(1));
     service.set_option("etcd", "quota", json!(16));
+    service.set_option("etcd", "reclaim_history", json!(false));
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();

@@ -1,7 +1,6 @@
 //! The production check of the cluster's options.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod};
 use etcd_config::Signer;
@@ -11,29 +10,11 @@ use etcd_planner::overrides::PlanName;
 
 use super::{Facts, risk};
 use crate::state::published::Published;
-use crate::told::history::{Sample, largest_database};
-
-/// Growth over a shorter time is no basis for a forecast.
-const FORECAST_NEEDS: Duration = Duration::from_secs(60);
-const FORECAST_HORIZON: Duration = Duration::from_secs(100 * 365 * 86_400);
+use crate::told::history::largest_database;
 
 pub(super) fn database(facts: &Facts<'_>) -> Vec<Condition> {
     let target = &facts.published.target;
     let mut conditions = Vec::new();
-    if target.tuning.auto_compaction.is_none() {
-        let forecast = match full_on(facts.samples, target.tuning.quota_backend_bytes) {
-            Some(day) => format!("At the current growth, that is on {day}"),
-            None => "No growth has been measured yet".to_owned(),
-        };
-        let cause = format!(
-            "Compaction is off, so history fills the quota and writes then fail. {forecast}"
-        );
-        conditions.push(risk(
-            Code::NoCompaction,
-            cause,
-            Action::set(&[("etcd.auto_compaction_period", "3600")]),
-        ));
-    }
     let (size, memory) = (
         megabytes(largest_database(facts.published)),
         target.needs.mem.0,
@@ -50,26 +31,6 @@ pub(super) fn database(facts: &Facts<'_>) -> Vec<Condition> {
         ));
     }
     conditions
-}
-
-/// The day on which the database reaches its quota, by its growth since it last shrank.
-fn full_on(samples: &[Sample], quota: u64) -> Option<String> {
-    let measured: Vec<_> = samples.iter().filter(|it| it.database_bytes > 0).collect();
-    let growing = measured
-        .chunk_by(|a, b| a.database_bytes <= b.database_bytes)
-        .next_back()?;
-    let (first, last) = (growing.first()?, growing.last()?);
-    let elapsed = Some(last.at.since(first.at)).filter(|it| *it >= FORECAST_NEEDS)?;
-    let periods = quota.saturating_sub(last.database_bytes) as f64
-        / (last.database_bytes - first.database_bytes) as f64;
-    let left = Duration::try_from_secs_f64(elapsed.as_secs_f64() * periods)
-        .ok()?
-        .min(FORECAST_HORIZON);
-    Some(
-        time::OffsetDateTime::from(UNIX_EPOCH + Duration::from_millis(last.at.0) + left)
-            .date()
-            .to_string(),
-    )
 }
 
 /// Each step needs the one before it.

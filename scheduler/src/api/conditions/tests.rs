@@ -18,16 +18,15 @@ use crate::adapters::store::StandbyReport;
 use crate::controllers::options::target::target;
 use crate::samples;
 use crate::state::published::Published;
-use crate::told::history::Sample;
 
 /// The findings for a service with 1,500 MB and a verified backup, once it has these options.
-fn findings(options: &Options, samples: &[Sample]) -> Vec<Finding> {
-    findings_after(options, samples, |_, _| {})
+fn findings(options: &Options) -> Vec<Finding> {
+    findings_after(options, |_, _| {})
 }
 
 type Fault = fn(&mut Published, &mut SchedulerFacts);
 
-fn findings_after(options: &Options, samples: &[Sample], fault: Fault) -> Vec<Finding> {
+fn findings_after(options: &Options, fault: Fault) -> Vec<Finding> {
     let mut published = samples::published(&samples::healthy_model());
     published.target = target(options, published.target.program.clone());
     for seat in published.record.seats.values_mut() {
@@ -61,7 +60,6 @@ fn findings_after(options: &Options, samples: &[Sample], fault: Fault) -> Vec<Fi
     let conditions = evaluate(&Facts {
         published: &published,
         options,
-        samples,
         scheduler,
     });
     DoctorReport::of(conditions, "dcos-etcd").findings
@@ -79,7 +77,7 @@ fn each_command_is_accepted_and_removes_its_finding() {
         r#"{"node": {"count": 1}, "etcd": {"tls_enabled": true, "use_auto_tls": true}}"#;
     let mut options = with(&samples::options(), file);
     let (mut fixed, sum) = (Vec::new(), "0".repeat(64));
-    while let Some(finding) = findings(&options, &[])
+    while let Some(finding) = findings(&options)
         .into_iter()
         .find(|it| it.command.contains("--set"))
     {
@@ -127,7 +125,6 @@ fn each_command_is_accepted_and_removes_its_finding() {
         no_auth
         no_backup_schedule
         no_client_certificates
-        no_compaction
         no_continuous_backup
         no_tls
         one_member
@@ -151,7 +148,7 @@ fn commands_for_the_package_use_only_its_options() {
     ] {
         let mut options = with(&samples::options(), &file.to_string());
         options.scheduler.dcos_url = Some("http://127.0.0.1".to_owned());
-        for finding in findings(&options, &[]) {
+        for finding in findings(&options) {
             let mut changed = options.clone();
             for setting in finding.command.split(" --set ").skip(1) {
                 let (option, _) = setting.split_once('=').unwrap();
@@ -182,31 +179,9 @@ fn the_production_examples_leave_only_what_depends_on_the_site() {
             options.scheduler.dcos_url = Some("http://master.mesos".to_owned());
         }
         assert_eq!(options.check().0, []);
-        let codes: Vec<_> = findings(&options, &[])
-            .into_iter()
-            .map(|it| it.code)
-            .collect();
+        let codes: Vec<_> = findings(&options).into_iter().map(|it| it.code).collect();
         assert_eq!(codes, ["etcd_bugs", "one_zone"]);
     }
-}
-
-#[test]
-fn the_forecast_uses_the_growth_since_the_last_defragmentation() {
-    let sample = |(day, megabytes): (u64, u64)| Sample {
-        at: Timestamp(day * 86_400_000),
-        healthy: 3,
-        database_bytes: megabytes << 20,
-        log_write_us: None,
-        requests_per_s: None,
-    };
-    let found = findings(
-        &samples::options(),
-        &[(0, 2000), (1, 948), (2, 1048)].map(sample),
-    );
-    assert!(
-        found.iter().any(|it| it.text.ends_with("on 1970-01-13.")),
-        "{found:?}"
-    );
 }
 
 #[test]
@@ -227,7 +202,7 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
         );
     }
     let commands = |fault| -> Vec<String> {
-        let found = findings_after(&samples::options(), &[], fault).into_iter();
+        let found = findings_after(&samples::options(), fault).into_iter();
         found
             .filter(|finding| finding.code == "certificate_expires")
             .map(|finding| finding.command)
@@ -245,9 +220,9 @@ fn each_fault_of_the_production_example_adds_its_finding() {
     use Severity::{Serious, Warning};
     let example = include_str!("../../../../config/examples/production-mesos.json");
     let mut options = with(&samples::options(), example);
-    let usual = findings(&options, &[]);
+    let usual = findings(&options);
     let added = |options: &Options, fault| -> Vec<_> {
-        let all = findings_after(options, &[], fault).into_iter();
+        let all = findings_after(options, fault).into_iter();
         all.filter(|finding| !usual.contains(finding))
             .map(|finding| (finding.code, finding.severity))
             .collect()
@@ -302,7 +277,6 @@ fn stalled_disks_explain_an_outage_if_they_cost_the_quorum() {
         let conditions = evaluate(&Facts {
             published: &published,
             options: &Options::default(),
-            samples: &[],
             scheduler,
         });
         let step = etcd_api::next_step::most_urgent(&conditions).unwrap();

@@ -103,7 +103,6 @@ pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
     evaluate(&Facts {
         published: &samples::published(&samples::healthy_model()),
         options: &samples::options(),
-        samples: &[],
         scheduler,
     })
 }
