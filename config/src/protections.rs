@@ -1,38 +1,74 @@
-//! The options that protect etcd's data, and that a start therefore never switches off by omission.
+//! The options that protect etcd's data, and that are therefore never switched off by omission.
 
-/// Each needs those before it.
-pub const PROTECTIONS: [&str; 3] = [
+/// The options that an operator has to name in order to switch them off: with `false`, or with an empty value.
+pub const PROTECTIONS: [&str; 5] = [
     "etcd.tls_enabled",
     "etcd.client_cert_auth",
     "etcd.auth_enabled",
+    "backup.store",
+    "backup.credentials",
 ];
 
 #[cfg(feature = "load")]
-impl crate::GivenOptions {
-    /// Refuses each protection that `current` has, and that would end only because these options do not name it.
-    /// A `false` also counts for the protections that need that one.
-    #[must_use]
-    pub fn validate_protections(&self, current: &crate::Options) -> Vec<crate::Refusal> {
-        use crate::{Options, Refusal, Value, find_option};
+mod validation {
+    use super::PROTECTIONS;
+    use crate::{GivenOptions, Options, Refusal, Value, find_option};
 
-        let given = self.applied_to(&Options::default());
-        let is_named = |option: &str| self.rows().any(|row| row.name == option);
-        let is_on = |option: &str, options: &Options| {
-            find_option(option)
-                .is_some_and(|row| (row.value)(options) == Value::Switch(true))
-        };
-        PROTECTIONS
-            .into_iter()
-            .take_while(|option| !is_named(option) || is_on(option, &given))
-            .filter(|option| !is_named(option) && is_on(option, current))
-            .map(|option| Refusal {
-                option,
-                from: Some(Value::Switch(true)),
-                to: Value::Switch(false),
-                reason: "it is missing from the options of this start, so the service keeps all its stored \
-                         options. Give the complete options again, or set it to false"
-                    .to_owned(),
-            })
-            .collect()
+    /// Each of these needs those before it, so `false` for one also names the later ones.
+    const ACCESS_CONTROL: [&str; 3] = [PROTECTIONS[0], PROTECTIONS[1], PROTECTIONS[2]];
+
+    fn value_of(option: &str, options: &Options) -> Value {
+        find_option(option).map_or(Value::Unset, |row| (row.value)(options))
+    }
+
+    fn is_on(option: &str, options: &Options) -> bool {
+        !matches!(
+            value_of(option, options),
+            Value::Unset | Value::Switch(false)
+        )
+    }
+
+    impl GivenOptions {
+        /// Refuses each protection that `current` has and `new` lacks, unless these options switch it off by name.
+        #[must_use]
+        pub fn validate_protections(
+            &self,
+            current: &Options,
+            new: &Options,
+        ) -> Vec<Refusal> {
+            let mut refusals = Vec::new();
+            for option in PROTECTIONS {
+                let is_dropped = is_on(option, current) && !is_on(option, new);
+                if !is_dropped || self.switches_off(option) {
+                    continue;
+                }
+                let to = value_of(option, new);
+                let off = match to {
+                    Value::Unset => "an empty string",
+                    _ => "false",
+                };
+                refusals.push(Refusal {
+                    option,
+                    from: Some(value_of(option, current)),
+                    to,
+                    reason: format!(
+                        "it is missing from the options, and a protection is only switched off by name. \
+                         Give the complete options again, or set it to {off}"
+                    ),
+                });
+            }
+            refusals
+        }
+
+        fn switches_off(&self, option: &str) -> bool {
+            let given = self.applied_to(&Options::default());
+            let is_named_off = |option: &str| {
+                self.rows().any(|row| row.name == option) && !is_on(option, &given)
+            };
+            match ACCESS_CONTROL.iter().position(|other| *other == option) {
+                Some(index) => ACCESS_CONTROL[..=index].iter().copied().any(is_named_off),
+                None => is_named_off(option),
+            }
+        }
     }
 }

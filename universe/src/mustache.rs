@@ -211,7 +211,7 @@ impl<'v> Writer<'v> {
         } else {
             scopes.find_map(|scope| {
                 let mut keys = name.split('.');
-                let value = keys.try_fold(scope.value, |value, key| value.get(key))?;
+                let value = keys.try_fold(scope.value, member)?;
                 let is_item = false;
                 Some(Scope { value, is_item })
             })
@@ -220,6 +220,15 @@ impl<'v> Writer<'v> {
             value: &Value::Null,
             is_item: false,
         })
+    }
+}
+
+/// mustache.java also calls a value's Java methods. `isEmpty` is how a template tells an empty string from a missing one.
+fn member<'v>(value: &'v Value, key: &str) -> Option<&'v Value> {
+    match (value, key) {
+        (Value::String(text), "isEmpty") if text.is_empty() => Some(&Value::Bool(true)),
+        (Value::String(_), "isEmpty") => Some(&Value::Bool(false)),
+        _ => value.get(key),
     }
 }
 
@@ -346,6 +355,11 @@ mod tests {
         check(
             "{{^zero}}1{{/zero}}{{^empty}}2{{/empty}}{{^gone}}3{{/gone}}",
             "23",
+        );
+        // As mustache.java 0.9.1 and 0.9.5 print it.
+        check(
+            "{{#empty.isEmpty}}1{{/empty.isEmpty}}{{#a.b.isEmpty}}2{{/a.b.isEmpty}}{{#a.c.isEmpty}}3{{/a.c.isEmpty}}",
+            "1",
         );
         check("{{#a}}{{b}}{{/a}} {{#a.b}}{{.}}{{/a.b}}", "x x");
         check("a\n  {{#yes}}\n  b\n  {{/yes}}\nc\n", "a\n  b\nc\n");

@@ -65,7 +65,8 @@ fn property(row: &OptionRow) -> Value {
         "title": title(row.name),
         "description": lines.join("\n").trim(),
     });
-    // Cosmos would fill it in, and the scheduler could not tell a missing option from `false`.
+    // Cosmos would fill it in, and the scheduler could not tell a missing option from one that is switched off.
+    // For the same reason, the template sets the variable of such a string only if the option is given.
     if !etcd_config::PROTECTIONS.contains(&row.name) {
         property["default"] = default(row);
     }

@@ -458,6 +458,34 @@ fn the_scheduler_can_tell_a_missing_protection_from_false() {
 }
 
 #[test]
+fn the_scheduler_can_tell_a_missing_backup_option_from_an_empty_one() {
+    let package = package();
+    for cosmos in Cosmos::ALL {
+        for (key, value) in [("store", "s3://b/f"), ("credentials", "secret:etcd/backup")]
+        {
+            let option = format!("backup.{key}");
+            for value in [None, Some(""), Some(value)] {
+                let given =
+                    value.map_or(json!({}), |value| json!({"backup": {key: value}}));
+                let app = render::app_by(cosmos, &package, &given, None, "").unwrap();
+                let variables = app["env"].as_object().unwrap().iter();
+                let environment = variables.map(|(name, text)| {
+                    (name.clone(), text.as_str().unwrap().to_owned())
+                });
+                let sources = Sources {
+                    environment: environment.collect(),
+                    ..Sources::default()
+                };
+                let loaded = load::load(&sources).unwrap();
+                let is_named =
+                    loaded.provenance[option.as_str()] != load::Origin::Default;
+                assert_eq!(is_named, value.is_some(), "{cosmos:?} {given}");
+            }
+        }
+    }
+}
+
+#[test]
 fn the_web_ui_of_dcos_gets_a_check_and_a_link() {
     let app = render::app(&package(), &json!({}), None, "").unwrap();
     assert_eq!(

@@ -220,8 +220,11 @@ impl Reading {
                 continue;
             }
             let name = rest.to_ascii_lowercase().replacen("__", ".", 1);
-            // The DC/OS package has no defaults for these, and renders a missing one so.
-            if text.is_empty() && crate::PROTECTIONS.contains(&name.as_str()) {
+            // The DC/OS package has no defaults for the protections, and renders a missing switch so.
+            let is_switch =
+                find_option(&name).is_some_and(|row| matches!(row.kind, Kind::Switch));
+            if text.is_empty() && is_switch && crate::PROTECTIONS.contains(&name.as_str())
+            {
                 continue;
             }
             let value = Json::String(text.clone());

@@ -287,10 +287,8 @@ async fn describe(client: &Client, all: bool, output: &Output) -> Result<(), Fai
                 .filter_map(|option| option.split_once('.'))
             {
                 let value = &current.options[section][key];
-                shown = etcd_config::merged(
-                    serde_json::json!({section: {key: value}}),
-                    &shown,
-                );
+                let file = serde_json::json!({section: {key: value}});
+                shown = etcd_config::merged(etcd_config::for_package(&file), &shown);
             }
             // DC/OS does not know the role that the scheduler has taken from its group.
             if let Some(role) = current.options["service"]["role"].as_str() {

@@ -4,9 +4,10 @@ mod description;
 
 use etcd_api::ServiceStatus;
 use etcd_api::asks::{Given, arg};
-use etcd_api::configurations::{ChangePreview, TargetChange};
+use etcd_api::configurations::ChangePreview;
 use etcd_conditions::Code;
-use etcd_config::{merged, option_table};
+use etcd_config::load::Origin;
+use etcd_config::{GivenOptions, Options, PROTECTIONS, merged, option_table};
 use serde_json::{Value, json};
 
 use self::description::Description;
@@ -257,7 +258,6 @@ impl Update<'_> {
             let request = update::request_with(self.given, for_scheduler.to_string());
             self.client.ask(&request).await?;
         }
-        confirm_protections(&preview.change, options);
         let is_in_force = keeps_version
             && preview
                 .change
@@ -372,29 +372,20 @@ impl Update<'_> {
 
 /// The first protection that is on, and that a start with these options would neither keep nor end by name.
 fn missing_protection(options: &Value, current: &Value) -> Option<&'static str> {
-    let value = |options: &Value, option: &str| {
-        options
-            .pointer(&format!("/{}", option.replace('.', "/")))
-            .and_then(Value::as_bool)
-    };
-    let mut needed = etcd_config::PROTECTIONS
-        .into_iter()
-        .take_while(|option| value(options, option) != Some(false));
-    needed.find(|option| {
-        value(options, option).is_none() && value(current, option) == Some(true)
-    })
-}
-
-/// With `--replace`, a missing option gets its default. The scheduler's next start accepts that of a
-/// protection only if it is spelled out.
-fn confirm_protections(change: &TargetChange, options: &mut Value) {
-    for change in &change.changes {
-        if etcd_config::PROTECTIONS.contains(&change.option.as_str())
-            && let Some((section, key)) = change.option.split_once('.')
-        {
-            *options = merged(json!({section: {key: change.to}}), options);
+    // The rest of both documents may be of another release.
+    let protections = |document: &Value| {
+        let mut file = json!({});
+        for (section, key) in PROTECTIONS.iter().filter_map(|name| name.split_once('.')) {
+            if let Some(value) = document[section].get(key) {
+                file[section][key] = value.clone();
+            }
         }
-    }
+        GivenOptions::parse(file.to_string().as_bytes(), &Origin::Request).ok()
+    };
+    let (given, defaults) = (protections(options)?, Options::default());
+    let current = protections(current)?.applied_to(&defaults);
+    let refusals = given.validate_protections(&current, &given.applied_to(&defaults));
+    refusals.first().map(|refusal| refusal.option)
 }
 
 /// DC/OS keeps the permission to remove members. It counts only for the change that it came with.
@@ -471,21 +462,6 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_spells_out_the_protections_that_it_ends() {
-        let ended = |option: &str| json!({"option": option, "from": true, "to": false, "class": "free", "meaning": ""});
-        let change = json!({
-            "target_id": "b", "previous_id": "a", "dry_run": true, "restarts_members": false, "order": [],
-            "warnings": [], "changes": [ended("etcd.auth_enabled"), ended("backup.continuous")],
-        });
-        let mut options = json!({"etcd": {"tls_enabled": true}});
-        confirm_protections(&serde_json::from_value(change).unwrap(), &mut options);
-        assert_eq!(
-            options,
-            json!({"etcd": {"tls_enabled": true, "auth_enabled": false}})
-        );
-    }
-
-    #[test]
     fn lost_options_are_noticed() {
         let current = json!({"etcd": {"tls_enabled": true, "client_cert_auth": true}});
         let missing = |options: Value| missing_protection(&options, &current);
@@ -495,6 +471,14 @@ mod tests {
         );
         assert_eq!(missing(json!({"etcd": {"tls_enabled": false}})), None);
         assert_eq!(missing(current.clone()), None);
+
+        let current = json!({"backup": {"store": "s3://b/f", "credentials": null}});
+        assert_eq!(
+            missing_protection(&json!({}), &current),
+            Some("backup.store")
+        );
+        let emptied = json!({"backup": {"store": ""}});
+        assert_eq!(missing_protection(&emptied, &current), None);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, answer, asking, conditions, from_store};
 use crate::controllers::options::options_in_use::rollback::{self, Rollback};
 use crate::controllers::options::options_in_use::{
-    self, NotProposed, Proposal, Started, state_location,
+    self, Combination, NotProposed, Proposal, Started, state_location,
 };
 use crate::controllers::options::{binaries, brought};
 use crate::state::commands::{Actor, Command, CommandRefusal};
@@ -241,14 +241,14 @@ async fn propose(
 ) -> Result<Proposal, Refused> {
     let before;
     let mut started = Started::clone(&state.started);
-    let (sent, replace) = match wanted {
-        Wanted::Merged(sent) => (sent, false),
-        Wanted::Only(sent) => (sent, true),
+    let (sent, combination) = match wanted {
+        Wanted::Merged(sent) => (sent, Combination::Merge),
+        Wanted::Only(sent) => (sent, Combination::Replace),
         Wanted::Previous => {
             before = previous_options(state, published).await?.to_string();
             // The previous options are complete, so the file adds nothing to them.
             started.given = GivenOptions::default();
-            (before.as_bytes(), true)
+            (before.as_bytes(), Combination::RollBack)
         }
     };
     let (present, sent, record) =
@@ -259,7 +259,7 @@ async fn propose(
             &started,
             &present,
             &sent,
-            replace,
+            combination,
         )?;
         options_in_use::validate_signer(&present, &sent, &record).map(|()| proposal)
     })

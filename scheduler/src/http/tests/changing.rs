@@ -13,6 +13,8 @@ use crate::adapters::store::StoredTarget;
 use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::target::target;
 
+mod protections;
+
 const TARGET: &str = "/v1/configurations/target";
 
 /// A service whose target was made from options, and its loop.

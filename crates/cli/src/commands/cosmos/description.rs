@@ -59,9 +59,11 @@ impl Description {
                     etcd_config::for_package(&json!({section: {key: value}}));
                 Some(spelled[section][key].take())
             }
-            None => etcd_config::PROTECTIONS
-                .contains(&option)
-                .then_some(json!(false)),
+            // The package has no defaults for these.
+            None if etcd_config::PROTECTIONS.contains(&option) => {
+                Some(etcd_config::load::cleared(option))
+            }
+            None => None,
         }
     }
 
@@ -121,6 +123,7 @@ mod tests {
             (json!({}), count(json!(3)), false),
             (count(json!(3.0)), json!({}), false),
             (json!({}), tls(false), false),
+            (json!({}), json!({"backup": {"store": ""}}), false),
             (json!({}), count(json!(5)), true),
             (tls(true), json!({}), true),
             (json!({}), json!({"node": {"of_a_later_package": 1}}), true),

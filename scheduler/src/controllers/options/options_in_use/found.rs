@@ -109,7 +109,7 @@ impl Found {
             Err(refusals) => (Vec::new(), refusals),
         };
         if self.is_new {
-            refusals.extend(self.started.given.validate_protections(old));
+            refusals.extend(self.started.given.validate_protections(old, new));
         }
         if brought::is_touched(&changes) {
             refusals.extend(served.unusable.iter().cloned());

@@ -48,6 +48,17 @@ pub enum NotProposed {
     PresentUnknown,
 }
 
+/// How requested options are combined with the current ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Combination {
+    /// They are merged into the current options.
+    Merge,
+    /// They replace the current options.
+    Replace,
+    /// They are the complete options of an earlier target, so a protection that they lack was off then.
+    RollBack,
+}
+
 /// Checks requested options, either merged with the current ones or instead of them.
 ///
 /// # Errors
@@ -59,7 +70,12 @@ pub fn propose(
     sent: &[u8],
     replace: bool,
 ) -> Result<Proposal, NotProposed> {
-    propose_for(None, started, present, sent, replace)
+    let combination = if replace {
+        Combination::Replace
+    } else {
+        Combination::Merge
+    };
+    propose_for(None, started, present, sent, combination)
 }
 
 /// Checks requested options like [`propose`], for a service whose members may be known from its `record`.
@@ -68,8 +84,9 @@ pub(crate) fn propose_for(
     started: &Started,
     present: &StoredTarget,
     sent: &[u8],
-    replace: bool,
+    combination: Combination,
 ) -> Result<Proposal, NotProposed> {
+    let replace = combination != Combination::Merge;
     let (old, old_given) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
     validate_limits(sent, &old).map_err(NotProposed::NotUnderstood)?;
     let sent = GivenOptions::parse(sent, &Origin::Request)
@@ -78,16 +95,24 @@ pub(crate) fn propose_for(
     let programs = present.target.program.clone();
     let source = etcd_source::resolve(started, &old_given, &sent, replace)
         .map_err(|refusal| NotProposed::Refused(vec![*refusal]))?;
-    let base = match replace {
-        true if started.marathon.app.is_some() => GivenOptions::default(),
+    let base = match combination {
+        Combination::Merge => old_given,
         // Callers that leave out the backup options expect those of the scheduler's file.
-        true => started.given.only(OptionRow::configures_backups),
-        false => old_given,
+        Combination::Replace if started.marathon.app.is_none() => {
+            started.given.only(OptionRow::configures_backups)
+        }
+        Combination::Replace | Combination::RollBack => GivenOptions::default(),
     };
     let given = sent.only(is_about_the_service).onto(&base);
     let given = source.onto(&given.only(|row| !row.is_etcd_source()));
     let defaults = Options::default().in_process_of(&old);
     let new = given.applied_to(&defaults);
+    if combination == Combination::Replace {
+        let omitted = sent.validate_protections(&old, &new);
+        if !omitted.is_empty() {
+            return Err(NotProposed::Refused(omitted));
+        }
+    }
     // What a start alone can change may be sent, if it is what holds already.
     let mut asked = sent.only(|row| !is_about_the_service(row)).applied_to(&new);
     started.marathon.complete(&mut asked);

@@ -693,6 +693,40 @@ fn only_false_switches_a_protection_off() {
 }
 
 #[test]
+fn only_an_empty_value_removes_the_backup_store_or_its_credentials() {
+    let both = json!({"backup": {"store": "s3://b/f", "credentials": "/credentials"}});
+    for app in [None, Some("/etcd".to_owned())] {
+        for (backup, expected, refused) in [
+            (json!({}), [true; 2], 2),
+            (json!({"store": "s3://b/f"}), [true; 2], 1),
+            (json!({"store": ""}), [true; 2], 1),
+            (
+                json!({"store": "s3://b/f", "credentials": ""}),
+                [true, false],
+                0,
+            ),
+            (json!({"store": "", "credentials": ""}), [false; 2], 0),
+        ] {
+            let service = Service::new();
+            service.start(&both);
+            let mut start = started(&json!({"backup": backup}));
+            start.marathon.app.clone_from(&app);
+            let beginning = begin(&service.store, &start, &usual()).unwrap();
+            let held = &beginning.options.backup;
+            let errors = &beginning.model.observed.target_errors;
+            assert_eq!(
+                (
+                    [held.store.is_some(), held.credentials.is_some()],
+                    errors.len()
+                ),
+                (expected, refused),
+                "{backup}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_protection_that_a_request_has_set_needs_no_line_in_the_file() {
     let service = Service::new();
     service.start(&file(3, 100));

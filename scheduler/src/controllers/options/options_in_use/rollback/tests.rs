@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::*;
 use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::propose_for;
 use crate::controllers::options::options_in_use::stored::stored_target;
+use crate::controllers::options::options_in_use::{Combination, propose_for};
 use crate::samples;
 
 /// The etcd of the package.
@@ -62,7 +62,13 @@ fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) ->
         return rollback.alternative().unwrap().text;
     };
     let file = file.to_string();
-    let proposal = propose_for(Some(&record), &started, failed, file.as_bytes(), true);
+    let proposal = propose_for(
+        Some(&record),
+        &started,
+        failed,
+        file.as_bytes(),
+        Combination::RollBack,
+    );
     let changes = proposal.unwrap().changes;
     let mut names: Vec<&str> = changes.iter().map(|change| change.option).collect();
     names.sort_unstable();

@@ -1,0 +1,81 @@
+//! A request switches a protection off only by name.
+
+use super::*;
+
+/// A service that has got these options from a request.
+async fn service_with(options: &Value) -> Changing {
+    let service = Changing::new();
+    let answer = service.put("", None, options).await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    service
+}
+
+fn access_control() -> Value {
+    json!({"etcd": {"tls_enabled": true, "client_cert_auth": true, "auth_enabled": true}})
+}
+
+fn backup_options(directory: &TempDir) -> Value {
+    let credentials = directory.path().join("credentials");
+    std::fs::write(&credentials, "AWS_REGION=a\n").unwrap();
+    let store = format!("file://{}", directory.path().display());
+    json!({"backup": {"store": store, "credentials": credentials}})
+}
+
+#[track_caller]
+fn refused_options(answer: &Answer) -> Vec<String> {
+    assert_eq!(answer.status, 409, "{}", answer.body);
+    let reasons = answer.json()["reasons"].as_array().unwrap().clone();
+    let options = reasons
+        .iter()
+        .map(|reason| reason["option"].as_str().unwrap());
+    options.map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn a_replacement_that_omits_a_protection_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let all = etcd_config::merged(access_control(), &backup_options(&directory));
+    let service = service_with(&all).await;
+    let target_id = || service.model.lock().unwrap().target_id.clone();
+    let before = target_id();
+    for query in ["?replace=true&dry_run=true", "?replace=true"] {
+        let tuning = json!({"etcd": {"heartbeat_interval": 150}});
+        let answer = service.put(query, None, &tuning).await;
+        assert_eq!(refused_options(&answer), etcd_config::PROTECTIONS);
+
+        // The credentials may have the key of the backups in the state directory too.
+        let partly = json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}, "backup": {"store": ""}});
+        let answer = service.put(query, None, &partly).await;
+        assert_eq!(refused_options(&answer), ["backup.credentials"]);
+    }
+    assert_eq!(target_id(), before);
+
+    let named = json!({"etcd": {"tls_enabled": false}, "backup": {"store": "", "credentials": null}});
+    let answer = service.put("?replace=true", None, &named).await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    assert_eq!(answer.json()["changes"].as_array().unwrap().len(), 5);
+}
+
+#[tokio::test]
+async fn the_preview_for_dcos_is_refused_too() {
+    let service = Changing::with_target(Some("/etcd"), |stored| {
+        // Release 1.7.0 has stored Cosmos' defaults as given.
+        let backup = json!({"backup": {"store": "s3://b/f", "credentials": null}});
+        stored.options = etcd_config::merged(stored.options.clone(), &backup);
+        stored.given = Some(backup);
+    });
+    let answer = service
+        .put("?replace=true&dry_run=true", None, &json!({}))
+        .await;
+    assert_eq!(refused_options(&answer), ["backup.store"]);
+}
+
+#[tokio::test]
+async fn a_rollback_is_no_omission() {
+    let directory = tempfile::tempdir().unwrap();
+    let all = etcd_config::merged(access_control(), &backup_options(&directory));
+    let service = service_with(&all).await;
+    let answer = service.put("?previous=true", None, &json!({})).await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    assert_eq!(answer.json()["changes"].as_array().unwrap().len(), 5);
+}
