@@ -48,8 +48,15 @@ pub(crate) struct Manner {
     dry_run: Option<String>,
 }
 
-fn is_on(switch: Option<&String>) -> bool {
-    switch.is_some_and(|value| value != "false")
+/// Takes only `true` and `false`, since a guess could replace all options or skip a dry run.
+fn parse_switch(name: &str, value: Option<&str>) -> Result<bool, Refused> {
+    match value {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(other) => Err(Refused::bad_request(format!(
+            "{name} must be true or false, not {other:?}"
+        ))),
+    }
 }
 
 /// The id of a configuration, as HTTP names a version.
@@ -91,16 +98,19 @@ pub(crate) async fn put(
     headers: HeaderMap,
     body: Bytes,
 ) -> Answer {
-    let wanted = if is_on(manner.previous.as_ref()) {
+    let previous = parse_switch("previous", manner.previous.as_deref())?;
+    let replace = parse_switch("replace", manner.replace.as_deref())?;
+    let dry_run = parse_switch("dry_run", manner.dry_run.as_deref())?;
+    let wanted = if previous {
         Wanted::Previous
-    } else if is_on(manner.replace.as_ref()) {
+    } else if replace {
         Wanted::Only(&body)
     } else {
         Wanted::Merged(&body)
     };
     let sent = Sent {
         wanted,
-        dry_run: is_on(manner.dry_run.as_ref()),
+        dry_run,
         headers: &headers,
     };
     let preview = Box::pin(change(&state, &by, &sent)).await?;

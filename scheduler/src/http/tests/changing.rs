@@ -589,3 +589,15 @@ async fn unreadable_options_can_only_be_replaced() {
         assert_eq!(later.status, later_status);
     }
 }
+
+#[tokio::test]
+async fn a_switch_is_true_or_false() {
+    let service = Changing::new();
+    for query in ["?replace=0", "?previous=no", "?dry_run=", "?replace=False"] {
+        let answer = service.put(query, None, &count(5)).await;
+        assert_eq!((answer.status, service.members()), (400, 3), "{query}");
+    }
+    let query = "?replace=false&previous=false&dry_run=false";
+    let answer = service.put(query, None, &count(5)).await;
+    assert_eq!((answer.status, service.members()), (200, 5));
+}
