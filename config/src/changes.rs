@@ -4,7 +4,7 @@
 use std::fmt;
 
 use crate::table::{Value, option_table};
-use crate::{MemberCount, OptionRow, Options, Problem};
+use crate::{MemberCount, OptionRow, Options, Problem, redact};
 
 /// What becomes of members when an option changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,7 +165,7 @@ impl fmt::Display for Change {
             from,
             to,
             class,
-        } = self;
+        } = self.redacted();
         write!(out, "{option}: {from} => {to} ({class})")
     }
 }
@@ -187,9 +187,10 @@ pub struct Refusal {
 impl fmt::Display for Refusal {
     /// The form in which the DC/OS SDK reports a refused configuration.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Refusal { option, to, .. } = self;
+        let option = self.option;
+        let to = redact(option, &self.to);
         write!(out, "Field: '{option}'; ")?;
-        match &self.from {
+        match self.from.as_ref().map(|from| redact(option, from)) {
             Some(from) => write!(out, "Transition: '{from}' => '{to}'; ")?,
             None => write!(out, "Value: '{to}'; ")?,
         }

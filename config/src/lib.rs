@@ -31,6 +31,7 @@ pub mod placement;
 mod plugin_labels;
 mod protections;
 mod quantities;
+mod redaction;
 #[cfg(feature = "load")]
 mod schedule;
 mod service_name;
@@ -57,6 +58,9 @@ pub use placement::PlacementConstraints;
 pub use plugin_labels::PluginLabels;
 pub use protections::PROTECTIONS;
 pub use quantities::{Megabytes, MemberCount, MilliCpus, Millis, Port, Seconds};
+#[cfg(feature = "load")]
+pub use redaction::redact_document;
+pub use redaction::{HIDDEN, hide_url_secrets, is_redacted, redact, replace_urls};
 #[cfg(feature = "load")]
 pub use schedule::Schedule;
 pub use service_name::ServiceName;

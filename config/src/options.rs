@@ -88,7 +88,7 @@ section! {
         /// The path of the service account's secret in the DC/OS secret store. Empty for
         /// none. Never write the secret itself here.
         service_account_secret: String = String::new(),
-            Kind::Text(text::ONE_LINE), PROCESS;
+            Kind::Text(text::ONE_LINE), PROCESS, SECRET;
 
         /// The Mesos role that the service reserves resources for, for example the role
         /// of a group with a quota. Empty for the default of the DC/OS SDK:
@@ -288,16 +288,16 @@ section! {
         /// Where the password of etcd's user `root` is: a file for the scheduler, a URL, or
         /// `secret:PATH` for the secret store of DC/OS Enterprise. The user gets it whenever
         /// `etcd.auth_enabled` is switched on. Without it, `root` needs a certificate.
-        root_password: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), FREE;
+        root_password: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), FREE, SECRET;
 
         /// The URL of the key that encrypts the CAs in the state store: at
-        /// least 32 random characters. Anyone who can read the options sees the URL. It is for
+        /// least 32 random characters. It is for
         /// clusters without a secret store. See also `scheduler.ca_key_file`.
-        tls_ca_key_uri: Option<String> = None, Kind::OptionalText(text::URL), PROCESS;
+        tls_ca_key_uri: Option<String> = None, Kind::OptionalText(text::URL), PROCESS, SECRET;
 
         /// The path of a secret in the DC/OS secret store with the same key. Never write the
         /// key itself here.
-        tls_ca_key_secret: String = String::new(), Kind::Text(text::ONE_LINE), PROCESS;
+        tls_ca_key_secret: String = String::new(), Kind::Text(text::ONE_LINE), PROCESS, SECRET;
 
         /// The path on the agents of your own certificate for the client port. It has to
         /// name the address of its agent. Replace the file in time: etcd reads it for each
@@ -316,7 +316,7 @@ section! {
 
         /// The private key of `etcd.tls_ca_certificate`, in the same way. The state store has an
         /// encrypted copy.
-        tls_ca_key: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), PROCESS;
+        tls_ca_key: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), PROCESS, SECRET;
 
         /// The prefix of the cluster token. The scheduler adds a random part for each new
         /// cluster. So members of two clusters never connect by mistake.
@@ -430,7 +430,7 @@ section! {
         /// newest backup in `backup.store`. Otherwise it is a URL, or a path on the agents. Once the cluster has
         /// formed, this option has no effect. An archive must contain `etcd_snapshot.db`. Everyone who can read the
         /// state of the Mesos master sees the URL.
-        restore_from: Option<String> = None, Kind::OptionalText(text::SNAPSHOT_SOURCE), FREE;
+        restore_from: Option<String> = None, Kind::OptionalText(text::SNAPSHOT_SOURCE), FREE, SECRET;
 
         /// Where backups are stored: `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`,
         /// `az://CONTAINER/FOLDER` or `file:///DIRECTORY`. For WebDAV, SFTP and all others,
@@ -447,7 +447,7 @@ section! {
         /// The settings of `backup.store`, such as its credentials: a file with lines like
         /// `AWS_ACCESS_KEY_ID=...` or `RCLONE_CONFIG_REMOTE_TYPE=webdav`, the URL of such a file, or `secret:PATH` for the secret
         /// store of DC/OS Enterprise. It is read for each backup.
-        credentials: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), BACKUP;
+        credentials: Option<String> = None, Kind::OptionalText(text::SECRET_PLACE), BACKUP, SECRET;
 
         /// When backups are taken: a number of seconds between two of them, or a cron pattern
         /// such as `0 3 * * *` for 3:00 UTC every day. `@midnight`, `@every 6h` and a prefix such as

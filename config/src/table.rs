@@ -26,6 +26,8 @@ pub struct OptionRow {
     pub doc: &'static str,
     /// What a change of it means to a service that runs.
     pub change: ChangeRule,
+    /// Whether its value says where to fetch a secret, so that it must be [redacted](crate::redact).
+    pub leads_to_secret: bool,
     /// Reads the option's value out of a configuration.
     pub value: fn(&Options) -> Value,
     /// Takes the option's value over from one configuration into another.
@@ -249,14 +251,14 @@ impl<Inner: OptionValue> OptionValue for Option<Inner> {
 /// Declares one section of options: its struct, its defaults and its rows of the
 /// option table, so that the three cannot drift apart. Each field is written as
 /// `name: type = default, kind, rule of change;` below its documentation: without
-/// any of them it does not compile.
+/// any of them it does not compile. `SECRET` after the rule marks an option that leads to a secret.
 macro_rules! section {
     (
         $(#[$meta:meta])*
         pub struct $Section:ident in $section:ident {
             $(
                 $(#[doc = $doc:literal])+
-                $key:ident: $Type:ty = $default:expr, $kind:expr, $change:expr;
+                $key:ident: $Type:ty = $default:expr, $kind:expr, $change:expr $(, $secret:ident)?;
             )+
         }
     ) => {
@@ -280,6 +282,7 @@ macro_rules! section {
                     kind: $kind,
                     doc: concat!($($doc, "\n"),+),
                     change: $change,
+                    leads_to_secret: $crate::table::is_secret!($($secret)?),
                     value: |options| {
                         $crate::table::OptionValue::to_value(&options.$section.$key)
                     },
@@ -292,6 +295,16 @@ macro_rules! section {
     };
 }
 pub(crate) use section;
+
+macro_rules! is_secret {
+    () => {
+        false
+    };
+    (SECRET) => {
+        true
+    };
+}
+pub(crate) use is_secret;
 
 /// Every option, section by section, in the order of the documentation.
 pub fn option_table() -> impl Iterator<Item = &'static OptionRow> {

@@ -387,3 +387,53 @@ fn objects_are_merged_and_lists_are_not() {
     let expected = serde_json::json!({"a": {"b": 1, "c": [3]}, "d": {"e": 1}, "f": null});
     assert_eq!(etcd_config::merged(base, &over), expected);
 }
+
+#[test]
+fn no_message_has_the_value_of_an_option_that_leads_to_a_secret() {
+    use etcd_config::load::Origin;
+    use etcd_config::{GivenOptions, HIDDEN, Options, Problem, Refusal};
+    use serde_json::json;
+
+    let marked = etcd_config::option_table().filter(|row| row.leads_to_secret);
+    let marked: Vec<&str> = marked.map(|row| row.name).collect();
+    for option in [
+        "backup.credentials",
+        "etcd.root_password",
+        "etcd.tls_ca_key_uri",
+    ] {
+        assert!(marked.contains(&option), "{option}");
+    }
+    for option in marked {
+        let (section, key) = option.split_once('.').unwrap();
+        let parse = |file: serde_json::Value| {
+            GivenOptions::parse(file.to_string().as_bytes(), &Origin::Request)
+        };
+        let url = "https://vault/s3cr3t";
+        let given = parse(json!({section: {key: url}})).unwrap();
+        let old = Options::default();
+        let change = etcd_config::changes(&old, &given.applied_to(&old)).remove(0);
+        let problem = Problem {
+            option,
+            value: change.to.clone(),
+            beside: Vec::new(),
+            message: String::new(),
+        };
+        let refusal = Refusal {
+            from: Some(change.to.clone()),
+            ..problem.clone().into()
+        };
+        let errors = [
+            json!({section: {key: "s3cr3t\u{0}"}}),
+            json!({option: url}),
+            json!({section: {key: HIDDEN}}),
+        ];
+        let errors = errors.map(|file| parse(file).unwrap_err().to_string());
+        let messages = [change.to_string(), problem.to_string(), refusal.to_string()];
+        for message in messages.iter().chain(&errors) {
+            assert!(
+                message.contains(HIDDEN) && !message.contains("s3cr3t"),
+                "{message}"
+            );
+        }
+    }
+}

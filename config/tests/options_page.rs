@@ -54,6 +54,11 @@ fn generated() -> String {
             meaning(row)
         )
         .expect("text");
+        if row.leads_to_secret {
+            page.push_str(
+                "* [leads to a secret](../security/model.md#options-that-lead-to-a-secret), so its value is hidden\n",
+            );
+        }
     }
     page.push_str(
         "\n## Settings of etcd\n\nThose with another name or unit here:\n\n| etcd | here |\n|---|---|\n",

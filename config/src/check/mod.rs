@@ -36,7 +36,9 @@ impl fmt::Display for Problem {
         write!(
             out,
             "{} = {} is refused: {}",
-            self.option, self.value, self.message
+            self.option,
+            crate::redact(self.option, &self.value),
+            self.message
         )
     }
 }

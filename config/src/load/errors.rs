@@ -157,7 +157,7 @@ fn describe_problem(problem: &Problem, origins: &[(&'static str, Origin)]) -> St
         let found = origins.iter().find(|(option, _)| *option == name);
         found.map_or(&Origin::Default, |(_, origin)| origin)
     };
-    let (verdict, own_origin) = match value {
+    let (verdict, own_origin) = match crate::redact(option, value) {
         Value::Unset => (format!("{option} is missing"), None),
         value => (
             format!("{option} = {value} is refused"),

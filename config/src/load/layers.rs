@@ -18,8 +18,8 @@ use super::{
     of_etcd, variable_of, zookeeper,
 };
 use crate::{
-    Kind, MilliCpus, OptionRow, Options, PlacementConstraints, Schedule, Value,
-    find_option, hide_url_passwords, text_file,
+    HIDDEN, Kind, MilliCpus, OptionRow, Options, PlacementConstraints, Schedule, Value,
+    find_option, hide_url_secrets, is_redacted, text_file,
 };
 
 /// The sections of the options file.
@@ -179,11 +179,11 @@ impl Reading {
                 let meant = nearest_word(&section, SECTIONS);
                 let meant = meant.or_else(|| nearest_option(&section)).map(did_you_mean);
                 let nested = find_option(&section)
-                    .and_then(|row| row.name.split_once('.'))
-                    .map(|(section, key)| {
+                    .and_then(|row| Some((row, row.name.split_once('.')?)))
+                    .map(|(row, (section, key))| {
                         format!(
                             "a file nests it: {{\"{section}\": {{\"{key}\": {}}}}}",
-                            shown(&options)
+                            shown_as(row, &options)
                         )
                     });
                 let of_etcd = of_etcd::meant(&section, &options);
@@ -258,6 +258,17 @@ impl Reading {
                 origin,
             });
         };
+        // What an earlier release has stored must still be readable.
+        if origin != Origin::Stored && has_redacted_text(json) {
+            return self.errors.push(LoadError::Refused {
+                option: row.name,
+                value: shown_as(row, json),
+                origin,
+                reason: "it was copied from output that hides the value. Give the real value, which `describe` shows \
+                         to a client with write access"
+                    .to_owned(),
+            });
+        }
         let (url, mistake) = (
             zookeeper::normalized(name, json),
             zookeeper::mistake(name, json),
@@ -284,7 +295,7 @@ impl Reading {
         let allowed = || format!("allowed: {}{hint}", row.kind.allowed());
         self.errors.push(LoadError::Refused {
             option: row.name,
-            value: shown(json),
+            value: shown_as(row, json),
             origin,
             reason: mistake
                 .map(str::to_owned)
@@ -404,9 +415,26 @@ pub(super) fn read_list(json: &Json) -> Option<Vec<String>> {
     }
 }
 
+fn has_redacted_text(json: &Json) -> bool {
+    match json {
+        Json::String(text) => is_redacted(text),
+        Json::Array(items) => items.iter().any(has_redacted_text),
+        _ => false,
+    }
+}
+
+/// An option's value as a message shows it. A refused one may even be the secret itself.
+fn shown_as(row: &OptionRow, json: &Json) -> String {
+    if row.leads_to_secret {
+        shown(&json!(HIDDEN))
+    } else {
+        shown(json)
+    }
+}
+
 /// A value as a message shows it, cut where it gets long.
 pub(super) fn shown(json: &Json) -> String {
-    let text = hide_url_passwords(&json.to_string());
+    let text = hide_url_secrets(&json.to_string());
     if text.chars().count() <= MAX_QUOTED_CHARS {
         return text;
     }

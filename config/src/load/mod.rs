@@ -219,7 +219,7 @@ fn keeps_more(
 
 impl Loaded {
     /// Every option with its value and where it came from, one a line, for
-    /// `--print-config`. No option holds a secret, so nothing is hidden.
+    /// `--print-config`. Whoever runs that can read the options anyway, so they are not redacted.
     #[must_use]
     pub fn print_config(&self) -> String {
         /// Values longer than this push their origin to the right.

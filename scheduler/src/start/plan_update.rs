@@ -123,7 +123,7 @@ fn etcd(programs: &Programs) -> String {
     if let Some(archive) = &programs.archive {
         parts.push(format!(
             "{}, {}",
-            archive.uri,
+            etcd_config::hide_url_secrets(&archive.uri),
             short(archive.sha256.as_str())
         ));
     }

@@ -192,6 +192,7 @@ impl EventLog {
         let options = changes.iter().map(|it| it.option.to_owned()).collect();
         let values: Vec<_> = changes
             .iter()
+            .map(etcd_config::Change::redacted)
             .map(|it| format!("{}: {} -> {}", it.option, it.from, it.to))
             .collect();
         let mut event = NewEvent::of_service(What::OptionsChanged { options })

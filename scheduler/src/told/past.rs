@@ -20,6 +20,8 @@ use super::history::{History, Sample};
 use crate::adapters::store::{PAST_LIMIT_BYTES, Store};
 use crate::state::published::PublishedReceiver;
 
+mod redaction;
+
 const FORMAT: u32 = 1;
 
 /// After an event. More often follow soon.
@@ -40,6 +42,9 @@ pub struct Past {
     format: u32,
     /// From this event on, none is missing. None while the scheduler runs, because it may be killed.
     whole_from: Option<u64>,
+    /// False if a release before 2.0.0 has written the events, which may then have secrets.
+    #[serde(default)]
+    is_redacted: bool,
     events: Vec<Event>,
     samples: Vec<Sample>,
 }
@@ -101,6 +106,9 @@ impl Past {
         let mut past: Past = serde_json::from_slice(&json)?;
         // Newer releases know more kinds of events.
         past.events.retain(|event| event.what != What::Unknown);
+        if !past.is_redacted {
+            past.events.iter_mut().for_each(redaction::redact_event);
+        }
         Ok(past)
     }
 }
@@ -150,6 +158,7 @@ impl Keeper {
         let past = Past {
             format: FORMAT,
             whole_from: has_ended.then_some(whole_from),
+            is_redacted: true,
             events,
             samples: self.history.all(),
         };
@@ -219,6 +228,7 @@ mod tests {
         Past {
             format: FORMAT,
             whole_from: Some(7),
+            is_redacted: true,
             events: (0..events).map(|it| event(it, why(it))).collect(),
             samples: (0..2880).map(sample).collect(),
         }
@@ -256,6 +266,27 @@ mod tests {
         let read = Past::unpacked(&packed).unwrap();
         assert_eq!(read.events.len(), 500);
         assert_eq!(read.events[499], event(999, long(999)));
+    }
+
+    #[test]
+    fn events_of_release_1_7_0_lose_their_secrets() {
+        let stored = r#"{"format": 1, "whole_from": 1, "samples": [], "events": [
+            {"sequence": 1, "at_ms": 1, "text": "x", "why": "etcd.root_password: null -> \"secret:s3cr3t\"",
+             "what": {"kind": "options_changed", "options": ["etcd.root_password"]}},
+            {"sequence": 2, "at_ms": 1, "text": "x", "why": "node.count: 3 -> 5",
+             "what": {"kind": "options_changed", "options": ["node.count"]}},
+            {"sequence": 3, "at_ms": 1, "text": "x", "why": "Value: '\"https://h/s3cr3t\"' at http://a:2379",
+             "what": {"kind": "subscription_lost"}}]}"#;
+        let packed = zstd::bulk::compress(stored.as_bytes(), 0).unwrap();
+        let events = Past::unpacked(&packed).unwrap().events;
+        assert_eq!(
+            Vec::from_iter(events.iter().map(|event| event.why.as_deref())),
+            [
+                None,
+                Some("node.count: 3 -> 5"),
+                Some(r#"Value: '"<hidden>"' at http://a:2379"#)
+            ]
+        );
     }
 
     #[tokio::test]

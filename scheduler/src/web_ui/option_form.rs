@@ -1,9 +1,7 @@
 //! The options of the service as a form, with each mistake beside its field.
 
 use etcd_api::configurations::ChangeReason;
-use etcd_config::{
-    ChangeClass, Kind, OptionRow, Options, Value, hide_url_passwords, option_table,
-};
+use etcd_config::{ChangeClass, Kind, OptionRow, Options, Value, option_table, redact};
 use maud::{Markup, html};
 
 use super::quantities::with_code;
@@ -36,7 +34,6 @@ impl Entered<'_> {
 fn why_fixed(row: &OptionRow) -> Option<&'static str> {
     match row.change.class {
         ChangeClass::Refused { reason } => Some(reason),
-        // The form would show a URL that may be a secret.
         _ if row.is_etcd_source() || row.name == "backup.credentials" => {
             Some("change it with the CLI")
         }
@@ -49,11 +46,11 @@ pub(super) fn changeable() -> impl Iterator<Item = &'static OptionRow> {
     option_table().filter(|row| why_fixed(row).is_none())
 }
 
-/// A value as a field holds it.
-pub(super) fn written(value: &Value) -> String {
-    match value {
-        Value::Text(text) => hide_url_passwords(text),
-        Value::List(items) => hide_url_passwords(&items.join(",")),
+/// An option's value as its field holds it. A field that keeps this text is not sent, so a hidden value stays in force.
+pub(super) fn written(row: &OptionRow, options: &Options) -> String {
+    match redact(row.name, &(row.value)(options)) {
+        Value::Text(text) => text,
+        Value::List(items) => items.join(","),
         Value::Unset => String::new(),
         value => value.to_string(),
     }
@@ -103,7 +100,7 @@ fn section(name: &str, present: &Options, entered: &Entered<'_>) -> Markup {
     let mut rows: Vec<&OptionRow> = rows.collect();
     rows.sort_by_key(|row| why_fixed(row).is_some());
     let is_touched = |row: &&OptionRow| {
-        let is_new = |text| text != written(&(row.value)(present));
+        let is_new = |text| text != written(row, present);
         entered.text(row).is_some_and(is_new) || !entered.wrong_with(row).is_empty()
     };
     let is_open = match entered.mistakes.is_empty() {
@@ -121,10 +118,7 @@ fn section(name: &str, present: &Options, entered: &Entered<'_>) -> Markup {
 fn option(row: &OptionRow, present: &Options, entered: &Entered<'_>) -> Markup {
     let meaning = row.doc.split_whitespace().collect::<Vec<_>>().join(" ");
     let meaning = meaning.split_once(". ").map_or(&*meaning, |it| it.0);
-    let value = match written(&(row.value)(present)) {
-        value if leads_to_a_secret(row, &value) => "not shown".to_owned(),
-        value => entered.text(row).unwrap_or(value),
-    };
+    let value = entered.text(row).unwrap_or_else(|| written(row, present));
     let wrong = entered.wrong_with(row);
     html! {
         div.option {
@@ -139,14 +133,6 @@ fn option(row: &OptionRow, present: &Options, entered: &Entered<'_>) -> Markup {
             }
         }
     }
-}
-
-/// Whoever knows such an address can fetch what is behind it.
-fn leads_to_a_secret(row: &OptionRow, value: &str) -> bool {
-    let is_secret = ["uri", "key", "credentials"]
-        .iter()
-        .any(|it| row.name.ends_with(it));
-    is_secret && why_fixed(row).is_some() && value.contains("://")
 }
 
 fn field(row: &OptionRow, value: &str, is_wrong: bool) -> Markup {

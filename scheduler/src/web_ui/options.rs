@@ -43,7 +43,7 @@ fn changed(present: &Options, fields: &[(String, String)]) -> serde_json::Value 
     let mut changes = json!({});
     for row in changeable() {
         let sent = fields.iter().find(|(name, _)| name == row.name);
-        let sent = sent.filter(|(_, text)| *text != written(&(row.value)(present)));
+        let sent = sent.filter(|(_, text)| *text != written(row, present));
         if let (Some((_, text)), Some((section, key))) = (sent, row.name.split_once('.'))
         {
             changes[section][key] = read(row.kind, text);
@@ -250,9 +250,10 @@ mod tests {
 
     #[test]
     fn only_changed_fields_are_sent() {
-        let present = Options::default();
+        let mut present = Options::default();
+        present.etcd.root_password = Some("https://vault/root".to_owned());
         let fields = changeable().map(|row| {
-            let text = written(&(row.value)(&present));
+            let text = written(row, &present);
             (row.name.to_owned(), text)
         });
         let mut fields: Vec<(String, String)> = fields.collect();

@@ -419,10 +419,19 @@ fn validate_for_package(options: &Value) -> Result<(), Failure> {
     if let Some(refusal) = etcd_config::load::validate_environment(options).first() {
         return refuse(refusal.option, &refusal.reason);
     }
-    for row in option_table().filter(|row| row.is_set_by_package()) {
+    for row in option_table() {
         let value = options.pointer(&format!("/{}", row.name.replace('.', "/")));
-        if value.is_some_and(|value| !value.is_null()) {
+        if row.is_set_by_package() && value.is_some_and(|value| !value.is_null()) {
             return refuse(row.name, "it is only for plain Mesos; the package sets it");
+        }
+        if value
+            .and_then(Value::as_str)
+            .is_some_and(etcd_config::is_redacted)
+        {
+            return refuse(
+                row.name,
+                "it was copied from output that hides the value. Give the real value",
+            );
         }
     }
     Ok(())
@@ -443,6 +452,13 @@ mod tests {
                 .to_string()
                 .contains("scheduler.etcd_dir")
         );
+    }
+
+    #[test]
+    fn a_hidden_value_never_reaches_cosmos() {
+        let options = json!({"backup": {"credentials": etcd_config::HIDDEN}});
+        let refusal = validate_for_package(&options).unwrap_err().to_string();
+        assert!(refusal.contains("backup.credentials"), "{refusal}");
     }
 
     #[test]

@@ -14,15 +14,8 @@ use crate::commands::snapshot::{Part, cannot_write};
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// Options whose values are secret, or lead to a secret.
-const SECRET: [&str; 6] = [
-    "uri",
-    "secret",
-    "credentials",
-    "credential",
-    "password",
-    "restore_from",
-];
+/// The only answer that has more for a `write:` token than for a `read:` token.
+const OPTIONS_PATH: &str = "/v1/configurations/target/options";
 
 /// Asks for everything, and saves the answers. An answer that is an error is saved, too.
 pub(crate) async fn save(
@@ -38,7 +31,7 @@ pub(crate) async fn save(
     for path in paths() {
         let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
         let text = match client.ask(&Request::get(&parts)).await {
-            Ok(answer) => without_secrets(&answer.body),
+            Ok(answer) => without_secrets(path, &answer.body),
             Err(why @ Failure::NotReached { .. }) => return Err(why),
             Err(why) => why.to_string(),
         };
@@ -66,32 +59,20 @@ fn paths() -> impl Iterator<Item = &'static str> {
     routes.map(|route| route.path)
 }
 
-/// The text with the values of secret options left out.
-fn without_secrets(text: &str) -> String {
-    let Ok(mut value) = serde_json::from_str(text) else {
+/// An answer as a `read:` token would get it.
+fn without_secrets(path: &str, text: &str) -> String {
+    let Ok(mut answer) = serde_json::from_str::<Value>(text) else {
         return text.to_owned();
     };
-    leave_out_secrets(&mut value);
-    format!("{value:#}")
-}
-
-fn leave_out_secrets(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                let is_secret =
-                    SECRET.iter().any(|end| name.to_lowercase().ends_with(end));
-                match value {
-                    Value::String(text) if is_secret && !text.is_empty() => {
-                        *text = "left out".to_owned();
-                    }
-                    value => leave_out_secrets(value),
-                }
-            }
+    if path == OPTIONS_PATH {
+        for field in ["given", "options"] {
+            answer
+                .get_mut(field)
+                .into_iter()
+                .for_each(etcd_config::redact_document);
         }
-        Value::Array(values) => values.iter_mut().for_each(leave_out_secrets),
-        _ => {}
     }
+    format!("{answer:#}")
 }
 
 #[cfg(test)]
@@ -100,12 +81,17 @@ mod tests {
 
     #[test]
     fn secrets_are_left_out() {
-        let text =
-            r#"{"etcd": [{"tls_ca_key_uri": "http://x/key", "quota": 5, "uri": ""}]}"#;
-        let expected = r#"{"etcd":[{"quota":5,"tls_ca_key_uri":"left out","uri":""}]}"#;
-        let found: Value = serde_json::from_str(&without_secrets(text)).unwrap();
-        assert_eq!(found, serde_json::from_str::<Value>(expected).unwrap());
-        assert_eq!(without_secrets("plain text"), "plain text");
+        let answer = |key: &str, query: &str| {
+            let etcd = serde_json::json!({
+                "tls_ca_key": key, "quota": 5, "root_password": null, "uri": format!("http://x/etcd?{query}"),
+            });
+            serde_json::json!({"given": {"etcd": etcd}, "options": {"etcd": etcd}, "target_id": "a"})
+        };
+        let saved =
+            without_secrets(OPTIONS_PATH, &answer("http://x/key", "sig=1").to_string());
+        assert_eq!(saved, format!("{:#}", answer("<hidden>", "<hidden>")));
+        assert!(paths().any(|path| path == OPTIONS_PATH));
+        assert_eq!(without_secrets("/v1/metrics", "plain text"), "plain text");
     }
 
     #[test]

@@ -467,7 +467,7 @@ fn etcd_of(
         }
         EtcdSource::Archive(archive) => {
             let names = archive_names(&archive.uri);
-            let uri = archive.uri.clone();
+            let uri = etcd_config::hide_url_secrets(&archive.uri);
             let (_, directory) = names.ok_or(ArtifactError::NotAnArchive { uri })?;
             (directory, Some(archive.clone()))
         }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_config::hide_url_passwords;
+use etcd_config::{HIDDEN, hide_url_secrets};
 use etcd_launch::PodIndex;
 use etcd_planner::Target;
 use etcd_planner::offer::TaskId;
@@ -62,7 +62,7 @@ pub(crate) async fn watch_fetches(
     }
 }
 
-/// The lines have no passwords and no secret paths.
+/// The lines have no passwords, signatures and secret paths.
 fn describe(lines: &[String], target: &Target) -> Option<String> {
     let start = format!("{FETCH_FAILED} '");
     let (url, cause) = lines
@@ -84,13 +84,15 @@ fn describe(lines: &[String], target: &Target) -> Option<String> {
     ];
     let option = sources
         .into_iter()
-        .find(|(_, uri)| uri.is_some_and(|uri| hide_url_passwords(uri) == url))
-        .map_or("scheduler.advertise_url", |(option, _)| option);
-    // A query may have a signature.
-    let shown = url.split('?').next().unwrap_or(url);
-    let cause = cause.replace(url, shown);
+        .find(|(_, uri)| uri.is_some_and(|uri| hide_url_secrets(uri) == url))
+        .map(|(option, _)| option);
+    let option = match option {
+        Some(option) => option,
+        None if url == HIDDEN => "backup.restore_from",
+        None => "scheduler.advertise_url",
+    };
     Some(format!(
-        "{FETCH_FAILED} {shown}, of the option {option}: {cause}"
+        "{FETCH_FAILED} {url}, of the option {option}: {cause}"
     ))
 }
 
@@ -104,10 +106,7 @@ mod tests {
         let mut target = samples::target();
         target.restore_from = Some("https://example.org/etcd.db?signature=1".into());
         for (url, option) in [
-            (
-                "https://example.org/etcd.db?signature=1",
-                "backup.restore_from",
-            ),
+            (HIDDEN, "backup.restore_from"),
             (
                 "http://10.0.0.1:8080/artifacts/etcd",
                 "scheduler.advertise_url",
@@ -119,7 +118,6 @@ mod tests {
                     "E0104 10:00:00.2 7 fetcher.cpp:613] EXIT with status 1: Failed to fetch '{url}': no route"
                 ),
             ];
-            let url = url.trim_end_matches("?signature=1");
             let expected =
                 format!("Failed to fetch {url}, of the option {option}: no route");
             assert_eq!(describe(&lines, &target), Some(expected));

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use etcd_config::hide_url_passwords;
+use etcd_config::{HIDDEN, hide_url_secrets};
 use mesos_v1::FILE_PIECE;
 use serde::de::IgnoredAny;
 
@@ -35,12 +35,15 @@ const SECRET: [&str; 8] = [
 ];
 const LEFT_OUT: &str = r#""left out""#;
 
-/// The lines of a part of a log that are wanted, as text for people.
-pub fn shown(lines: &[u8], writer: Writer) -> Vec<String> {
+/// The lines of a part of a log that are wanted, as text for people. Mesos' fetcher logs the URL of
+/// `backup.restore_from`, which leads to all data.
+pub fn shown(lines: &[u8], writer: Writer, restore_from: Option<&str>) -> Vec<String> {
     let lines = lines.split_inclusive(|byte| *byte == b'\n');
     let lines = lines.map(String::from_utf8_lossy);
     let lines = lines.filter(|line| is_wanted(line, writer));
-    lines.map(|line| without_secrets(line.trim_end())).collect()
+    lines
+        .map(|line| without_secrets(line.trim_end(), restore_from))
+        .collect()
 }
 
 fn is_wanted(line: &str, writer: Writer) -> bool {
@@ -67,11 +70,14 @@ fn is_of_executor(line: &str) -> bool {
     is_ours || is_of_mesos || first == "etcd-executor:"
 }
 
-fn without_secrets(line: &str) -> String {
-    let line = line.replace(r"\/", "/");
+fn without_secrets(line: &str, restore_from: Option<&str>) -> String {
+    let mut line = line.replace(r"\/", "/");
+    if let Some(url) = restore_from.filter(|from| from.contains("://")) {
+        line = line.replace(url, HIDDEN);
+    }
     // No URL goes on after these, and stack traces have an `@`, too.
     let words = line.split_inclusive(['"', ' ']);
-    let mut shown: String = words.map(hide_url_passwords).collect();
+    let mut shown: String = words.map(hide_url_secrets).collect();
     for name in SECRET {
         shown = without_field(&shown, name);
     }
@@ -188,7 +194,7 @@ mod tests {
     fn secrets_are_left_out() {
         #[track_caller]
         fn check(line: &str, expected: &str) {
-            assert_eq!(without_secrets(line), expected);
+            assert_eq!(without_secrets(line, Some("https://h/s3cr3t")), expected);
         }
         check(
             r#"{"level":"warn","msg":"slow","request":"put:<key:\"a}\" >","took":"1s"}"#,
@@ -212,6 +218,11 @@ mod tests {
             r#"{"value":"http://10.0.0.5:8080/artifacts/.../etcd"}"#,
         );
         check("from http://me:secret@h/x", "from http://...@h/x");
+        check("Fetching URI 'https://h/s3cr3t'", "Fetching URI '<hidden>'");
+        check(
+            "from 'http://h/x?sig=1' to",
+            "from 'http://h/x?<hidden>' to",
+        );
         let trace =
             r#"{"error":"dial http://h:1","stacktrace":"a.b/c/v3@v3.7.4/d.go:9"}"#;
         check(trace, trace);

@@ -295,6 +295,7 @@ impl Reader<'_> {
         Ok(Sandbox {
             master: self.master,
             writer: self.writer,
+            restore_from: self.published.target.restore_from.as_deref(),
             agent,
             directory: format!(
                 "/frameworks/{framework}/executors/{executor}/runs/latest"
@@ -315,6 +316,7 @@ impl Reader<'_> {
 struct Sandbox<'a> {
     master: &'a OperatorClient,
     writer: Writer,
+    restore_from: Option<&'a str>,
     agent: &'a AgentFacts,
     directory: String,
 }
@@ -434,7 +436,7 @@ impl Sandbox<'_> {
         let lines = log_lines::whole_lines(&piece, offset == 0, is_last);
         let end = from + lines.end as u64;
         let more = file == BEFORE || (offset < end && until < size);
-        let lines = log_lines::shown(&piece[lines], self.writer);
+        let lines = log_lines::shown(&piece[lines], self.writer, self.restore_from);
         Ok(Some(self.part(lines, mark.at(file, end), more)))
     }
 }

@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use etcd_api::dcos_commands::DcosCommands;
+use etcd_api::routes::Who;
 use serde::Deserialize;
 
 use etcd_api::configurations::{
@@ -14,7 +15,9 @@ use etcd_api::configurations::{
     OptionChange,
 };
 use etcd_config::load::{LoadError, abbreviate};
-use etcd_config::{Change, GivenOptions, Options, Schedule, Value, changes};
+use etcd_config::{
+    Change, GivenOptions, Options, Schedule, Value, changes, redact_document,
+};
 
 use etcd_planner::Model;
 use etcd_planner::record::TargetId;
@@ -522,14 +525,21 @@ pub(super) fn option_change(change: &Change) -> OptionChange {
     }
 }
 
-pub(crate) async fn options(State(state): State<ApiState>) -> Answer {
+pub(crate) async fn options(
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Who>,
+) -> Answer {
     let id = state.published().target_id.clone();
     let stored = stored_target(&state, &id).await?;
-    let body = ConfigurationOptions {
+    let mut body = ConfigurationOptions {
         target_id: id.0.clone(),
         given: stored.given,
-        options: crate::controllers::options::options_in_use::in_full(&stored.options),
+        options: options_in_use::in_full(&stored.options),
     };
+    if scope < Who::Writers {
+        body.given.iter_mut().for_each(redact_document);
+        redact_document(&mut body.options);
+    }
     Ok(answer::with_headers(answer::ok(&body), etag(&id)))
 }
 
@@ -556,6 +566,7 @@ pub(crate) async fn present_options(state: &ApiState) -> Result<Options, Refused
 
 pub(crate) async fn diff(
     State(state): State<ApiState>,
+    Extension(scope): Extension<Who>,
     Path((id, other)): Path<(String, String)>,
 ) -> Answer {
     let target_id = state.published().target_id.clone();
@@ -565,7 +576,10 @@ pub(crate) async fn diff(
     };
     let (from, to) = (named(&id)?, named(&other)?);
     let old = stored_options(&state, &from).await?;
-    let changes = changes(&old, &stored_options(&state, &to).await?);
+    let mut changes = changes(&old, &stored_options(&state, &to).await?);
+    if scope < Who::Writers {
+        changes = changes.iter().map(Change::redacted).collect();
+    }
     Ok(answer::ok(&ConfigurationDiff {
         from: from.0,
         to: to.0,

@@ -18,7 +18,7 @@
 //! | what applies if the stored options cannot be read? | `unreadable.rs` |
 
 use etcd_config::load::Loaded;
-use etcd_config::{GivenOptions, Options, Refusal};
+use etcd_config::{Change, GivenOptions, Options, Refusal};
 use etcd_planner::offer::FrameworkId;
 use etcd_planner::record::TargetId;
 use etcd_planner::{Model, Record};
@@ -188,7 +188,9 @@ fn set_since(started: &Started, held: &Options) -> Vec<String> {
     let changes = etcd_config::changes(&started.options, held).into_iter();
     let changes = changes.filter(|change| change.option != PERMISSION);
     let told = changes.map(|change| {
-        let (option, from, to) = (change.option, change.from, change.to);
+        let Change {
+            option, from, to, ..
+        } = change.redacted();
         format!(
             "{option}: {to} (set by `update start`) overrides {from} in the options file"
         )

@@ -14,6 +14,7 @@ use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::target::target;
 
 mod protections;
+mod secrets;
 
 const TARGET: &str = "/v1/configurations/target";
 

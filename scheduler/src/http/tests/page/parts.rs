@@ -241,7 +241,7 @@ async fn what_cannot_be_changed_says_why() {
     for (name, why) in [
         ("service.name", Some("Install a second service")),
         ("service.role", Some("only when it starts")),
-        ("backup.credentials", Some("value=\"not shown\"")),
+        ("backup.credentials", Some("value=\"&lt;hidden&gt;\"")),
         ("node.mem", None),
     ] {
         let option = between(&body, &format!("<label for=\"{name}\""), "<label");

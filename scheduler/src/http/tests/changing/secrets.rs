@@ -1,0 +1,78 @@
+//! Only a client with write access gets the value of an option that leads to a secret.
+
+use etcd_config::HIDDEN;
+
+use super::*;
+
+const SIGNATURE: &str = "s3cr3t";
+
+/// A service whose last change has set two options that lead to a secret, and the ID of the target before.
+async fn service_with_secrets() -> (Changing, String) {
+    let service = Changing::with_target(None, |stored| {
+        let key =
+            json!({"etcd": {"tls_ca_key_uri": format!("https://keys/{SIGNATURE}")}});
+        stored.options = etcd_config::merged(stored.options.clone(), &key);
+    });
+    let before = service.model.lock().unwrap().target_id.0.clone();
+    let url = format!("https://backups/etcd.db?signature={SIGNATURE}");
+    let answer = service
+        .put("", None, &json!({"backup": {"restore_from": url}}))
+        .await;
+    assert_eq!(answer.json()["changes"][0]["to"], url, "{}", answer.body);
+    (service, before)
+}
+
+async fn read_as(service: &Changing, token: &str, path: &str) -> String {
+    let request = Request::get(path).header(header::AUTHORIZATION, token);
+    let response = router(service.state.clone())
+        .oneshot(request.body(Body::empty()).unwrap())
+        .await
+        .unwrap();
+    let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
+    String::from_utf8_lossy(&body).into_owned()
+}
+
+#[tokio::test]
+async fn no_route_shows_a_reader_the_value() {
+    let (service, before) = service_with_secrets().await;
+    let with_values = [
+        format!("{TARGET}/options"),
+        format!("/v1/configurations/{before}/diff/target"),
+    ];
+    for path in &with_values {
+        assert!(read_as(&service, WRITE, path).await.contains(SIGNATURE));
+        assert!(read_as(&service, READ, path).await.contains(HIDDEN));
+    }
+    let events = read_as(&service, WRITE, "/v1/events").await;
+    assert!(events.contains(HIDDEN) && !events.contains(SIGNATURE));
+
+    let routes = etcd_api::asks::routes().filter(|route| {
+        let is_endless = route.path == "/page/news";
+        route.method == etcd_api::routes::Method::Get
+            && !route.path.contains('{')
+            && !is_endless
+    });
+    let paths = routes.map(|route| route.path.to_owned());
+    for path in paths.chain(with_values) {
+        let body = read_as(&service, READ, &path).await;
+        assert!(!body.contains(SIGNATURE), "{path}: {body}");
+    }
+}
+
+#[tokio::test]
+async fn what_a_reader_gets_cannot_be_stored() {
+    let (service, _) = service_with_secrets().await;
+    let before = service.model.lock().unwrap().target_id.clone();
+    let shown = read_as(&service, READ, &format!("{TARGET}/options")).await;
+    let given = &serde_json::from_str::<Value>(&shown).unwrap()["given"];
+    for query in ["", "?replace=true"] {
+        let answer = service.put(query, None, given).await;
+        assert_eq!(answer.status, 400);
+        assert!(
+            answer.body.contains("copied from output"),
+            "{}",
+            answer.body
+        );
+    }
+    assert_eq!(service.model.lock().unwrap().target_id, before);
+}
