@@ -25,6 +25,7 @@ mod kept;
 #[cfg(feature = "load")]
 pub mod load;
 mod names;
+mod new_defaults;
 mod options;
 mod package;
 pub mod placement;
@@ -48,6 +49,7 @@ pub use choices::{DeployStrategy, DiskType, LogFormat, LogLevel, TlsCa};
 #[cfg(feature = "load")]
 pub use given::{GivenOptions, merged};
 pub use names::Signer;
+pub use new_defaults::{DEFAULTS_REVISION, NEW_DEFAULTS, NewDefault};
 pub use options::{
     BackupOptions, EtcdOptions, NodeOptions, Options, SchedulerOptions, ServiceOptions,
 };

@@ -604,10 +604,10 @@ section! {
             Kind::Whole { unit: "milliseconds", min: 0, max: 10_000 }, FREE;
 
         /// How long members keep running without a scheduler, in seconds. After that time
-        /// Mesos kills them, unless another master leads by then. The default is 14 days, as
-        /// in the DC/OS SDK.
-        framework_failover_timeout: Seconds = Seconds(1_209_600),
-            Kind::Whole { unit: "seconds", min: 60, max: 31_536_000 }, PROCESS;
+        /// Mesos kills them, unless another master leads by then. The default is ten years, so
+        /// that a dead scheduler never ends a healthy cluster.
+        framework_failover_timeout: Seconds = Seconds(315_360_000),
+            Kind::Whole { unit: "seconds", min: 60, max: 3_153_600_000 }, PROCESS;
 
         /// The number of CPUs of the scheduler on DC/OS. Backups and the continuous backup are
         /// compressed there. From DC/OS 2.1 on, it may also use idle CPUs of its agent.

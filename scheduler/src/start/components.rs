@@ -100,6 +100,7 @@ pub(super) async fn build(
     let (publisher, published) = watch::channel(Arc::new(first));
     let past = past.await.unwrap_or_default();
     let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
+    events.note_new_defaults(&beginning.new_defaults, now);
     if let Some(before) = target_before {
         events.note_options(
             &store.changes(&before, &beginning.model.target_id)?,

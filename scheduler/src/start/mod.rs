@@ -146,6 +146,7 @@ async fn run_active(
         model,
         version,
         options,
+        ..
     } = beginning;
     let doors = Doors::open(&options, credentials.tls.clone()).await?;
 

@@ -186,19 +186,24 @@ impl EventLog {
         by: Option<Actor>,
         now: Timestamp,
     ) {
-        if changes.is_empty() {
-            return;
+        if !changes.is_empty() {
+            self.add(vec![NewEvent::of_options("", changes).by(by)], now);
         }
-        let options = changes.iter().map(|it| it.option.to_owned()).collect();
-        let values: Vec<_> = changes
-            .iter()
-            .map(etcd_config::Change::redacted)
-            .map(|it| format!("{}: {} -> {}", it.option, it.from, it.to))
-            .collect();
-        let mut event = NewEvent::of_service(What::OptionsChanged { options })
-            .because(Some(values.join(", ")));
-        event.asked_by = by;
-        self.add(vec![event], now);
+    }
+
+    /// Records and logs the defaults of this release that take effect with this start, if there are any.
+    pub(crate) fn note_new_defaults(
+        &self,
+        changes: &[etcd_config::Change],
+        now: Timestamp,
+    ) {
+        for change in changes {
+            tracing::info!(%change, "a new default applies");
+        }
+        if !changes.is_empty() {
+            let event = NewEvent::of_options("new defaults of this release: ", changes);
+            self.add(vec![event], now);
+        }
     }
 
     /// The events after a sequence, or all without one; at most `limit`.
@@ -476,6 +481,17 @@ impl NewEvent {
             asked_by: None,
             follows: None,
         }
+    }
+
+    fn of_options(prefix: &str, changes: &[etcd_config::Change]) -> Self {
+        let options = changes.iter().map(|it| it.option.to_owned()).collect();
+        let values: Vec<_> = changes
+            .iter()
+            .map(etcd_config::Change::redacted)
+            .map(|it| format!("{}: {} -> {}", it.option, it.from, it.to))
+            .collect();
+        NewEvent::of_service(What::OptionsChanged { options })
+            .because(Some(format!("{prefix}{}", values.join(", "))))
     }
 
     fn of_pod(pod: PodIndex, what: What) -> Self {

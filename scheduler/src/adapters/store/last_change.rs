@@ -116,9 +116,14 @@ impl Store {
         from: &TargetId,
         to: &TargetId,
     ) -> Result<Vec<Change>, StoreError> {
-        let both = self.options(from)?.zip(self.options(to)?);
-        let mut changes =
-            both.map_or_else(Vec::new, |(old, new)| etcd_config::changes(&old, &new));
+        let (Some(old), Some(new)) = (self.options(from)?, self.options(to)?) else {
+            return Ok(Vec::new());
+        };
+        let mut changes = etcd_config::changes(&old, &new);
+        if let Some(stored) = self.target(from)? {
+            let defaults = stored.new_defaults_in(&new);
+            changes.retain(|change| !defaults.contains(change));
+        }
         let programs = |id| {
             Ok::<_, StoreError>(self.target(id)?.map(|stored| stored.target.program))
         };
@@ -158,6 +163,7 @@ mod tests {
                 target: samples::target(),
                 options: json!({}),
                 given: (name != "old").then(|| json!(name)),
+                defaults_revision: 0,
             };
             let id = TargetId(name.to_owned());
             store.put_target(&id, &stored).unwrap();

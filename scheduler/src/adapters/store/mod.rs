@@ -23,6 +23,7 @@
 //! the file.
 
 mod authorities;
+mod earlier_defaults;
 mod entry;
 mod error;
 pub(crate) mod fence;
@@ -129,6 +130,13 @@ pub struct StoredTarget {
     /// next change is merged onto. None in targets of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given: Option<serde_json::Value>,
+    /// The [`etcd_config::DEFAULTS_REVISION`] of the release that stored it. 0 before release 2.0.0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub defaults_revision: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl StoredTarget {
@@ -145,6 +153,7 @@ impl StoredTarget {
                 .is_some_and(|it| it[section].get(key).is_some());
             if let Some(value) = self.options[section].get(key)
                 && !is_stored
+                && !self.has_earlier_default(row.name)
                 && *value != (row.value)(&defaults).to_json()
             {
                 missing[section][key] = value.clone();
@@ -165,6 +174,10 @@ impl StoredTarget {
         if let Some(given) = &self.given {
             hash.update([0]);
             hash.update(serde_json::to_vec(given).unwrap_or_default());
+        }
+        if self.defaults_revision > 0 {
+            hash.update([0]);
+            hash.update(self.defaults_revision.to_be_bytes());
         }
         TargetId(stable_uuid::from_digest(&hash.finalize().into()))
     }

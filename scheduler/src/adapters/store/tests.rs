@@ -85,6 +85,7 @@ fn targets_are_never_changed() {
         target,
         options,
         given: Some(json!({"node": {}})),
+        defaults_revision: 0,
     };
     let id = wanted.id();
     store.put_target(&id, &wanted).unwrap();
@@ -200,6 +201,7 @@ fn saved() -> (TempDir, PathBuf) {
                 target: samples::target(),
                 options: json!({"node": {}}),
                 given: None,
+                defaults_revision: 0,
             },
         )
         .unwrap();

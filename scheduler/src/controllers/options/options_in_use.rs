@@ -5,7 +5,8 @@
 //! with the target, and a start changes only those that differ from the last start.
 //! So a restart with an old file, or with one other line in it, undoes no request.
 //!
-//! Options and programs of a start are accepted or refused together.
+//! Options and programs of a start are accepted or refused together. Only a new default, or the value that an operator
+//! gives in its place, applies in both cases.
 //!
 //! | question | file |
 //! |---|---|
@@ -81,6 +82,8 @@ pub struct Beginning {
     pub version: u64,
     /// The options that hold.
     pub options: Options,
+    /// The defaults of this release that take effect with this start.
+    pub new_defaults: Vec<Change>,
 }
 
 /// Why a scheduler does not begin.
@@ -125,6 +128,10 @@ pub fn begin(
         let network = &so_far.target.network;
         framework::name_users(&mut record, &options.service, network);
     }
+    let new_defaults = match &so_far {
+        Some(so_far) => so_far.new_defaults_in(&held.options),
+        None => Vec::new(),
+    };
     // This release may write more of it down than the one before.
     let is_as_before = (!found.is_new || matches!(held.verdict, Verdict::Refused(_)))
         && so_far.is_some()
@@ -177,6 +184,7 @@ pub fn begin(
         model,
         version,
         options: held.options,
+        new_defaults,
     })
 }
 
@@ -217,11 +225,15 @@ fn begin_without_options(
     }
     let mut target = stored.target.clone();
     target.program = found.programs.clone();
+    if stored.has_earlier_default("etcd.reclaim_history") {
+        target.keeps_history = !options.etcd.reclaim_history;
+    }
     let mut model = new_model(record.target.clone(), target, record);
     model.observed.target_errors = vec![unreadable::ADVICE.to_owned()];
     Ok(Beginning {
         model,
         version,
+        new_defaults: stored.new_defaults_in(&options),
         options,
     })
 }
@@ -255,6 +267,7 @@ fn begin_first(
         model: new_model(id, first.target, record),
         version,
         options: started.options.clone(),
+        new_defaults: Vec::new(),
     })
 }
 fn new_model(id: TargetId, target: etcd_planner::Target, record: Record) -> Model {

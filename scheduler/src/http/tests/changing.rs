@@ -32,6 +32,7 @@ fn first_target(program: Programs) -> StoredTarget {
         target: target(&options, program),
         options: serde_json::to_value(&options).unwrap(),
         given: Some(json!({})),
+        defaults_revision: etcd_config::DEFAULTS_REVISION,
     }
 }
 

@@ -15,6 +15,7 @@ fn stored(target: Target, options: Value) -> StoredTarget {
         target,
         options,
         given: None,
+        defaults_revision: 0,
     }
 }
 

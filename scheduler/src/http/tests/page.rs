@@ -382,6 +382,7 @@ fn note_a_change(service: &Service) {
             target: target(&options, samples::target().program),
             options: serde_json::to_value(&options).unwrap(),
             given: Some(json!({"etcd": {"heartbeat_interval": interval}})),
+            defaults_revision: 0,
         };
         service.state.store.put_target(id, &stored).unwrap();
     }

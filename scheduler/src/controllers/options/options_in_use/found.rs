@@ -1,7 +1,7 @@
 //! What a start finds in the store, and whether its own options hold against that. Nothing is
 //! written here.
 
-use etcd_config::{Asked, Change, GivenOptions, Options, Refusal};
+use etcd_config::{Asked, Change, GivenOptions, OptionRow, Options, Refusal};
 use etcd_planner::Record;
 use etcd_planner::programs::Programs;
 use serde_json::Value;
@@ -89,6 +89,22 @@ impl Found {
         }))
     }
 
+    /// The stored options, and which of them were given. `None` if they cannot be read.
+    ///
+    /// An option that still has an earlier release's default gets the value of this start, which is the operator's or
+    /// else the new default. The stored options cannot tell these apart, since on DC/OS they have Cosmos' defaults as
+    /// given. This also holds if the start is refused: a new option must not act although the upgrade switched it off.
+    pub(super) fn stored_options(&self) -> Option<(Options, GivenOptions)> {
+        let stored = self.target.as_ref()?;
+        let (options, given) = options_of(stored)?;
+        let is_outdated = |row: &OptionRow| stored.has_earlier_default(row.name);
+        let of_start = self.started.given.only(is_outdated);
+        Some((
+            options.with(&self.started.options, is_outdated),
+            of_start.onto(&given.only(|row| !is_outdated(row))),
+        ))
+    }
+
     /// `old` are the stored options. The changes are told from `from` on: these options, or the
     /// same in the process of this start.
     pub(super) fn judge(&self, old: &Options, from: &Options, served: &Served) -> Judged {
@@ -144,7 +160,7 @@ impl Found {
             programs: served.programs.clone(),
             verdict: Verdict::Taken,
         };
-        let Some((old, old_given)) = self.target.as_ref().and_then(options_of) else {
+        let Some((old, old_given)) = self.stored_options() else {
             warn!(
                 target = self.record.target.0,
                 "the stored options are missing and there is no member yet; the scheduler uses \

@@ -39,7 +39,7 @@ pub fn preview(
     let Some(found) = Found::read(store, started, served)? else {
         return Ok(Err(NotProposed::PresentUnknown));
     };
-    let Some((old, _)) = found.target.as_ref().and_then(options_of) else {
+    let (Some(stored), Some((old, _))) = (&found.target, found.stored_options()) else {
         return Ok(Err(NotProposed::PresentUnknown));
     };
     let judged = found.judge(&old, &old, served);
@@ -47,6 +47,13 @@ pub fn preview(
         return Ok(Err(NotProposed::Refused(judged.refusals)));
     }
     let mut changes = judged.changes;
+    changes.extend(stored.new_defaults_in(&judged.options));
+    // What the operator sets in place of a new default.
+    if let Some((unchanged, _)) = options_of(stored) {
+        let mut set = etcd_config::changes(&unchanged, &old);
+        set.retain(|change| !changes.contains(change));
+        changes.extend(set);
+    }
     let (record, present) = (found.record, found.programs);
     let wanted = served.programs.clone();
     if wanted == present {

@@ -185,6 +185,9 @@ fn choose(
     };
     let mut reverted = changes(&failed_options, &options);
     reverted.retain(is_reverted);
+    // To revert a new default would set the earlier one as if an operator had chosen it.
+    let new_defaults = previous.new_defaults_in(&failed_options);
+    reverted.retain(|change| new_defaults.iter().all(|new| new.option != change.option));
 
     let keeps_new_binaries = has_other_executor || (has_other_etcd && !reverts_etcd);
     let changes_members = reverted

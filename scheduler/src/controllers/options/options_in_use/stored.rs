@@ -1,7 +1,7 @@
 //! Options as the store has them, also as earlier releases wrote them.
 
 use etcd_config::load::{LoadErrors, Origin};
-use etcd_config::{ChangeClass, GivenOptions, OptionRow, Options};
+use etcd_config::{ChangeClass, DEFAULTS_REVISION, GivenOptions, OptionRow, Options};
 use etcd_planner::Record;
 use etcd_planner::programs::Programs;
 use etcd_planner::record::TargetId;
@@ -58,7 +58,9 @@ pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions
     let options = option_keys::read(&stored.options).ok()?;
     let given = match &stored.given {
         Some(given) => read_given(&stored.completing(given)).ok()?,
-        None => GivenOptions::beside_defaults(&options).only(is_about_the_service),
+        None => GivenOptions::beside_defaults(&options).only(|row| {
+            is_about_the_service(row) && !stored.has_earlier_default(row.name)
+        }),
     };
     // Earlier releases have stored it.
     Some(without_permission(options, &given))
@@ -122,6 +124,7 @@ pub(super) fn stored_target(
         target: target(&options, programs),
         options: for_the_release_before(options.to_json()),
         given: Some(for_the_release_before(given.to_json())),
+        defaults_revision: DEFAULTS_REVISION,
     }
 }
 

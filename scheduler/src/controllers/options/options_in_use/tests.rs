@@ -14,6 +14,7 @@ use crate::controllers::options::target::target;
 use crate::samples;
 
 mod hazardous;
+mod new_defaults;
 mod other_release;
 
 /// A service whose scheduler is started again and again.
@@ -341,6 +342,7 @@ fn what_somebody_gave_is_known_even_if_nobody_noted_it() {
         target: target(&options, usual().programs),
         options: serde_json::to_value(&options).unwrap(),
         given: None,
+        defaults_revision: 0,
     };
     let (read, given) = options_of(&stored).unwrap();
     assert_eq!(read, options);
@@ -480,6 +482,7 @@ fn the_release_before_programs_were_kept_goes_on() {
         target: serde_json::from_value(of_target("target")).unwrap(),
         options: of_target("options"),
         given: Some(of_target("given")),
+        defaults_revision: 0,
     };
     let service = Service::new();
     let id = TargetId(kept["target_id"].as_str().unwrap().to_owned());

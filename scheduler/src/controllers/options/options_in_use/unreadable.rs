@@ -157,5 +157,6 @@ pub(super) fn target_of_members(
         target,
         options: Value::Null,
         given: None,
+        defaults_revision: etcd_config::DEFAULTS_REVISION,
     })
 }

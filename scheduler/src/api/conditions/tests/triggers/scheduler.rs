@@ -58,6 +58,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             target: samples::target(),
             options: serde_json::json!({"etcd": {"later": 1}}),
             given: None,
+            defaults_revision: 0,
         });
     }),
     (Code::NoStandby, |scheduler| {

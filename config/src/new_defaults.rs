@@ -1,0 +1,56 @@
+//! The defaults that a release has changed, and the new options that act by default.
+//!
+//! A service gets each of them at the first start of that release, with an event, unless an operator has set the option.
+//! So none of them may restart or replace a member.
+
+use crate::Value;
+
+/// The highest `revision` in [`NEW_DEFAULTS`]. It is stored with the options that were made from these defaults.
+pub const DEFAULTS_REVISION: u32 = 1;
+
+/// An option that behaves differently than in earlier releases if nobody sets it. Its default is in the option table.
+#[derive(Debug)]
+pub struct NewDefault {
+    /// The option's dotted name.
+    pub option: &'static str,
+    /// The default of earlier releases. For a new option, the value that does what they did.
+    pub earlier: Value,
+    /// Options that were stored with a lower revision predate this default. Each release that adds rows takes the next
+    /// number: 1 is release 2.0.0.
+    pub revision: u32,
+}
+
+/// All new defaults. Rows stay, since an upgrade may skip releases.
+pub const NEW_DEFAULTS: &[NewDefault] = &[
+    NewDefault {
+        option: "etcd.reclaim_history",
+        earlier: Value::Switch(false),
+        revision: 1,
+    },
+    NewDefault {
+        option: "scheduler.framework_failover_timeout",
+        earlier: Value::Whole(1_209_600),
+        revision: 1,
+    },
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ChangeClass, Options, find_option};
+
+    #[test]
+    fn a_new_default_differs_from_the_earlier_one_and_touches_no_member() {
+        for new in NEW_DEFAULTS {
+            let row = find_option(new.option).expect("an option");
+            assert!(row.kind.accepts(&new.earlier), "{new:?}");
+            assert_ne!((row.value)(&Options::default()), new.earlier, "{new:?}");
+            assert!(
+                matches!(row.change.class, ChangeClass::Free | ChangeClass::Scheduler),
+                "{new:?}"
+            );
+        }
+        let highest = NEW_DEFAULTS.iter().map(|new| new.revision).max();
+        assert_eq!(highest, Some(DEFAULTS_REVISION));
+    }
+}

@@ -1,0 +1,161 @@
+//! The first start after release 1.7.0, on plain Mesos and on DC/OS.
+
+use etcd_config::{NEW_DEFAULTS, Seconds};
+
+use super::*;
+
+const TWO_WEEKS: u64 = 1_209_600;
+const TEN_YEARS: u64 = 315_360_000;
+const TIMEOUT: &str = "scheduler.framework_failover_timeout";
+const PLATFORMS: [Option<&str>; 2] = [None, Some("/etcd")];
+
+/// A start with an operator's options. On DC/OS, Cosmos adds the defaults.
+fn start_on(app: Option<&str>, options: &Value) -> Started {
+    let mut start = started(options);
+    start.marathon.app = app.map(str::to_owned);
+    if app.is_some() {
+        let all = stored::read_given(&start.options.to_json()).unwrap();
+        start.given = all.only(is_about_the_service);
+    }
+    start
+}
+
+/// A service as release 1.7.0 has stored it after a start with these options.
+fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
+    let mut start = start_on(app, options);
+    start.given = start.given.only(|row| row.name != "etcd.reclaim_history");
+    let mut stored =
+        stored::stored_target(&start.options, &start.given, usual().programs);
+    stored.defaults_revision = 0;
+    let mut start_options = start.given.to_json();
+    for new in NEW_DEFAULTS {
+        let (section, key) = new.option.split_once('.').unwrap();
+        let documents = [&mut stored.options, &mut start_options];
+        for document in documents.into_iter().chain(&mut stored.given) {
+            if options[section].get(key).is_none()
+                && let Some(value) = document.pointer_mut(&format!("/{section}/{key}"))
+            {
+                *value = new.earlier.to_json();
+            }
+        }
+    }
+    let service = Service::new();
+    service.store.put_target(&stored.id(), &stored).unwrap();
+    service.store.save(&Record::new(stored.id()), 0).unwrap();
+    service.store.put_start_options(&start_options).unwrap();
+    service
+}
+
+impl Service {
+    fn upgrade(&self, app: Option<&str>, options: &Value) -> Beginning {
+        begin(&self.store, &start_on(app, options), &usual()).unwrap()
+    }
+
+    fn current_target(&self) -> (TargetId, StoredTarget) {
+        let id = self.store.load().unwrap().unwrap().record.target;
+        let stored = self.store.target(&id).unwrap().unwrap();
+        (id, stored)
+    }
+}
+
+fn announced(beginning: &Beginning) -> Vec<&str> {
+    let changes = beginning.new_defaults.iter();
+    changes.map(|change| change.option).collect()
+}
+
+#[test]
+fn new_defaults_apply_once_and_change_no_member() {
+    for app in PLATFORMS {
+        let service = stored_by_1_7_0(app, &file(3, 150));
+        let (old_id, old) = service.current_target();
+        let all = Vec::from_iter(NEW_DEFAULTS.iter().map(|new| new.option));
+        let previewed = preview(&service.store, &start_on(app, &file(3, 150)), &usual());
+        let previewed = previewed.unwrap().unwrap().changes;
+        assert_eq!(previewed.len(), all.len(), "{previewed:?}");
+
+        let first = service.upgrade(app, &file(3, 150));
+        check(&first, (3, 150), &[]);
+        assert_eq!(announced(&first), all);
+        for change in &first.new_defaults {
+            let row = etcd_config::find_option(change.option).unwrap();
+            assert_eq!(
+                (row.value)(&first.options),
+                (row.value)(&Options::default())
+            );
+        }
+        let timeout = first.options.scheduler.framework_failover_timeout;
+        assert_eq!(timeout, Seconds(TEN_YEARS));
+        let (new_id, new) = service.current_target();
+        assert!(!new.target.keeps_history);
+        assert_eq!(
+            new.target.recipe(new.target.tls),
+            old.target.recipe(old.target.tls)
+        );
+        assert_eq!(new.target.needs, old.target.needs);
+        // No operator has changed anything.
+        assert_eq!(service.store.changes(&old_id, &new_id).unwrap(), []);
+
+        let second = service.upgrade(app, &file(3, 150));
+        assert_eq!(announced(&second), [""; 0]);
+        assert_eq!(second.model.target_id, new_id);
+    }
+}
+
+#[test]
+fn a_value_that_an_operator_has_set_stays() {
+    for app in PLATFORMS {
+        for timeout in [TWO_WEEKS, 3600] {
+            let options = json!({"scheduler": {"framework_failover_timeout": timeout}});
+            let first = stored_by_1_7_0(app, &options).upgrade(app, &options);
+            let held = first.options.scheduler.framework_failover_timeout;
+            assert_eq!(held, Seconds(timeout));
+            assert!(!announced(&first).contains(&TIMEOUT));
+        }
+    }
+}
+
+#[test]
+fn the_upgrade_can_switch_a_new_option_off_even_if_its_other_options_are_refused() {
+    for app in PLATFORMS {
+        for (count, errors) in [(3, &[][..]), (1, &["Field: 'node.count'"][..])] {
+            let service = stored_by_1_7_0(app, &json!({}));
+            let options =
+                json!({"node": {"count": count}, "etcd": {"reclaim_history": false}});
+            for _ in 0..2 {
+                let beginning = service.upgrade(app, &options);
+                check(&beginning, (3, 100), errors);
+                assert!(beginning.model.target.keeps_history);
+                assert!(!announced(&beginning).contains(&"etcd.reclaim_history"));
+            }
+        }
+    }
+}
+
+#[test]
+fn the_upgrade_can_switch_a_new_option_off_even_if_the_stored_options_are_unreadable() {
+    let service = stored_by_1_7_0(None, &json!({}));
+    let (_, mut stored) = service.current_target();
+    stored.options = json!("damaged");
+    service.store.put_target(&stored.id(), &stored).unwrap();
+    service.store.save(&Record::new(stored.id()), 1).unwrap();
+    let beginning = service.upgrade(None, &json!({"etcd": {"reclaim_history": false}}));
+    assert!(beginning.model.target.keeps_history);
+}
+
+#[test]
+fn a_later_refused_start_does_not_bring_the_default_back() {
+    let app = Some("/etcd");
+    let service = stored_by_1_7_0(app, &json!({}));
+    service.upgrade(app, &json!({"etcd": {"reclaim_history": false}}));
+    let refused = service.upgrade(app, &json!({"node": {"count": 1}}));
+    check(&refused, (3, 100), &["Field: 'node.count'"]);
+    assert!(refused.model.target.keeps_history);
+}
+
+#[test]
+fn a_new_service_has_no_earlier_defaults() {
+    let service = Service::new();
+    for _ in 0..2 {
+        assert_eq!(announced(&service.start(&json!({}))), [""; 0]);
+    }
+}
