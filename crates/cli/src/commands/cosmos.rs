@@ -231,7 +231,13 @@ impl Update<'_> {
         }
         let started = update::started(self.given, self.typed);
         let differences = present.differences(&whole);
-        let for_scheduler = present.with_restored_defaults(&whole);
+        let mut for_scheduler = present.with_restored_defaults(&whole);
+        // The running scheduler would refuse an option of the next version. Cosmos checks it against that version's schema.
+        let not_previewed = if keeps_version {
+            Vec::new()
+        } else {
+            present.remove_unknown(&mut for_scheduler)
+        };
         let mut preview = match self.preview(&for_scheduler).await {
             Ok(preview) => preview,
             // New options may be what a scheduler needs that does not start.
@@ -268,7 +274,20 @@ impl Update<'_> {
             && self.runs_what_dcos_keeps(&present).await;
         preview.restarts_scheduler = !is_in_force && !keeps_app;
         preview.change.dry_run = self.given.is_set(arg::DRY_RUN);
-        let text = update::told(&preview, &started, self.output.paint);
+        let mut text = update::told(&preview, &started, self.output.paint);
+        if !not_previewed.is_empty() {
+            if preview.change.changes.is_empty() {
+                text = if preview.change.dry_run {
+                    "Dry run: nothing was changed.".to_owned()
+                } else {
+                    started
+                };
+            }
+            text = format!(
+                "The running version does not know these options, so they are not previewed: {}.\n\n{text}",
+                not_previewed.join(", ")
+            );
+        }
         Ok(Plan {
             text,
             preview: Some(preview),

@@ -249,3 +249,31 @@ fn a_replacement_of_unreadable_options_goes_to_the_scheduler_first() {
     let (ended, _) = through_dcos(&format!("{words} --dry-run"), &answers[..3]);
     assert_eq!(ended.code, 0, "{}", ended.error);
 }
+
+#[test]
+fn an_upgrade_can_set_an_option_that_only_the_next_version_knows() {
+    let config =
+        json!({"properties": {"node": {"properties": {"count": {"default": 3}}}}});
+    let described = json!({
+        "package": {"version": "1", "config": config}, "userProvidedOptions": {"node": {"count": 5}},
+    });
+    let (changed, _) = change();
+    let (ended, asked) = through_dcos(
+        "update start --package-version=2 --set etcd.reclaim_history=false",
+        &[
+            &app(CURRENT, true),
+            &ok(&described.to_string()),
+            &ok(r#"{"options": {}}"#),
+            &changed,
+            &ok("{}"),
+        ],
+    );
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(ended.out.contains("etcd.reclaim_history"), "{}", ended.out);
+    let (preview, update) = (&asked[3], &asked[4]);
+    assert!(
+        preview.contains("count") && !preview.contains("reclaim_history"),
+        "{preview}"
+    );
+    assert!(update.contains(r#""reclaim_history":false"#), "{update}");
+}

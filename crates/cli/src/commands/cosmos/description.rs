@@ -77,6 +77,27 @@ impl Description {
         Some(names)
     }
 
+    /// Removes the options that this version of the package does not have, and returns their names.
+    pub(super) fn remove_unknown(&self, options: &mut Value) -> Vec<String> {
+        let Some(sections) = self.package.config.get("properties") else {
+            return Vec::new();
+        };
+        let mut removed = Vec::new();
+        for (section, keys) in options.as_object_mut().into_iter().flatten() {
+            let Some(keys) = keys.as_object_mut() else {
+                continue;
+            };
+            keys.retain(|key, _| {
+                let is_known = sections[section]["properties"].get(key).is_some();
+                if !is_known {
+                    removed.push(format!("{section}.{key}"));
+                }
+                is_known
+            });
+        }
+        removed
+    }
+
     /// `new` with the package's defaults for those of the scheduler's own options that it omits. The
     /// scheduler does not know these defaults, and would preview no change.
     pub(super) fn with_restored_defaults(&self, new: &Value) -> Value {
