@@ -4,6 +4,7 @@
 use std::fmt;
 
 use crate::table::{Value, option_table};
+use crate::text_rules::is_remote;
 use crate::{MemberCount, OptionRow, Options, Problem, redact};
 
 /// What becomes of members when an option changes.
@@ -148,8 +149,14 @@ impl Change {
             "scheduler.advertise_url",
             "scheduler.programs_listen",
         ];
-        let is_path = crate::find_option(self.option)
-            .is_some_and(|row| row.kind.type_name() == "path");
+        let is_file =
+            |value: &Value| matches!(value, Value::Text(text) if !is_remote(text));
+        let is_path = if self.option == "scheduler.zookeeper_credentials" {
+            is_file(&self.from) && is_file(&self.to)
+        } else {
+            crate::find_option(self.option)
+                .is_some_and(|row| row.kind.type_name() == "path")
+        };
         let is_moved = is_path
             && self.option.starts_with("scheduler.")
             && self.from != Value::Unset

@@ -4,7 +4,7 @@
 //! it: the meaning, the unit, and the reason for the default.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -568,10 +568,11 @@ section! {
         /// it, and then takes over. Set it on all of them. Needs `scheduler.zookeeper`.
         standby: bool = false, Kind::Switch, PROCESS;
 
-        /// A file with `user:password` for ZooKeeper. Only this user can then read and
-        /// write the state store. To change the password, add a second line.
-        zookeeper_credentials: Option<PathBuf> = None,
-            Kind::OptionalText(text::PATH), PROCESS;
+        /// Where `user:password` for ZooKeeper is: a file for the scheduler, a URL, or `secret:PATH` for the
+        /// secret store of DC/OS Enterprise. Only this user can then read and write the state store. To
+        /// change the password, add a second line. A URL or secret is read only when the scheduler starts.
+        zookeeper_credentials: Option<String> = None,
+            Kind::OptionalText(text::PATH_OR_SECRET_PLACE), PROCESS, SECRET;
 
         /// A file with the tokens that the API accepts. Without it, and without
         /// `scheduler.dcos_url` or `scheduler.client_ca`, the API is open and may listen
@@ -641,5 +642,16 @@ impl ServiceOptions {
     #[must_use]
     pub fn virtual_network_maps_ports(&self) -> bool {
         self.virtual_network_name == BRIDGE
+    }
+}
+
+impl SchedulerOptions {
+    /// The path in `scheduler.zookeeper_credentials`, unless that is a URL or a secret of DC/OS.
+    #[must_use]
+    pub fn zookeeper_credentials_file(&self) -> Option<&Path> {
+        let source = self.zookeeper_credentials.as_deref();
+        source
+            .filter(|source| !text::is_remote(source))
+            .map(Path::new)
     }
 }

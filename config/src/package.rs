@@ -4,7 +4,7 @@ use crate::OptionRow;
 
 /// Options that the Marathon app sets: an operator cannot know them before the scheduler
 /// runs.
-const SET_BY_THE_APP: [&str; 18] = [
+const SET_BY_THE_APP: [&str; 17] = [
     "scheduler.client_ca",
     // Files of the operator do not follow the scheduler to another host.
     "scheduler.ca_key_file",
@@ -18,7 +18,6 @@ const SET_BY_THE_APP: [&str; 18] = [
     "scheduler.token_file",
     // Marathon starts another scheduler by itself.
     "scheduler.standby",
-    "scheduler.zookeeper_credentials",
     "scheduler.mesos_credential",
     "scheduler.mesos_certificate",
     "scheduler.mesos_key",

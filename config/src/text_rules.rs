@@ -159,6 +159,20 @@ pub(crate) const SECRET_PLACE: TextRule = string(
     },
 );
 
+/// Like [`SECRET_PLACE`], but the path may be relative.
+pub(crate) const PATH_OR_SECRET_PLACE: TextRule = string(
+    "a path, a URL that starts with http:// or https://, or secret:PATH for the secret store of DC/OS",
+    |text| {
+        let rule = if is_remote(text) { SECRET_PLACE } else { PATH };
+        (rule.accepts)(text)
+    },
+);
+
+/// Whether the place of a secret is a URL or in the secret store of DC/OS.
+pub(crate) fn is_remote(place: &str) -> bool {
+    after_scheme(place, &["http://", "https://", "secret:"]).is_some()
+}
+
 pub(crate) const BACKUP_STORE: TextRule = TextRule {
     allowed: "a URL that starts with s3://, gs://, az://, rclone:// or file:///",
     type_name: "url",

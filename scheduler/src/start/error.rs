@@ -69,6 +69,7 @@ impl StartError {
     pub fn exit_code(&self) -> u8 {
         match self {
             StartError::Store(StoreError::Credentials { .. }) => EXIT_OPTIONS,
+            StartError::Store(StoreError::CredentialsNotFetched { .. }) => EXIT_SYSTEM,
             _ if self.may_pass() => EXIT_SYSTEM,
             StartError::Store(_)
             | StartError::Begin(BeginError::Store(_))

@@ -7,12 +7,13 @@ use etcd_config::Options;
 use mesos_v1::Masters;
 use tokio::sync::watch;
 
-use super::credentials::Credentials;
+use super::credentials::{Credentials, service_account};
 use super::mesos_login::MesosLogin;
 use super::{StartError, standby, stopped};
-use crate::adapters::secrets::Unusable;
+use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::store::{Readiness, Store, StoreError, ZooKeeperPlace};
 use crate::controllers::options::options_in_use::Started;
+use crate::controllers::options::zookeeper_place::place;
 
 /// Without an answer, a standby's place in the queue ends with its session.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
@@ -26,9 +27,8 @@ const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// As [`Store::open`] and [`Store::open_in_zookeeper`].
 pub async fn open_store(options: &Options) -> Result<Store, StoreError> {
-    Ok(open(options, place(options)?, None)
-        .await?
-        .with_unsupervised_tasks())
+    let place = place(options, &SecretReader::without_account()).await?;
+    Ok(open(options, place, None).await?.with_unsupervised_tasks())
 }
 
 /// Opens the store for a scheduler that is about to run. A standby also waits for ZooKeeper itself. `None` if the
@@ -40,7 +40,7 @@ pub(super) async fn acquire(
     shutdown: watch::Receiver<bool>,
 ) -> Result<Option<Store>, StartError> {
     let options = &started.options;
-    let place = place(options)?;
+    let place = place_of_start(started, credentials).await?;
     let Some(observed) = place.clone().filter(|_| options.scheduler.standby) else {
         return tokio::select! {
             store = wait_for_lock(options, place, None) => Ok(Some(store?)),
@@ -113,11 +113,26 @@ async fn wait_for_lock(
     }
 }
 
-fn place(options: &Options) -> Result<Option<ZooKeeperPlace>, StoreError> {
-    let credentials = options.scheduler.zookeeper_credentials.as_deref();
-    let url = options.scheduler.zookeeper.as_ref();
-    url.map(|url| ZooKeeperPlace::new(url, credentials, options.service.name.as_str()))
-        .transpose()
+async fn place_of_start(
+    started: &Started,
+    credentials: &Credentials,
+) -> Result<Option<ZooKeeperPlace>, StartError> {
+    let (options, marathon) = (&started.options, &started.marathon);
+    let secrets = SecretReader::new(
+        service_account(options, marathon)?,
+        credentials.revoked.clone(),
+    );
+    match place(options, &secrets).await {
+        // A service that never started for lack of its credentials must still be removable. ZooKeeper keeps this
+        // scheduler out of a state that has them.
+        Err(error) if marathon.removes_service => {
+            tracing::warn!(%error, "uninstalling without the ZooKeeper credentials");
+            let mut options = options.clone();
+            options.scheduler.zookeeper_credentials = None;
+            Ok(place(&options, &secrets).await?)
+        }
+        place => Ok(place?),
+    }
 }
 
 async fn open(

@@ -110,6 +110,12 @@ pub enum StoreError {
         /// What is wrong.
         why: &'static str,
     },
+    /// The URL or the secret with ZooKeeper's credentials cannot be read, or has none.
+    #[error("cannot fetch scheduler.zookeeper_credentials: {why}")]
+    CredentialsNotFetched {
+        /// What is wrong. It has neither the URL nor the content.
+        why: String,
+    },
     /// The system refused.
     #[error("cannot {action} {}", .path.display())]
     System {

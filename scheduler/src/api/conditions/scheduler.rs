@@ -50,11 +50,8 @@ pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
                 .with_severity(severity),
         );
     }
-    // The package has no options for the rest: Admin Router terminates TLS, and DC/OS runs ZooKeeper.
-    if facts.scheduler.is_on_dcos {
-        return conditions;
-    }
-    if options.tls_certificate.is_none() {
+    // On DC/OS, Admin Router terminates TLS.
+    if options.tls_certificate.is_none() && !facts.scheduler.is_on_dcos {
         let cause = "The API has no TLS, so tokens and backups travel in plaintext";
         let fix = [
             ("scheduler.tls_certificate", "CERTIFICATE_FILE"),
@@ -65,10 +62,21 @@ pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
         );
     }
     if facts.scheduler.is_state_world_writable {
-        let cause = "Anyone who reaches ZooKeeper can change the scheduler's state. Give all schedulers the same \
-                     credentials, the standbys first";
-        let fix =
-            facts.set_at_start(&[("scheduler.zookeeper_credentials", "CREDENTIALS")]);
+        let (step, placeholder) = if facts.scheduler.is_on_dcos {
+            (
+                "Put USER:PASSWORD behind a URL, or into a secret, whose place is secret:PATH",
+                "CREDENTIALS_URL",
+            )
+        } else {
+            (
+                "Give all schedulers the same credentials, the standbys first",
+                "CREDENTIALS",
+            )
+        };
+        let cause = format!(
+            "Anyone who reaches ZooKeeper can change the scheduler's state. {step}"
+        );
+        let fix = facts.set_at_start(&[("scheduler.zookeeper_credentials", placeholder)]);
         conditions.push(risk(Code::OpenState, cause, fix));
     }
     let users = Vec::from_iter(facts.scheduler.other_state_users.iter().cloned());

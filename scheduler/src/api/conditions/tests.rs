@@ -181,6 +181,9 @@ fn the_production_examples_leave_only_what_depends_on_the_site() {
         assert_eq!(options.check().0, []);
         let codes: Vec<_> = findings(&options).into_iter().map(|it| it.code).collect();
         assert_eq!(codes, ["etcd_bugs", "one_zone"]);
+        options.scheduler.zookeeper_credentials = None;
+        let found = findings(&options);
+        assert!(found.iter().any(|it| it.code == "open_state"), "{found:?}");
     }
 }
 

@@ -7,6 +7,7 @@ use etcd_config::{GivenOptions, Options};
 use tokio::time::timeout;
 
 use crate::adapters::secrets::SecretReader;
+use crate::controllers::options::zookeeper_place;
 use crate::controllers::workers::probe_store;
 
 /// A client waits 30 s for the answer.
@@ -43,6 +44,10 @@ pub(super) async fn validate(
         {
             check(option, secrets.read(place)).await?;
         }
+    }
+    let option = "scheduler.zookeeper_credentials";
+    if changed.contains(&option) {
+        check(option, zookeeper_place::place(options, secrets)).await?;
     }
     match ["backup.store", "backup.credentials"]
         .into_iter()

@@ -10,3 +10,4 @@ pub mod options_in_use;
 pub mod target;
 
 pub use crate::adapters::secrets;
+pub(crate) mod zookeeper_place;

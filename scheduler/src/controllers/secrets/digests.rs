@@ -40,6 +40,10 @@ const STRETCHED: char = 's';
 pub(crate) fn files(options: &Options) -> BTreeMap<&'static str, PathBuf> {
     let rows = option_table().filter(|row| !NO_CREDENTIALS.contains(&row.name));
     rows.filter_map(|row| match (row.value)(options) {
+        _ if row.name == "scheduler.zookeeper_credentials" => {
+            let file = options.scheduler.zookeeper_credentials_file()?;
+            Some((row.name, file.to_owned()))
+        }
         Value::Text(path) if path.starts_with('/') || row.kind.type_name() == "path" => {
             Some((row.name, path.into()))
         }

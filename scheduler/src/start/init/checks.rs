@@ -15,10 +15,12 @@ use super::options::shares_path_with_masters;
 use super::{InitError, print_line};
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::mesos::translate::offers;
+use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{
     StateAccess, Store, ZOOKEEPER_REFUSES, ZooKeeper, ZooKeeperPlace,
 };
 use crate::controllers::options::etcd_choice::{self, Served};
+use crate::controllers::options::zookeeper_place;
 use crate::start::mesos_login::{MesosLogin, REJECTED, Registration};
 use crate::start::supervisor::Supervisor;
 use crate::start::{masters, sources};
@@ -119,13 +121,16 @@ async fn state(
     let Some(url) = &options.scheduler.zookeeper else {
         return Ok((None, None));
     };
-    let credentials = options
-        .scheduler
-        .zookeeper_credentials
-        .as_deref()
-        .filter(|file| file.exists());
-    let place = ZooKeeperPlace::new(url, credentials, options.service.name.as_str())
-        .map_err(|error| error.to_string())?;
+    let credentials = options.scheduler.zookeeper_credentials_file();
+    // `init` may be about to create the file.
+    let place = if credentials.is_some_and(|file| !file.exists()) {
+        ZooKeeperPlace::new(url, None, options.service.name.as_str()).map(Some)
+    } else {
+        zookeeper_place::place(options, &SecretReader::without_account()).await
+    };
+    let Some(place) = place.map_err(|error| error.to_string())? else {
+        return Ok((None, None));
+    };
     let access = tokio::task::spawn_blocking(move || {
         let store = Store::observe(&place)?;
         let access = store.zookeeper().map(ZooKeeper::state_access).transpose();

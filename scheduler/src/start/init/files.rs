@@ -57,10 +57,10 @@ impl Files {
             has_new_backup_key: false,
         };
         for (path, kind, prefix) in [
-            (&scheduler.token_file, Kind::Secret, "write:"),
-            (&scheduler.ca_key_file, Kind::Irreplaceable, ""),
+            (scheduler.token_file.as_deref(), Kind::Secret, "write:"),
+            (scheduler.ca_key_file.as_deref(), Kind::Irreplaceable, ""),
             (
-                &scheduler.zookeeper_credentials,
+                scheduler.zookeeper_credentials_file(),
                 Kind::Irreplaceable,
                 "etcd:",
             ),

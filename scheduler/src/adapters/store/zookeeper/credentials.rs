@@ -68,25 +68,46 @@ impl Credentials {
 pub(super) fn read(path: &Path) -> Result<Vec<Line>, StoreError> {
     let text = text_file::read(path)
         .map_err(StoreError::system("read ZooKeeper's credentials in", path))?;
-    let parse = |line: &str| {
-        let why = match line.split_once(':') {
-            None | Some((_, "")) => "the password is missing",
-            Some(("", _)) => "the user is missing",
-            Some(_) => return Ok(line.to_owned()),
-        };
-        Err(StoreError::Credentials {
-            path: path.to_owned(),
-            why,
-        })
-    };
+    parse(&text).map_err(|why| StoreError::Credentials {
+        path: path.to_owned(),
+        why,
+    })
+}
+
+fn parse(text: &str) -> Result<Vec<Line>, &'static str> {
     text.lines()
         .map(str::trim)
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        .map(parse)
+        .map(|line| match line.split_once(':') {
+            None | Some((_, "")) => Err("the password is missing"),
+            Some(("", _)) => Err("the user is missing"),
+            Some(_) => Ok(line.to_owned()),
+        })
         .collect()
 }
 
 impl ZooKeeperPlace {
+    /// Takes the credentials from the content of a URL or a secret. They stay for the life of the process.
+    pub(crate) fn with_fetched_credentials(
+        mut self,
+        text: &str,
+    ) -> Result<Self, StoreError> {
+        let unusable = |why: &str| StoreError::CredentialsNotFetched {
+            why: format!("{why}. Write USER:PASSWORD"),
+        };
+        let lines = parse(text).map_err(unusable)?;
+        if lines.is_empty() {
+            return Err(unusable("it is empty"));
+        }
+        let fetched = lines.clone();
+        self.credentials = Some(Arc::new(Credentials {
+            seen: Mutex::new(lines.iter().cloned().collect()),
+            logins: tokio::sync::Mutex::default(),
+            file: CredentialFile::new(Vec::new(), lines, move || Ok(fetched.clone())),
+        }));
+        Ok(self)
+    }
+
     fn lines(&self) -> Arc<Vec<Line>> {
         self.credentials
             .as_ref()

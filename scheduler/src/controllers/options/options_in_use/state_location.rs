@@ -4,11 +4,12 @@
 //! is an option like any other, but nothing moves the state: the next scheduler would begin without
 //! one, and with TLS without the CAs.
 
-use etcd_config::{Change, Options, Refusal, Warning};
+use etcd_config::{Change, Options, Refusal, Value, Warning};
 
 use crate::adapters::store::ZooKeeperPlace;
 
 const OPTION: &str = "scheduler.zookeeper";
+const CREDENTIALS: &str = "scheduler.zookeeper_credentials";
 
 /// The scheduler that is asked for the preview.
 pub(crate) struct CurrentState<'a> {
@@ -42,6 +43,18 @@ pub(crate) fn validate(
              members, which with TLS needs a copy of the CAs in backup.store",
         );
     };
+    if let Some(change) = changes
+        .iter()
+        .find(|change| change.option == CREDENTIALS && change.to == Value::Unset)
+    {
+        return Err(Box::new(Refusal {
+            option: CREDENTIALS,
+            from: Some(change.from.clone()),
+            to: change.to.clone(),
+            reason: "only these credentials open the service's state, so the next scheduler could not start. Keep them"
+                .to_owned(),
+        }));
+    }
     let Some(change) = changes.iter().find(|change| change.option == OPTION) else {
         return Ok(None);
     };
@@ -111,6 +124,25 @@ mod tests {
                     Err(_) => "refused",
                 };
             assert_eq!(result, expected, "{from} => {to}");
+        }
+    }
+
+    #[test]
+    fn the_credentials_of_the_state_cannot_be_dropped() {
+        let mut open = Options::default();
+        open.scheduler.zookeeper = Some("zk://a:1".to_owned());
+        let mut closed = open.clone();
+        closed.scheduler.zookeeper_credentials = Some("secret:etcd/zookeeper".to_owned());
+        for (options, next, is_accepted) in
+            [(&open, &closed, true), (&closed, &open, false)]
+        {
+            let current = CurrentState {
+                options,
+                has_service: true,
+                has_temporary_sandbox: true,
+            };
+            let result = validate(&current, &etcd_config::changes(options, next));
+            assert_eq!(result.is_ok(), is_accepted);
         }
     }
 }
