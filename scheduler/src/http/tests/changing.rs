@@ -120,6 +120,16 @@ impl Changing {
         self.send("GET", path, None, Vec::new()).await
     }
 
+    /// Leaves no running member, so that no request makes the scheduler connect to a sample's address.
+    fn without_tasks(self) -> Self {
+        self.change_model(|model| {
+            for seat in model.record.seats.values_mut() {
+                seat.launch = None;
+            }
+        });
+        self
+    }
+
     /// Gives all members the current target.
     fn complete_update(&self) {
         self.change_model(|model| {

@@ -4,7 +4,7 @@ use super::*;
 
 /// A service that has got these options from a request.
 async fn service_with(options: &Value) -> Changing {
-    let service = Changing::new();
+    let service = Changing::new().without_tasks();
     let answer = service.put("", None, options).await;
     assert_eq!(answer.status, 200, "{}", answer.body);
     service
@@ -60,7 +60,7 @@ async fn a_replacement_that_omits_a_protection_is_refused() {
 async fn the_preview_for_dcos_is_refused_too() {
     let service = Changing::with_target(Some("/etcd"), |stored| {
         // Release 1.7.0 has stored Cosmos' defaults as given.
-        let backup = json!({"backup": {"store": "s3://b/f", "credentials": null}});
+        let backup = json!({"backup": {"store": "file:///backups", "credentials": null}});
         stored.options = etcd_config::merged(stored.options.clone(), &backup);
         stored.given = Some(backup);
     });

@@ -12,7 +12,8 @@ async fn service_with_secrets() -> (Changing, String) {
         let key =
             json!({"etcd": {"tls_ca_key_uri": format!("https://keys/{SIGNATURE}")}});
         stored.options = etcd_config::merged(stored.options.clone(), &key);
-    });
+    })
+    .without_tasks();
     let before = service.model.lock().unwrap().target_id.0.clone();
     let url = format!("https://backups/etcd.db?signature={SIGNATURE}");
     let answer = service
