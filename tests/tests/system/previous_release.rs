@@ -154,3 +154,63 @@ async fn a_restore_works_during_the_upgrade() {
     let added: Vec<_> = added.iter().map(|pin| (&pin.backup, pin.reason)).collect();
     assert_eq!(added, [(&safety.id, PinReason::RestoreSource)]);
 }
+
+/// Checks a service that was upgraded with `etcd.reclaim_history=false`, and without a failover timeout of its own.
+pub(crate) async fn assert_new_defaults(master: &str, events: &str) {
+    let events: etcd_api::events::EventList = serde_json::from_str(events).unwrap();
+    let reasons = events
+        .events
+        .iter()
+        .filter_map(|event| event.why.as_deref());
+    let announced: Vec<&str> =
+        reasons.filter(|why| why.contains("new default")).collect();
+    assert_eq!(announced.len(), 1, "{announced:?}");
+    assert!(announced[0].contains("framework_failover_timeout: 1209600 -> 315360000"));
+    assert!(!announced[0].contains("reclaim_history"));
+
+    // Only the operator API shows the timeout that the master has taken over.
+    let request = reqwest::Client::new()
+        .post(format!("http://{master}/api/v1"))
+        .header("Content-Type", "application/json")
+        .header("Accept", "application/json")
+        .body(r#"{"type": "GET_FRAMEWORKS"}"#);
+    let answer = request.send().await.unwrap().text().await.unwrap();
+    let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
+    let framework = &answer["get_frameworks"]["frameworks"][0]["framework_info"];
+    assert_eq!(framework["failover_timeout"].as_f64(), Some(315_360_000.0));
+}
+
+#[tokio::test]
+async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
+    let [previous, own] = programs();
+    let mut service = Service::on_agents(1).await.unwrap();
+    let operator = service.command_line().unwrap();
+    service.set_option("node", "count", json!(1));
+    service.use_programs_in(&previous);
+    service.start_scheduler(None).unwrap();
+    let before = service.wait_for("all is well", is_well).await.unwrap();
+    let secret = "update start --set backup.restore_from=http://127.0.0.1:1/s3cr3t";
+    operator.succeed(secret).await.unwrap();
+    // A scheduler stores its events when it ends.
+    let scheduler = service.scheduler_pid().unwrap();
+    service
+        .signal(scheduler, rustix::process::Signal::TERM)
+        .unwrap();
+    service.wait_until_scheduler_ends().await.unwrap();
+
+    service.set_option("etcd", "reclaim_history", json!(false));
+    service.use_programs_in(&own);
+    service.start_scheduler(None).unwrap();
+    let has_new_executor =
+        |status: &ServiceStatus| is_well(status) && task_ids(status) != task_ids(&before);
+    let after = service.wait_for("it is upgraded", has_new_executor).await;
+    assert_eq!(member_ids(&after.unwrap()), member_ids(&before));
+    let (_, events) = service.get("/v1/events").await.unwrap();
+    assert!(events.contains("backup.restore_from") && !events.contains("s3cr3t"));
+    assert_new_defaults(&service.cluster.master_address().to_string(), &events).await;
+    let described = operator.succeed("describe").await.unwrap();
+    assert!(
+        described.contains(r#""reclaim_history": false"#),
+        "{described}"
+    );
+}

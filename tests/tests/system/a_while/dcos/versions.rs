@@ -141,3 +141,44 @@ async fn from_the_previous_release_and_back() {
     let kept = etcd::get(&before, "key").await.unwrap();
     assert_eq!(kept.as_deref(), Some("value"));
 }
+
+#[tokio::test]
+async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
+    let [earlier, ours] = VERSIONS;
+    let one_member = json!({"node": {"count": 1}});
+    let operator = Operator::new("etcd-dcos-defaults", &one_member);
+    operator.says("package uninstall etcd --yes", &[]).await;
+    operator.wait_until_gone().await;
+    for programs in previous_release::programs() {
+        operator.build_release(&programs);
+    }
+    let options = operator.file("set.json", &one_member);
+    for line in [
+        format!(
+            "package install etcd --yes --package-version={earlier} --options={options}"
+        ),
+        "etcd plan watch deploy --for 300".to_owned(),
+        format!("package install etcd --yes --cli --package-version={ours}"),
+        format!(
+            "etcd update start --package-version={ours} --set etcd.reclaim_history=false --wait"
+        ),
+    ] {
+        operator.says(&line, &[]).await;
+    }
+    assert_eq!(operator.status().await.version, ours);
+    let url = operator.machine.variable("DCOS_URL").unwrap();
+    let token = operator.machine.variable("DCOS_ACS_TOKEN").unwrap();
+    let get = async |path: &str| {
+        let request = reqwest::Client::new().get(format!("{url}/service/etcd/v1/{path}"));
+        let answer = request
+            .header("Authorization", format!("token={token}"))
+            .send()
+            .await;
+        answer.unwrap().text().await.unwrap()
+    };
+    let master = operator.machine.variable("MESOS_MASTER").unwrap();
+    previous_release::assert_new_defaults(&master, &get("events").await).await;
+    let in_force: serde_json::Value =
+        serde_json::from_str(&get("configurations/target/options").await).unwrap();
+    assert_eq!(in_force["options"]["etcd"]["reclaim_history"], false);
+}
