@@ -47,12 +47,16 @@ impl Shell {
 
     /// Updates as DC/OS' web form does, without asking the scheduler or Marathon first.
     fn update_through_cosmos(&self, options: &Value) {
+        self.send_to_cosmos(options, false);
+    }
+
+    fn send_to_cosmos(&self, options: &Value, replace: bool) {
         let media_type = |kind| {
             format!(
                 "application/vnd.dcos.service.update-{kind}+json;charset=utf-8;version=v1"
             )
         };
-        let body = json!({"appId": "/etcd", "options": options, "replace": false});
+        let body = json!({"appId": "/etcd", "options": options, "replace": replace});
         self.run(&format!(
             r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" -H 'Content-Type: {}' -H 'Accept: {}' -d '{body}' $DCOS_URL/cosmos/service/update"#,
             media_type("request"),
@@ -269,4 +273,72 @@ fn a_second_app_never_speaks_for_the_service() {
     assert!(!status.contains("uninstalled"), "{status}");
     shell.run(advised(&status, "dcos marathon app remove"));
     assert_eq!(task_ids(&shell.healthy(1)), task_ids(&before));
+}
+
+#[test]
+fn the_backup_store_is_only_removed_by_name() {
+    let (_cluster, shell) = deployed("etcd-strict-protections", &json!({}));
+    shell.run("mkdir -m 777 store");
+    let store = format!("file://{}/store", shell.0.display());
+    let set_store = format!("dcos-etcd update start --set backup.store={store} --wait");
+    shell.run(&set_store);
+    shell.run("dcos-etcd update cancel --wait");
+    assert_eq!(shell.option_in_force("backup", "store"), Value::Null);
+    shell.run(&set_store);
+
+    for flag in ["--dry-run", "--wait"] {
+        let refusal = shell.refused(&format!(
+            "dcos-etcd update start --replace --options options.json {flag}"
+        ));
+        assert_contains(&refusal, &["backup.store", "only switched off by name"]);
+    }
+    shell.wait_until_replaceable();
+    shell.send_to_cosmos(&one_member(&json!({})), true);
+    shell.wait_for("dcos-etcd status || true", |status| {
+        status.contains("backup.store") && status.contains("missing")
+    });
+    assert_eq!(shell.option_in_force("backup", "store"), store);
+
+    shell.run("dcos-etcd update start --set backup.store= --wait");
+    assert_eq!(shell.option_in_force("backup", "store"), Value::Null);
+}
+
+#[test]
+fn zookeeper_credentials_from_a_url_close_the_state() {
+    let (cluster, shell) = deployed("etcd-strict-credentials", &json!({}));
+    let before = shell.status();
+    let doctor = || shell.run("dcos-etcd doctor --json || true");
+    let read_state = || {
+        cluster
+            .zookeeper
+            .evaluate("client.get('/dcos-service-etcd/records/current')")
+    };
+    assert!(read_state().unwrap());
+    assert_contains(&doctor(), &["open_state"]);
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let listener = runtime
+        .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
+        .unwrap();
+    let address = listener.local_addr().unwrap();
+    let router = axum::Router::new()
+        .route("/login", axum::routing::get(async || "etcd:password\n"));
+    runtime.spawn(async move { axum::serve(listener, router).await });
+    let update = |path: &str| {
+        format!(
+            "dcos-etcd update start --set 'scheduler.zookeeper_credentials=http://{address}/{path}?signature=s3cr3t' --wait"
+        )
+    };
+    assert_contains(&shell.refused(&update("missing")), &["404"]);
+    shell.run(&update("login"));
+    assert_eq!(task_ids(&shell.healthy(1)), task_ids(&before));
+    assert_contains(&read_state().unwrap_err().to_string(), &["NoAuth"]);
+    assert!(!doctor().contains("open_state"));
+    let events = shell.run("dcos-etcd events --json");
+    assert!(events.contains("zookeeper_credentials") && !events.contains("s3cr3t"));
+
+    let removal = "dcos-etcd update start --set scheduler.zookeeper_credentials=";
+    assert_contains(&shell.refused(removal), &["could not start"]);
+    shell.wait_until_replaceable();
+    shell.uninstall();
 }
