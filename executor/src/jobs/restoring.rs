@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -141,7 +142,13 @@ async fn reseed(
         .open(&database)
         .with_path("open", &database)?;
     let skeleton = TemporaryFile(data.join(volume::DOWNLOAD));
-    let file = File::create(&skeleton.0).with_path("create", &skeleton.0)?;
+    let file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&skeleton.0)
+        .with_path("create", &skeleton.0)?;
     in_place::write_skeleton(&original, file).with_path(
         &format!("copy the metadata of {} to", database.display()),
         &skeleton.0,
