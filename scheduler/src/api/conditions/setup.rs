@@ -15,6 +15,13 @@ use crate::told::history::largest_database;
 pub(super) fn database(facts: &Facts<'_>) -> Vec<Condition> {
     let target = &facts.published.target;
     let mut conditions = Vec::new();
+    if target.keeps_history && target.tuning.auto_compaction.is_none() {
+        conditions.push(risk(
+            Code::NoCompaction,
+            "Compaction is off, so history fills the quota and writes then fail",
+            Action::set(&[("etcd.reclaim_history", "true")]),
+        ));
+    }
     let (size, memory) = (
         megabytes(largest_database(facts.published)),
         target.needs.mem.0,

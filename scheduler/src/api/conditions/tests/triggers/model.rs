@@ -340,6 +340,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.plan();
         scenario.apply(Event::RestartAsked { pod: POD });
     }),
+    (Code::NoCompaction, |scenario| {
+        scenario.change_target(|target| target.keeps_history = true);
+    }),
     (Code::OtherCluster, list_task_of_later_cluster),
     (Code::NoBackupToRestore, |scenario| {
         // After a minute without offers, pods without a member would leave their agents.
