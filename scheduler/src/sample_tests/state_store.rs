@@ -87,7 +87,7 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
     assert_eq!(replaced.placement.hostname.0, "127.0.0.4");
     assert_eq!(replaced.superseded.len(), 2);
     // 1.7.0 had approved its release, and waited for the host to return.
-    assert!(!matches!(replaced.fate, Fate::Keep | Fate::KeepForOperator));
+    assert_eq!(replaced.fate, Fate::Superseded);
     assert_eq!(
         (first.pod, first.fate),
         (PodIndex(1), Fate::KeepForOperator)
@@ -241,10 +241,12 @@ fn a_running_prefix_restore_keeps_its_flags() {
     );
     assert_eq!(order.cluster_id, FIRST_CLUSTER);
     assert!(order.delete_new && !order.skip_leased && !order.overwrite_leased);
+    assert!(order.with_leased);
 
     let restore = prefix_restore("entries/partial-restore.skipping.json");
     assert_eq!(restore.state, PartialState::Running);
     assert!(restore.order.skip_leased && !restore.order.delete_new);
+    assert!(!restore.order.with_leased);
 }
 
 #[test]
