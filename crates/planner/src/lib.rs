@@ -38,6 +38,7 @@ pub mod turn;
 pub mod view;
 
 pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
+pub use changes::lifecycle::rebuild::awaits_backup;
 pub use changes::update::rolling::restart_order;
 pub use commands::plan_commands;
 pub use health::newer_members::is_unknown_member_task;

@@ -14,7 +14,7 @@ use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::offer::Offer;
-use etcd_planner::record::Cluster;
+use etcd_planner::record::{Cluster, Restore};
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, Record, Timestamp, Turn, WaitingReason,
     needs_task_list, quorum,
@@ -392,13 +392,10 @@ impl EventLoop {
             return self.wait_for_store(error);
         }
         cycle::carry_out(self, &turn_at(now)).await?;
-        if self
-            .model
-            .record
-            .restore
-            .as_ref()
-            .is_none_or(|restore| !restore.is_under_way())
-        {
+        let record = &self.model.record;
+        let is_check_wanted = record.restore.as_ref().is_some_and(Restore::is_under_way)
+            || etcd_planner::awaits_backup(record, &self.model.target);
+        if !is_check_wanted {
             self.wiring
                 .backups
                 .context

@@ -108,7 +108,7 @@ impl WaitingReason {
             WaitingReason::NoBackupToRestore { why } => {
                 let restore = Action::Restore { backup: "BACKUP".to_owned(), without_saving: false };
                 (
-                    format!("backup.restore_from is latest, and no cluster starts without that backup: {why}"),
+                    format!("no cluster starts without the newest backup, since backup.restore_from is latest: {why}"),
                     vec![
                         Remedy::manual("Check backup.store and backup.credentials. The scheduler tries again by itself"),
                         Remedy::command("To choose a backup of `backup list`, run", restore),

@@ -115,7 +115,9 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
             _ => Condition::of_service(Code::BackupTrouble, warning.to_string()),
         }
     }));
-    if warnings.iter().any(Warning::is_failure) {
+    let has_no_cluster_yet =
+        etcd_planner::awaits_backup(&facts.published.record, &facts.published.target);
+    if has_no_cluster_yet || warnings.iter().any(Warning::is_failure) {
         return conditions;
     }
     conditions.extend(

@@ -20,7 +20,8 @@ use crate::words::WaitingReason;
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(15);
 
 /// Whether the first cluster has to wait for a backup.
-pub(crate) fn awaits_backup(record: &Record, target: &Target) -> bool {
+#[must_use]
+pub fn awaits_backup(record: &Record, target: &Target) -> bool {
     target.restores_latest() && record.lifecycle() == Lifecycle::Absent
 }
 
