@@ -37,9 +37,21 @@ impl Progress {
         });
     }
 
+    /// The connection of a refused upload may still send after its job has failed, which must not revive the job.
     fn transferred(&self, bytes: u64, total: u64) {
+        let is_running = |job: &Job| {
+            matches!(
+                job.state,
+                JobState::Processing | JobState::Transferring { .. }
+            )
+        };
         let percent = (bytes * 100 / total.max(1)).min(100) as u8;
-        self.set(JobState::Transferring { percent });
+        let state = JobState::Transferring { percent };
+        self.0.send_if_modified(|job| {
+            let running = job.as_mut().filter(|job| is_running(job));
+            running
+                .is_some_and(|job| std::mem::replace(&mut job.state, state) != job.state)
+        });
     }
 }
 
@@ -342,4 +354,26 @@ fn release_and_list(data: &Path, request: &VolumeRequest) -> io::Result<Vec<Kept
         }
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_progress_does_not_revive_a_failed_job() {
+        let progress = Progress::default();
+        progress.0.send_replace(Some(Job {
+            id: "1".to_owned(),
+            state: JobState::Processing,
+        }));
+        let state = || progress.0.borrow().clone().unwrap().state;
+        progress.transferred(1, 2);
+        assert_eq!(state(), JobState::Transferring { percent: 50 });
+
+        let failed = JobState::Failed("404".to_owned());
+        progress.set(failed.clone());
+        progress.transferred(2, 2);
+        assert_eq!(state(), failed);
+    }
 }

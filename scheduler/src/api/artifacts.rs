@@ -150,11 +150,10 @@ pub(crate) async fn receive(
     Path((path, file)): Path<(String, String)>,
     body: Body,
 ) -> Response {
-    let request = state.artifacts.key.read(&path, &file);
-    let expected = request
-        .as_ref()
-        .and_then(|it| state.backups.full.expected_upload(&it.path));
-    let Some((request, expected)) = request.zip(expected) else {
+    let Some(request) = state.artifacts.key.read(&path, &file) else {
+        return Refusal::NoSuchProgram.into_response();
+    };
+    let Some(expected) = state.backups.full.expected_upload(&request.path).await else {
         return Refusal::NoSuchProgram.into_response();
     };
     let (sender, mut receiver) = mpsc::channel(1);
