@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_backup::catalog::{Catalog, Latest, RecoveryPoint};
+use etcd_backup::catalog::{BackupId, Catalog, Latest, RecoveryPoint};
 use etcd_conditions::Code;
 use etcd_launch::{ClusterId, LogPosition};
 use etcd_planner::Event;
@@ -106,7 +106,7 @@ impl NewestFinder {
         // After a restart of this task, the planner may still have an earlier result.
         self.send(&StoredBackups::Pending).await;
         let mut is_reading = false;
-        let mut answered: Option<(Instant, Request)> = None;
+        let mut answered: Option<(Instant, Request, Vec<BackupId>)> = None;
         while !self.context.results.is_closed() {
             sleep(POLL_INTERVAL).await;
             let recorder = self.recorder.status();
@@ -121,9 +121,14 @@ impl NewestFinder {
             let Some(request) = request else {
                 continue;
             };
-            let is_current = |(at, last): &(Instant, Request)| {
-                *last == request && at.elapsed() < REFRESH_INTERVAL
-            };
+            // A retained volume that was saved and released meanwhile has only its backup left.
+            let ids = self.backup_ids();
+            let is_current =
+                |(at, last, last_ids): &(Instant, Request, Vec<BackupId>)| {
+                    *last == request
+                        && *last_ids == ids
+                        && at.elapsed() < REFRESH_INTERVAL
+                };
             if answered.as_ref().is_some_and(is_current) {
                 continue;
             }
@@ -143,8 +148,15 @@ impl NewestFinder {
                         .await
                 }
             }
-            answered = Some((Instant::now(), request));
+            answered = Some((Instant::now(), request, ids));
         }
+    }
+
+    /// The full backups of the last listing, and those that this scheduler has stored since.
+    fn backup_ids(&self) -> Vec<BackupId> {
+        let catalog = self.repository.catalog();
+        let backups = catalog.listing().backups.iter();
+        backups.map(|entry| entry.id.clone()).collect()
     }
 
     /// Tells the planner what has changed.
