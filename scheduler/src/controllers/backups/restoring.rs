@@ -118,7 +118,7 @@ impl RestoreChecker {
         }
         self.repository.pin_restore_source(&manifest.id);
         let chosen = What::RestoreBegins {
-            id: manifest.id.clone(),
+            id: backup_id::split_saved_users(&manifest.id).0.to_owned(),
         };
         let chosen = NewEvent::of_service(chosen).because(passed_over);
         self.context

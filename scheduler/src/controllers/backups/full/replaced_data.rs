@@ -3,6 +3,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use etcd_api::backup_id;
 use etcd_backup::Manifest;
 use etcd_backup::catalog::BackupKind;
 use etcd_launch::volume_jobs::DATABASE_ONLY;
@@ -96,6 +97,7 @@ impl FullBackups {
             slots.find(|(pod, _)| record.reservation_of(*pod) == Some(&upload.from))?;
         let replaced_by = data.replaced_by.as_deref();
         let replaced_by = replaced_by.unwrap_or("a member's data (a reseed or rollback)");
+        let (replaced_by, _) = backup_id::split_saved_users(replaced_by);
         let by = format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX);
         let version = seat
             .launched_recipe()
