@@ -133,6 +133,9 @@ fn is_told_by_its_member(model: &Model, alarm: &Alarm) -> bool {
 /// the alarm again.
 pub(crate) const ROOMY_BELOW_PERCENT: u64 = 90;
 
+/// The data in use at which history is compacted, as a share of the quota.
+pub const COMPACT_FROM_PERCENT: u64 = 75;
+
 /// Explains that a database has reached its quota and blocks writes, and what the
 /// operator can do.
 pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {

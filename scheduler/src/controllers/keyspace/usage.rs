@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etcd_api::keys::{Usage, size};
 use etcd_keys::Wanted;
 use etcd_launch::PodIndex;
-use etcd_planner::alarms::{megabytes, quota};
+use etcd_planner::alarms::{COMPACT_FROM_PERCENT, megabytes, quota};
 use tokio::time::{sleep, timeout};
 
 use super::{Doing, KeyReader, aside};
@@ -87,9 +87,14 @@ impl Fill {
         })
     }
 
-    /// The fullest one, if it is near its quota.
+    /// The fullest one, if it is near its quota. An automatic compaction leaves a large file, whose space etcd reuses.
     fn near_quota(published: &Published) -> Option<Fill> {
-        let fullest = Fill::all(published).max_by_key(Fill::percent);
+        let is_at_risk = |fill: &Fill| {
+            published.target.keeps_history
+                || fill.in_use * 100 >= fill.quota * COMPACT_FROM_PERCENT
+        };
+        let at_risk = Fill::all(published).filter(is_at_risk);
+        let fullest = at_risk.max_by_key(Fill::percent);
         fullest.filter(|it| it.percent() >= WARNS_FROM_PERCENT)
     }
 
@@ -276,6 +281,19 @@ mod tests {
         let largest = "prefix is /app/logs/: 900 MB now, and 20 kB of old revisions";
         assert!(named.contains(largest), "{named}");
         assert!(!warning("session-4711").contains("4711"));
+    }
+
+    #[test]
+    fn a_large_file_with_free_space_is_no_risk_while_history_is_reclaimed() {
+        let mut published = samples::published(&samples::healthy_model());
+        let quota = Fill::all(&published).next().unwrap().quota;
+        let probe = published.probes.get_mut(&PodIndex(1)).unwrap();
+        let answer = probe.answer.as_mut().unwrap();
+        (answer.db_size_bytes, answer.db_size_in_use_bytes) = (quota / 10 * 9, quota / 2);
+        for keeps_history in [false, true] {
+            published.target.keeps_history = keeps_history;
+            assert_eq!(Fill::near_quota(&published).is_some(), keeps_history);
+        }
     }
 
     #[test]

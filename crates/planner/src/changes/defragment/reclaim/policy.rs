@@ -27,11 +27,8 @@ use std::time::Duration;
 
 use etcd_backoff::Backoff;
 
-use crate::health::alarms::ROOMY_BELOW_PERCENT;
+use crate::health::alarms::{COMPACT_FROM_PERCENT, ROOMY_BELOW_PERCENT};
 use crate::model::record::Compaction;
-
-/// The data in use at which history is compacted, as a share of the quota.
-const COMPACT_FROM_PERCENT: u64 = 75;
 
 /// A compaction has freed little unless it brings the data in use this far below that share. So much also has to be
 /// written before it is repeated.
