@@ -16,8 +16,9 @@ use crate::status::{ClusterState, PlanSummary, PodStatus, Role, ServiceStatus, W
 const LONGEST_REASON: usize = 100;
 
 /// Conditions of the service that say all: the count of healthy voters would mislead.
-const SAYS_ALL: [Code; 5] = [
+const SAYS_ALL: [Code; 6] = [
     Code::NotManaged,
+    Code::OtherCluster,
     Code::CertificateUnusable,
     Code::CertificateExpired,
     Code::UsersAreOn,

@@ -154,8 +154,10 @@ mod tests {
 
     #[test]
     fn members_that_are_not_managed_come_before_a_count_of_voters() {
-        let conditions = [Condition::of_service(Code::NotManaged, "they may serve")];
-        assert_eq!(outage(&conditions), conditions.first());
+        for code in [Code::NotManaged, Code::OtherCluster] {
+            let conditions = [Condition::of_service(code, "they may serve")];
+            assert_eq!(outage(&conditions), conditions.first());
+        }
     }
 
     fn of_pod(code: Code, impact: Verdict) -> Condition {
