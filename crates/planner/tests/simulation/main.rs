@@ -870,3 +870,18 @@ fn a_service_with_a_past_recovers() {
         })
     });
 }
+
+/// The volume of a replaced voter may be the last copy when its host returns.
+#[test]
+fn a_replaced_host_returns_in_an_outage() {
+    check_seeds("a_replaced_host_returns_in_an_outage", seeds(100), |seed| {
+        let faults = Faults {
+            hidden: 1,
+            ..in_peace(0)
+        };
+        let service = service(by_seed(seed, &[3, 3, 3, 5]), by_seed(seed / 4, &[0, 2]));
+        explained(seed, World::new(seed, service, faults), |world| {
+            world.recover_with_a_replaced_host().map(|()| Ending::Well)
+        })
+    });
+}

@@ -88,6 +88,27 @@ impl World {
         self.recover(&returns, last)
     }
 
+    /// A pod is replaced while its host is off. Then all members' hosts are lost, and the replaced one returns.
+    pub(crate) fn recover_with_a_replaced_host(&mut self) -> Result<(), String> {
+        self.lineage.is_checked = true;
+        self.obeys = self.chance.once_in(2);
+        self.reader.waits_until = u64::MAX;
+        self.run_until(DONE_WITHIN, |world| world.has_all_voters())?;
+        self.pass(NOTICED_WITHIN)?;
+        self.begin_operation(Operation::Replace)?;
+        self.finish(Operation::Replace)?;
+        self.pass(NOTICED_WITHIN)?;
+
+        for pod in 0..self.model.target.members {
+            let host = self.agent_of(PodIndex(pod)).ok_or("a pod has no host")?;
+            if !self.agents[host].is_dead {
+                self.kill_host(host);
+            }
+        }
+        let returns = self.lose_hosts();
+        self.recover(&returns, None)
+    }
+
     fn pick_operation(&mut self) -> Operation {
         let members = self.model.target.members;
         let tolerated = usize::from(members / 2);
