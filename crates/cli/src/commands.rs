@@ -15,6 +15,7 @@ mod keys;
 mod logs;
 mod migrate;
 mod operation;
+mod output_file;
 mod partial_restore;
 mod plain;
 mod reseed;
@@ -38,6 +39,7 @@ use etcd_api::asks::{CommandId as Id, Given, arg};
 use etcd_api::configurations::{ConfigurationOptions, TargetChange};
 
 use self::operation::Operation;
+use self::output_file::interruptible;
 use self::snapshot::cannot_write;
 use self::wait::Waiting;
 use crate::arguments::{Common, completion, grammar};
@@ -119,8 +121,16 @@ pub(crate) async fn carry_out(
         Id::AgentDrain if given.is_set(arg::WAIT) => {
             agents::drain(&client()?, given, &waiting, output).await
         }
-        Id::TlsIssue => tls::issue(&client()?, given, output).await,
-        Id::TlsExportCa => tls::export(&client()?, given, output).await,
+        Id::TlsIssue => {
+            interruptible(
+                "certificate",
+                Box::pin(tls::issue(&client()?, given, output)),
+            )
+            .await
+        }
+        Id::TlsExportCa => {
+            interruptible("CA", Box::pin(tls::export(&client()?, given, output))).await
+        }
         Id::Events if given.is_set(arg::FOLLOW) => {
             events::follow(&client()?, given, output).await
         }
@@ -133,7 +143,7 @@ pub(crate) async fn carry_out(
             backup::run(&client()?, given, output).await
         }
         Id::BackupDownload | Id::BackupSave => {
-            backup::save(&client()?, given, output).await
+            interruptible("file", Box::pin(backup::save(&client()?, given, output))).await
         }
         Id::BackupDelete => backup::delete(&client()?, given, output).await,
         Id::Restore => restore::restore(&client()?, given, waiting, output).await,
@@ -152,14 +162,23 @@ pub(crate) async fn carry_out(
         Id::StateIgnore => state::ignore(&client()?, given, &waiting, output).await,
         Id::Usage => usage::show(&client()?, given, output).await,
         Id::Reseed => reseed::run(&client()?, given, output).await,
-        Id::SnapshotSave => snapshot::save(client, given, output).await,
+        Id::SnapshotSave => {
+            interruptible("snapshot", Box::pin(snapshot::save(client, given, output)))
+                .await
+        }
         Id::Describe => describe(&client()?, given.is_set(arg::ALL), output).await,
         Id::UpdateStart | Id::UpdateCancel => {
             let named = common.name.as_ref().map(|name| format!(" --name={name}"));
             change_options(&client()?, given, call, named, waiting, output).await
         }
         Id::UpdatePackageVersions => package_versions(&client()?, output).await,
-        Id::Diagnostic => diagnostic::save(&client()?, given, output).await,
+        Id::Diagnostic => {
+            interruptible(
+                "file",
+                Box::pin(diagnostic::save(&client()?, given, output)),
+            )
+            .await
+        }
         Id::Uninstall => {
             agree_to_uninstall(given)?;
             plain::run(&client()?, given, &waiting, output).await

@@ -121,7 +121,6 @@ async fn the_manuals_cron_job_keeps_only_a_complete_snapshot() {
     fs::write(service.root().join("cron-token"), format!("{TOKEN}\n")).unwrap();
     let directory = service.root().join("cron-backups");
     fs::create_dir(&directory).unwrap();
-    let file = directory.join("etcd.db");
     let job = "sh etcd-snapshot $api cron-token cron-backups/etcd.db";
 
     let output = through_proxy(&service, Fault::None, job).await;
@@ -129,6 +128,12 @@ async fn the_manuals_cron_job_keeps_only_a_complete_snapshot() {
         output.status.success() && output.stderr.is_empty(),
         "{output:?}"
     );
+    let file = fs::read_dir(&directory)
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
     assert_eq!(
         fs::metadata(&file).unwrap().permissions().mode() & 0o777,
         0o600
@@ -153,5 +158,17 @@ async fn the_manuals_cron_job_keeps_only_a_complete_snapshot() {
             "{fault:?}"
         );
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 1, "{fault:?}");
+        if matches!(fault, Fault::LostConnection) {
+            // While all members still run. The names have whole seconds.
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            let output = through_proxy(&service, Fault::None, job).await;
+            assert!(output.status.success(), "{output:?}");
+            assert!(fs::read(&file).unwrap() == b"the previous snapshot");
+            let files = fs::read_dir(&directory)
+                .unwrap()
+                .map(|entry| entry.unwrap().path());
+            fs::remove_file(files.max().filter(|newest| *newest != file).unwrap())
+                .unwrap();
+        }
     }
 }

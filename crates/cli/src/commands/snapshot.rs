@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use etcd_api::asks::Given;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
@@ -13,6 +13,7 @@ use tempfile::TempPath;
 
 use crate::client::request::Request;
 use crate::client::{Client, Download};
+use crate::commands::output_file::{ONLY_FILES, resolve_target};
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -50,19 +51,9 @@ pub(crate) async fn save(
     given: &Given,
     output: &Output,
 ) -> Result<(), Failure> {
-    let whole = async {
-        let part = Part::of(given)?;
-        let request = Request::of(given);
-        receive(client()?.download(&request).await?, part).await
-    };
-    let saved = tokio::select! {
-        // Polled first, so that Ctrl-C always deletes the unfinished file.
-        biased;
-        _ = tokio::signal::ctrl_c() => {
-            return Err(Failure::GaveUp("interrupted: no snapshot was saved".to_owned()));
-        }
-        saved = whole => saved?,
-    };
+    let part = Part::of(given)?;
+    let request = Request::of(given);
+    let saved = receive(client()?.download(&request).await?, part).await?;
     output.data(&saved, drawn)
 }
 
@@ -121,7 +112,11 @@ pub(crate) fn cannot_write(target: &Path, why: io::Error) -> Failure {
 /// An unfinished file next to its target. Deleted when dropped.
 #[derive(Debug)]
 pub(crate) struct Part<'a> {
-    to: &'a Given,
+    /// As the user has named it.
+    name: &'a Path,
+    /// The same after following links.
+    target: PathBuf,
+    may_replace: bool,
     pub(crate) file: File,
     path: TempPath,
 }
@@ -129,40 +124,60 @@ pub(crate) struct Part<'a> {
 impl<'a> Part<'a> {
     /// Fails if the target exists, before gigabytes are sent.
     pub(crate) fn of(to: &'a Given) -> Result<Self, Failure> {
-        let target = to.file("file");
-        if target == Path::new("-") {
-            return Err(Failure::Usage("this command checks the data before it creates the file, so it cannot write to stdout. Name a file".to_owned()));
+        let name = to.file("file");
+        if name == Path::new("-") {
+            return Err(Failure::Usage(format!(
+                "cannot write to stdout. {ONLY_FILES}"
+            )));
         }
-        if !to.is("force") && fs::symlink_metadata(target).is_ok() {
-            return Err(exists(target));
+        Self::create(name, to.is("force"), 0o600)
+    }
+
+    /// `mode` has the permissions on Unix. Elsewhere, a file inherits those of its directory.
+    pub(crate) fn create(
+        name: &'a Path,
+        may_replace: bool,
+        mode: u32,
+    ) -> Result<Self, Failure> {
+        let target = resolve_target(name)?;
+        if !may_replace && fs::symlink_metadata(&target).is_ok() {
+            return Err(exists(name));
         }
-        let Some(name) = target.file_name() else {
+        let Some(file_name) = target.file_name() else {
             let target = target.display();
             return Err(Failure::Usage(format!("{target} is not a file name")));
         };
         let mut hidden = OsString::from(".");
-        hidden.push(name);
+        hidden.push(file_name);
         hidden.push(format!(".{}.part", std::process::id()));
-        // Only its owner may read a temporary file.
-        let created = tempfile::Builder::new()
-            .prefix(&hidden)
-            .rand_bytes(0)
-            .tempfile_in(directory_of(target));
-        let (file, path) = created
-            .map_err(|why| cannot_write(target, why))?
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(&hidden).rand_bytes(0);
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(mode));
+        #[cfg(not(unix))]
+        let _ = mode;
+        let (file, path) = builder
+            .tempfile_in(directory_of(&target))
+            .map_err(|why| cannot_write(name, why))?
             .into_parts();
-        Ok(Part { to, path, file })
+        Ok(Part {
+            name,
+            target,
+            may_replace,
+            file,
+            path,
+        })
     }
 
     pub(crate) fn write(&mut self, piece: &[u8]) -> Result<(), Failure> {
         let written = self.file.write_all(piece);
-        written.map_err(|why| cannot_write(self.to.file("file"), why))
+        written.map_err(|why| cannot_write(self.name, why))
     }
 
     /// Renames the file to its target, after it is safely on the disk. Returns the target's name.
     pub(crate) fn put_in_place(self) -> Result<String, Failure> {
-        let (target, force) = (self.to.file("file"), self.to.is("force"));
-        let cannot = |why: io::Error| cannot_write(target, why);
+        let (name, target, force) = (self.name, self.target.as_path(), self.may_replace);
+        let cannot = |why: io::Error| cannot_write(name, why);
         self.file.sync_all().map_err(cannot)?;
         drop(self.file);
         let renamed = if force {
@@ -174,7 +189,7 @@ impl<'a> Part<'a> {
             Ok(()) => {}
             // Another process created the file meanwhile.
             Err(_) if !force && fs::symlink_metadata(target).is_ok() => {
-                return Err(exists(target));
+                return Err(exists(name));
             }
             // Some file systems cannot check and rename in one step.
             Err(failed) => failed
@@ -186,7 +201,7 @@ impl<'a> Part<'a> {
         File::open(directory_of(target))
             .and_then(|directory| directory.sync_all())
             .map_err(cannot)?;
-        Ok(target.display().to_string())
+        Ok(name.display().to_string())
     }
 }
 

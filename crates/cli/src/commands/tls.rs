@@ -1,10 +1,7 @@
 //! `tls status`, `tls issue` and `tls export-ca`.
 
-use std::fs;
-use std::io::Write;
-#[cfg(unix)]
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use etcd_api::asks::{Given, arg};
 use etcd_api::sealed;
@@ -13,7 +10,8 @@ use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, Key
 
 use crate::client::Client;
 use crate::client::request::Request;
-use crate::commands::snapshot::cannot_write;
+use crate::commands::output_file::resolve_target;
+use crate::commands::snapshot::{Part, cannot_write};
 use crate::failure::Failure;
 use crate::output::table::{self, Cell};
 use crate::output::utc;
@@ -111,9 +109,9 @@ pub(crate) async fn issue(
     write_all(
         directory,
         &[
-            (&key, &pair.serialize_pem(), 0o600),
-            (&certificate, &signed.certificate, 0o644),
-            (&authority, &signed.authority, 0o644),
+            (key.clone(), pair.serialize_pem(), 0o600),
+            (certificate.clone(), signed.certificate, 0o644),
+            (authority.clone(), signed.authority, 0o644),
         ],
     )?;
     let (program, flag) = match given.is_set(arg::JSON_GATEWAY) {
@@ -146,40 +144,45 @@ pub(crate) async fn export(
         .into_iter()
         .find_map(|key| answer.body.lines().find_map(|line| sealed::open(line, key)));
     let kept = kept.ok_or_else(|| wrong("this is not the encryption key of the CAs"))?;
+    let mut files = Vec::new();
     for (number, pair) in kept {
         for (of, authority) in ["members", "clients"].into_iter().zip(pair) {
             let path = |ending| directory.join(format!("{of}-{}.{ending}", number + 1));
-            let (certificate, key) = (path("crt"), path("key"));
-            write_all(
-                directory,
-                &[
-                    (&key, &authority.key, 0o600),
-                    (&certificate, &authority.certificate, 0o644),
-                ],
-            )?;
+            files.push((path("key"), authority.key, 0o600));
+            files.push((path("crt"), authority.certificate, 0o644));
         }
     }
+    write_all(directory, &files)?;
     output.print(&format!(
         "Saved in {}. Whoever has these files can issue client and peer certificates.\n",
         directory.display()
     ))
 }
 
-/// Files with their texts and permissions.
-fn write_all(directory: &Path, files: &[(&PathBuf, &str, u32)]) -> Result<(), Failure> {
+/// Writes files with their texts and permissions, or none of them if one would lose what it has. So several clients can
+/// share a `ca.crt`, which may gain a CA, but no other key or certificate is overwritten.
+fn write_all(directory: &Path, files: &[(PathBuf, String, u32)]) -> Result<(), Failure> {
     fs::create_dir_all(directory).map_err(|why| cannot_write(directory, why))?;
+    let mut parts = Vec::new();
     for (path, text, mode) in files {
-        let mut options = fs::File::options();
-        options.write(true).create(true).truncate(true);
-        #[cfg(unix)]
-        options.mode(*mode);
-        // There, a file inherits the permissions of its directory.
-        #[cfg(not(unix))]
-        let _ = mode;
-        let written = options
-            .open(path)
-            .and_then(|mut file| file.write_all(text.as_bytes()));
-        written.map_err(|why| cannot_write(path, why))?;
+        let exists = match fs::read(resolve_target(path)?) {
+            Ok(old) if old == text.as_bytes() => continue,
+            Ok(old) if text.contains(String::from_utf8_lossy(&old).trim()) => true,
+            Ok(_) => {
+                return Err(Failure::Usage(format!(
+                    "{} exists with other content. Remove it, or name another directory",
+                    path.display()
+                )));
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+            Err(error) => return Err(cannot_write(path, error)),
+        };
+        let mut part = Part::create(path, exists, *mode)?;
+        part.write(text.as_bytes())?;
+        parts.push(part);
+    }
+    for part in parts {
+        part.put_in_place()?;
     }
     Ok(())
 }
@@ -200,6 +203,33 @@ mod tests {
         ] {
             assert_eq!(file_stem(name), expected);
         }
+    }
+
+    #[test]
+    fn no_key_or_certificate_is_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let write = |key: &str, authority: &str| {
+            let files = [
+                (path(key), "key".to_owned(), 0o600),
+                (path("ca.crt"), authority.to_owned(), 0o644),
+            ];
+            write_all(directory.path(), &files)
+        };
+        write("a.key", "first\n").unwrap();
+        write("b.key", "first\n").unwrap();
+        write("c.key", "first\nsecond\n").unwrap();
+
+        let error = write("d.key", "other\n").unwrap_err().to_string();
+        assert!(
+            error.contains("ca.crt exists with other content"),
+            "{error}"
+        );
+        assert_eq!(
+            fs::read_to_string(path("ca.crt")).unwrap(),
+            "first\nsecond\n"
+        );
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 4);
     }
 
     #[test]

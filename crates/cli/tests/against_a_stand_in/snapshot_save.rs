@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -177,14 +177,84 @@ fn a_file_that_cannot_be_written() {
     assert_eq!(ended.code, 64, "{}", ended.error);
 }
 
-/// SIGINT, as Ctrl-C sends it, while the scheduler takes its time.
+/// The commands that write one file.
+const COMMANDS: [&str; 4] = [
+    "snapshot save",
+    "backup download latest",
+    "backup save",
+    "diagnostic",
+];
+
+#[test]
+fn only_a_regular_file_is_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    let (pipe, link) = (directory.path().join("pipe"), directory.path().join("link"));
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
+    symlink(&pipe, &link).unwrap();
+    let stand_in = StandIn::answering(&[] as &[&[u8]]);
+    let url = stand_in.url();
+    for command in COMMANDS {
+        for (target, force) in [(&pipe, ""), (&pipe, " --force"), (&link, " --force")] {
+            let ended = run(
+                &format!("{command} {}{force}", target.display()),
+                &[("ETCDFW_URL", &url), ("ETCDFW_TOKEN", "t0ken")],
+            );
+            assert_eq!(ended.code, 64, "{command}: {}", ended.error);
+            assert!(
+                ended.error.contains("is not a regular file"),
+                "{}",
+                ended.error
+            );
+        }
+    }
+    assert!(fs::metadata(&link).unwrap().file_type().is_fifo() && link.is_symlink());
+    assert_eq!(names_in(directory.path()).len(), 2);
+}
+
+#[test]
+fn a_link_is_followed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (link, file) = (
+        directory.path().join("latest.db"),
+        directory.path().join("nas/a.db"),
+    );
+    fs::create_dir(directory.path().join("nas")).unwrap();
+    symlink("nas/a.db", &link).unwrap();
+    for force in ["", " --force"] {
+        let words = format!("{}{force}", link.display());
+        let (ended, _) = save(&words, &[&answer(&snapshot(), true)]);
+        assert_eq!((ended.error.as_str(), ended.code), ("", 0));
+        assert!(link.is_symlink());
+        assert_eq!(fs::read(&file).unwrap(), snapshot());
+        fs::write(&file, "old").unwrap();
+    }
+    let (ended, _) = save(&link.display().to_string(), &[]);
+    assert_eq!(ended.code, 64, "{}", ended.error);
+    assert_eq!(fs::read(&file).unwrap(), b"old");
+}
+
+/// Ctrl-C or `timeout`, while the scheduler takes its time.
 #[test]
 fn an_interrupted_command_leaves_nothing_behind() {
+    for signal in [Signal::INT, Signal::TERM] {
+        interrupt("snapshot save", signal, "snapshot");
+        interrupt("backup download latest", signal, "file");
+        interrupt("diagnostic", signal, "file");
+    }
+}
+
+fn interrupt(command: &str, signal: Signal, what: &str) {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("a.db");
     let child = Command::new(env!("CARGO_BIN_EXE_dcos-etcd"))
-        .args(["snapshot", "save"])
+        .args(command.split(' '))
         .arg(&file)
         .env_clear()
         .env(
@@ -200,12 +270,12 @@ fn an_interrupted_command_leaves_nothing_behind() {
         assert!(started.elapsed() < PATIENCE, "it does not begin");
         std::thread::sleep(Duration::from_millis(1));
     }
-    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    kill_process(Pid::from_child(&child), signal).unwrap();
     let ended = child.wait_with_output().unwrap();
     let error = String::from_utf8(ended.stderr).unwrap();
     assert_eq!(ended.status.code(), Some(75), "{error}");
     assert!(
-        error.contains("interrupted: no snapshot was saved"),
+        error.contains(&format!("interrupted: no {what} was saved")),
         "{error}"
     );
     assert_eq!(names_in(directory.path()), Vec::<String>::new());

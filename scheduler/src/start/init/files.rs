@@ -327,9 +327,7 @@ impl Files {
             let verb = match content {
                 Content::Existing => Ok("kept"),
                 Content::New(text) => create(path, text).map(|()| "created"),
-                Content::Replacement(text) => {
-                    write_private(path, text.as_bytes()).map(|()| "wrote")
-                }
+                Content::Replacement(text) => replace(path, text).map(|()| "wrote"),
             };
             print_line(&format!("{:9}{}", verb.map_err(failed)?, path.display()));
             // Files that the operator keeps elsewhere may serve other programs too.
@@ -350,6 +348,19 @@ impl Files {
         }
         Ok(())
     }
+}
+
+/// Follows a link, which a rename would replace.
+pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let target = match fs::canonicalize(path) {
+        Ok(target) if target.is_file() => target,
+        Ok(_) => return Err(io::Error::other("it is not a regular file")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
+            path.to_owned()
+        }
+        Err(error) => return Err(error),
+    };
+    write_private(&target, text.as_bytes())
 }
 
 fn create(path: &Path, text: &str) -> io::Result<()> {

@@ -183,3 +183,14 @@ async fn slips_are_refused_before_anything_is_written() {
         );
     }
 }
+
+#[test]
+fn a_file_behind_a_link_is_replaced_and_the_link_stays() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, link) = (directory.path().join("file"), directory.path().join("link"));
+    fs::write(&file, "old").unwrap();
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    super::files::replace(&link, "new").unwrap();
+    assert!(link.is_symlink());
+    assert_eq!(fs::read_to_string(&file).unwrap(), "new");
+}
