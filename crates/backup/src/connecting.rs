@@ -6,7 +6,6 @@
 //! takes the next one.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +21,7 @@ use url::Url;
 use crate::rclone::{self, Rclone};
 use crate::sending::Connector;
 use crate::settings::{self, Settings};
+use crate::store::Folders;
 use crate::{BackupError, ca_bundle};
 
 /// For the next piece of an answer. The whole answer may take as long as it needs.
@@ -62,14 +62,14 @@ macro_rules! built {
     }};
 }
 
-/// Opens a store. Returns also its directory, if it is on a disk.
+/// Opens a store. Returns also how its folders are reached.
 pub(crate) fn connect(
     url: &str,
     settings: Settings,
-) -> Result<(Arc<dyn ObjectStore>, Option<PathBuf>), BackupError> {
+) -> Result<(Arc<dyn ObjectStore>, Folders), BackupError> {
     if let Some(folder) = url.strip_prefix(rclone::SCHEME) {
         let store = Rclone::new(folder, settings::for_rclone(settings)?)?;
-        return Ok((Arc::new(store), None));
+        return Ok((Arc::new(store.clone()), Folders::Rclone(store)));
     }
     let wrong = |why: object_store::Error| BackupError::Url(why.to_string());
     let url = Url::parse(url).map_err(|why| BackupError::Url(why.to_string()))?;
@@ -95,6 +95,8 @@ pub(crate) fn connect(
     let store: Arc<dyn ObjectStore> = match kind {
         ObjectStoreScheme::Local => Arc::new(LocalFileSystem::new().with_fsync(true)),
         ObjectStoreScheme::AmazonS3 => {
+            // Files are deleted one by one anyway, and some servers lack `DeleteObjects`. A later setting overrides this.
+            settings.insert(0, ("aws_disable_bulk_delete".to_owned(), true.to_string()));
             let checksum = connector.checksum.clone();
             let s3 = built!(AmazonS3Builder, url, settings, connector).map_err(wrong)?;
             checksum.sign_with(s3.credentials());
@@ -112,5 +114,8 @@ pub(crate) fn connect(
         }
     };
     let store = PrefixStore::new(store, folder);
-    Ok((Arc::new(store), directory))
+    Ok((
+        Arc::new(store),
+        directory.map_or(Folders::None, Folders::Disk),
+    ))
 }

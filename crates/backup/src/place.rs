@@ -14,6 +14,9 @@ const HIDDEN: &str = "***";
 /// What TLS says of an answer without TLS.
 const NO_TLS: &str = "corrupt message";
 
+/// How `object_store` prints that HTTP status.
+const STORE_FULL: &str = "507 Insufficient Storage";
+
 /// How rustls begins each error about a server's certificate.
 const INVALID_CERTIFICATE: &str = "invalid peer certificate";
 const UNTRUSTED: [&str; 3] = ["UnknownIssuer", "CaUsedAsEndEntity", "BadSignature"];
@@ -107,7 +110,13 @@ impl Place {
             } else {
                 ""
             };
-            return format!("{server} answers: {message} ({code}){hint}");
+            // Each server has its own code for a full store.
+            let status = if text.contains(STORE_FULL) {
+                format!(", {STORE_FULL}")
+            } else {
+                String::new()
+            };
+            return format!("{server} answers: {message} ({code}{status}){hint}");
         }
         match why {
             object_store::Error::Generic { source, .. } => source.to_string(),

@@ -6,6 +6,7 @@
 use std::fmt::{self, Debug, Display};
 use std::io;
 use std::process::Stdio;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -20,9 +21,10 @@ use object_store::{
 };
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use crate::BackupError;
 use crate::settings::Settings;
@@ -35,6 +37,9 @@ const PROGRAM: &str = "RCLONE";
 
 /// `rclone` ends with these codes where a folder or a file is missing.
 const NOT_FOUND: [i32; 2] = [3, 4];
+
+/// For the removal of what an aborted upload has written. The cancellation of a backup waits for it.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How much is read at a time.
 const PIECE: usize = 64 << 10;
@@ -82,7 +87,7 @@ fn not_implemented(operation: &str) -> Error {
 }
 
 /// Waits for the end of `rclone`, and says why it failed.
-async fn ended(mut child: Child, path: &str) -> Result<()> {
+async fn ended(child: &mut Child, path: &str) -> Result<()> {
     let mut said = String::new();
     if let Some(mut stderr) = child.stderr.take() {
         // What it says is only for people.
@@ -157,7 +162,8 @@ impl Rclone {
         let program = program.map_or("rclone", |(_, path)| path.as_str());
         let child = Command::new(program)
             .args(arguments)
-            .args(["--quiet", "--", &place])
+            // No `--quiet`: from 1.68 on, the final error is a notice, which that flag hides.
+            .args(["--", &place])
             .envs(self.settings.iter().cloned())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -174,7 +180,7 @@ impl Rclone {
         if let Some(mut stdout) = child.stdout.take() {
             stdout.read_to_end(&mut text).await.map_err(failed)?;
         }
-        ended(child, &place).await?;
+        ended(&mut child, &place).await?;
         Ok(text)
     }
 
@@ -187,13 +193,13 @@ impl Rclone {
         let lines = stream::try_unfold(begin, move |reading| {
             let place = place.clone();
             async move {
-                let Some((mut lines, child)) = reading else {
+                let Some((mut lines, mut child)) = reading else {
                     return Ok(None);
                 };
                 if let Some(line) = lines.next_line().await.map_err(failed)? {
                     return Ok(Some((line, Some((lines, child)))));
                 }
-                match ended(child, &place).await {
+                match ended(&mut child, &place).await {
                     Ok(()) | Err(Error::NotFound { .. }) => Ok(None),
                     Err(why) => Err(why),
                 }
@@ -226,32 +232,95 @@ impl Rclone {
         })
     }
 
-    fn upload(&self, path: &Path) -> Result<Upload> {
+    /// The folders two levels below `root`. Unlike a listing of files, this needs no request for each of them.
+    pub(crate) async fn subfolders(&self, root: &Path) -> Result<Vec<Path>> {
+        let arguments = ["lsf", "--recursive", "--dirs-only", "--max-depth=2"];
+        let text = self.ask(&arguments, root).await?;
+        let text = String::from_utf8_lossy(&text);
+        let folders = text.lines().filter_map(|line| {
+            let (parent, name) = line.trim_end_matches('/').split_once('/')?;
+            Some(root.clone().join(parent).join(name))
+        });
+        Ok(folders.collect())
+    }
+
+    /// Fails unless the folder is empty.
+    pub(crate) async fn remove_folder(&self, folder: &Path) -> Result<()> {
+        self.ask(&["rmdir"], folder).await.map(drop)
+    }
+
+    async fn delete_file(&self, path: &Path) -> Result<()> {
+        match self.ask(&["deletefile"], path).await {
+            Ok(_) => Ok(()),
+            Err(error @ Error::NotFound { .. }) => Err(error),
+            // Before 1.62, the exit code does not tell a missing file from other failures.
+            Err(error) => match self.metadata(path).await {
+                Err(missing @ Error::NotFound { .. }) => Err(missing),
+                _ => Err(error),
+            },
+        }
+    }
+
+    fn upload(&self, path: &Path, on_failure: OnFailure) -> Result<Upload> {
         let (mut child, place) = self.start(&["rcat"], path)?;
-        let mut stdin = child.stdin.take().ok_or_else(|| failed("no pipe"))?;
-        let (pieces, mut coming) = mpsc::unbounded_channel::<Piece>();
+        let mut stdin = Some(child.stdin.take().ok_or_else(|| failed("no pipe"))?);
+        let (pieces, coming) = mpsc::unbounded_channel::<Piece>();
+        let (cancel, cancelled) = oneshot::channel();
+        let (this, path) = (self.clone(), path.clone());
         let writing = tokio::spawn(async move {
-            while let Some((piece, written)) = coming.recv().await {
-                for bytes in piece {
-                    if stdin.write_all(&bytes).await.is_err() {
-                        // The end says why.
-                        let why = ended(child, &place).await.err();
-                        let _ = written.send(Err(why.unwrap_or_else(has_ended)));
-                        return Err(has_ended());
-                    }
+            let result = tokio::select! {
+                biased;
+                _ = cancelled => Err(has_ended()),
+                result = feed(&mut child, &mut stdin, coming, &place) => result,
+            };
+            if result.is_err() {
+                // Its input is still open, since at the end of that it would store half a file.
+                let _ = child.kill().await;
+                if on_failure == OnFailure::Delete {
+                    let _ = timeout(CLEANUP_TIMEOUT, this.delete_file(&path)).await;
                 }
-                // Nobody waits for it if the upload was given up.
-                let _ = written.send(Ok(()));
             }
-            stdin.shutdown().await.map_err(failed)?;
-            drop(stdin);
-            ended(child, &place).await
+            result
         });
         Ok(Upload {
+            cancel: Some(cancel),
             pieces: Some(pieces),
-            writing,
+            writing: Some(writing),
         })
     }
+}
+
+/// What becomes of the file of an upload that fails or is aborted. On SFTP, FTP, SMB and local disks, `rcat` writes under
+/// the final name.
+#[derive(Clone, Copy, PartialEq)]
+enum OnFailure {
+    Delete,
+    /// It may still be the earlier version, as of a manifest.
+    Keep,
+}
+
+/// Writes all pieces to `rcat`, closes its input, and waits for its end.
+async fn feed(
+    child: &mut Child,
+    stdin: &mut Option<ChildStdin>,
+    mut pieces: mpsc::UnboundedReceiver<Piece>,
+    place: &str,
+) -> Result<()> {
+    let input = stdin.as_mut().ok_or_else(has_ended)?;
+    while let Some((piece, written)) = pieces.recv().await {
+        for bytes in piece {
+            if input.write_all(&bytes).await.is_err() {
+                // The end says why.
+                let why = ended(child, place).await.err();
+                let _ = written.send(Err(why.unwrap_or_else(has_ended)));
+                return Err(has_ended());
+            }
+        }
+        // Nobody waits for it if the upload was given up.
+        let _ = written.send(Ok(()));
+    }
+    *stdin = None;
+    ended(child, place).await
 }
 
 fn has_ended() -> Error {
@@ -264,8 +333,10 @@ type Piece = (PutPayload, oneshot::Sender<Result<()>>);
 /// A file that is being written.
 #[derive(Debug)]
 struct Upload {
+    /// Dropping it aborts the upload. It must be dropped before `pieces`, whose end completes the file.
+    cancel: Option<oneshot::Sender<()>>,
     pieces: Option<mpsc::UnboundedSender<Piece>>,
-    writing: JoinHandle<Result<()>>,
+    writing: Option<JoinHandle<Result<()>>>,
 }
 
 #[async_trait]
@@ -287,21 +358,18 @@ impl MultipartUpload for Upload {
 
     async fn complete(&mut self) -> Result<PutResult> {
         self.pieces = None;
-        (&mut self.writing).await.map_err(failed)??;
+        let writing = self.writing.take().ok_or_else(has_ended)?;
+        writing.await.map_err(failed)??;
         Ok(done())
     }
 
-    /// Kills `rclone`. At the end of its input it would store half a file.
+    /// Kills `rclone`, and deletes what it has written.
     async fn abort(&mut self) -> Result<()> {
-        self.writing.abort();
+        self.cancel = None;
+        if let Some(writing) = self.writing.take() {
+            let _ = writing.await;
+        }
         Ok(())
-    }
-}
-
-/// A part of an upload that is dropped is no file, either.
-impl Drop for Upload {
-    fn drop(&mut self) {
-        self.writing.abort();
     }
 }
 
@@ -321,7 +389,7 @@ impl ObjectStore for Rclone {
         payload: PutPayload,
         _: PutOptions,
     ) -> Result<PutResult> {
-        let mut upload = self.upload(location)?;
+        let mut upload = self.upload(location, OnFailure::Keep)?;
         upload.put_part(payload).await?;
         upload.complete().await
     }
@@ -331,7 +399,7 @@ impl ObjectStore for Rclone {
         location: &Path,
         _: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        Ok(Box::new(self.upload(location)?))
+        Ok(Box::new(self.upload(location, OnFailure::Delete)?))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
@@ -355,7 +423,7 @@ impl ObjectStore for Rclone {
         let pieces = stream::try_unfold(Some((stdout, child)), move |reading| {
             let place = place.clone();
             async move {
-                let Some((mut stdout, child)) = reading else {
+                let Some((mut stdout, mut child)) = reading else {
                     return Ok(None);
                 };
                 let mut piece = vec![0; PIECE];
@@ -364,7 +432,7 @@ impl ObjectStore for Rclone {
                 if length > 0 {
                     return Ok(Some((Bytes::from(piece), Some((stdout, child)))));
                 }
-                ended(child, &place).await?;
+                ended(&mut child, &place).await?;
                 Ok(Some((Bytes::new(), None)))
             }
         });
@@ -393,7 +461,7 @@ impl ObjectStore for Rclone {
         let delete = move |path: Path| {
             let this = this.clone();
             async move {
-                this.ask(&["deletefile"], &path).await?;
+                this.delete_file(&path).await?;
                 Ok(path)
             }
         };

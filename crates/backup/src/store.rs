@@ -26,6 +26,7 @@ use crate::settings::Settings;
 use crate::writing::Destination;
 use crate::{Writing, connecting, rclone};
 
+mod folders;
 mod forwarding;
 mod halves;
 mod listing;
@@ -34,6 +35,7 @@ mod saved_users;
 mod segments;
 mod state_copies;
 
+pub(crate) use folders::Folders;
 pub use halves::Half;
 pub use listing::{Known, Listed, SILENT_FOR};
 pub use segments::{PackedSegment, Segment};
@@ -91,6 +93,7 @@ pub struct Store {
     place: Arc<Place>,
     /// The directory of the service, if the store is on a disk.
     directory: Option<PathBuf>,
+    folders: Folders,
     service: Path,
     keys: Vec<Key>,
     known: Arc<Known>,
@@ -119,12 +122,16 @@ impl Store {
         let settings: Settings = settings.into_iter().collect();
         let keys = encryption::keys(&settings)?;
         let place = Arc::new(Place::new(url, &settings));
-        let (store, directory) = connecting::connect(url, settings)?;
+        let (store, folders) = connecting::connect(url, settings)?;
         let service = service.trim_matches('/').replace('/', "__");
         Ok(Store {
             store,
             place,
-            directory: directory.map(|it| it.join(&service)),
+            directory: match &folders {
+                Folders::Disk(root) => Some(root.join(&service)),
+                Folders::None | Folders::Rclone(_) => None,
+            },
+            folders,
             service: Path::from(service),
             keys,
             known: Arc::default(),
@@ -308,6 +315,7 @@ impl Store {
                 store: Arc::clone(&self.store),
                 place: Arc::clone(&self.place),
                 folder,
+                folders: self.folders.clone(),
                 fence: Arc::clone(&self.fence),
             },
             directory,
@@ -417,6 +425,7 @@ impl Store {
         store.remove(self.archive_of(manifest)).await?;
         store.remove(manifest_file.clone()).await?;
         store.note(&manifest_file, None);
+        store.folders.remove(&self.folder_of(manifest)).await;
         Ok(())
     }
 

@@ -222,6 +222,13 @@ impl Writing {
     pub async fn abort(mut self) {
         // What is left is deleted later.
         let _ = self.archive.abort().await;
+        // A smaller archive has not left its buffer.
+        if self.stored_bytes >= PART_BYTES as u64 {
+            let Destination {
+                folders, folder, ..
+            } = &self.destination;
+            folders.remove(folder).await;
+        }
     }
 }
 

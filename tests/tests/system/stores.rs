@@ -126,8 +126,41 @@ async fn webdav_and_s3_of_rclone() {
         setting("RCLONE_CONFIG_NAS_VENDOR", "rclone"),
         setting("RCLONE_CONFIG_NAS_URL", &url),
     ];
-    keeps_backups(&Store::open("rclone://nas:team/backups", settings, "etcd").unwrap())
-        .await;
+    let store = Store::open("rclone://nas:team/backups", settings, "etcd").unwrap();
+    keeps_backups(&store).await;
+    let cluster = directory.path().join("team/backups/etcd/c1");
+    assert_eq!(std::fs::read_dir(&cluster).unwrap().count(), 0);
+    let old =
+        ":webdav,url='URL':team/backups/etcd/c1/20200101-000000".replace("URL", &url);
+    assert!(
+        Command::new(rclone())
+            .args(["mkdir", "-q", &old])
+            .status()
+            .unwrap()
+            .success()
+    );
+    store.remove_empty_folders(NOW).await.unwrap();
+    assert_eq!(std::fs::read_dir(&cluster).unwrap().count(), 0);
+
+    // Here `rcat` writes under the final name.
+    let settings = [
+        setting("RCLONE", rclone().to_str().unwrap()),
+        setting("RCLONE_CONFIG_DISK_TYPE", "local"),
+    ];
+    let open_disk = |folder: &Path| {
+        let url = format!("rclone://disk:{}", folder.display());
+        Store::open(&url, settings.clone(), "etcd").unwrap()
+    };
+    let disk = tempfile::tempdir().unwrap();
+    keeps_backups(&open_disk(disk.path())).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let refused = open_disk(file.path())
+        .try_writing()
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(refused.contains("not a directory"), "{refused}");
+
     // As the remote `[nas-backup]` of a file of rclone.
     let settings = [
         setting("RCLONE", rclone().to_str().unwrap()),
@@ -271,7 +304,7 @@ async fn keeps_backups(store: &Store) {
     let mut half = store.begin("c1", NOW, data.len() as u64).unwrap();
     half.put(&data[..9 << 20]).await.unwrap();
     half.abort().await;
-    assert_eq!(store.list().await.unwrap(), []);
+    assert_eq!(store.look().await.unwrap().manifests, []);
 
     let written = write(store, &data).await;
     assert_eq!(store.list().await.unwrap(), std::slice::from_ref(&written));

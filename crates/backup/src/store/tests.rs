@@ -1,3 +1,5 @@
+mod servers;
+
 use std::collections::BTreeMap;
 
 use sha2::{Digest, Sha256};

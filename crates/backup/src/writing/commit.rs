@@ -14,7 +14,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::manifest::Manifest;
 use crate::place::Place;
-use crate::store::{BackupError, MANIFEST, SILENT_FOR, archive_name, put_manifest};
+use crate::store::{
+    BackupError, Folders, MANIFEST, SILENT_FOR, archive_name, put_manifest,
+};
 
 /// How often a new backup is looked for. Some stores need a moment to show it.
 const LOOKS: u32 = 5;
@@ -25,6 +27,7 @@ pub(crate) struct Destination {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) place: Arc<Place>,
     pub(crate) folder: Path,
+    pub(crate) folders: Folders,
     /// Fails once another scheduler may have taken over the store.
     pub(crate) fence: Arc<dyn Fn() -> Result<(), BackupError> + Send + Sync>,
 }
@@ -103,5 +106,6 @@ impl Destination {
                 Ok(Err(_)) | Err(_) => return,
             }
         }
+        self.folders.remove(&self.folder).await;
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Retention {
     runs: KeyedLock,
     /// Since when each archive has been without a manifest.
     halves_seen: Mutex<BTreeMap<String, u64>>,
+    /// The URL of the last store in which no empty folders of earlier releases were left.
+    tidied_store: watch::Sender<Option<String>>,
     warning: watch::Sender<Option<Warning>>,
 }
 
@@ -39,6 +41,7 @@ impl Retention {
             verifier,
             runs: KeyedLock::default(),
             halves_seen: Mutex::default(),
+            tidied_store: watch::Sender::default(),
             warning: watch::Sender::default(),
         }
     }
@@ -158,7 +161,26 @@ impl Retention {
                     .await,
             );
         }
+        self.remove_empty_folders(store, &url).await;
         Ok(results.into_iter().filter_map(Result::err).collect())
+    }
+
+    async fn remove_empty_folders(&self, store: &Store, url: &str) {
+        if self.tidied_store.borrow().as_deref() == Some(url) {
+            return;
+        }
+        match store
+            .remove_empty_folders(self.repository.context.clock.now().0)
+            .await
+        {
+            Ok(true) => {}
+            Ok(false) => {
+                self.tidied_store.send_replace(Some(url.to_owned()));
+            }
+            Err(error) => {
+                warn!(%error, "cannot remove the empty folders of deleted backups")
+            }
+        }
     }
 
     pub(crate) async fn delete(&self, id: &str) -> Result<Backup, NoBackup> {

@@ -1,0 +1,113 @@
+//! Removes the folders of deleted backups. On WebDAV, a listing needs one request for each, even if it is empty.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use chrono::NaiveDateTime;
+use object_store::path::Path;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+use super::{BackupError, ID_FORMAT, SILENT_FOR, Store};
+use crate::rclone::Rclone;
+
+/// A younger folder may be that of a running upload, which some servers show only at its end.
+const MIN_AGE_MS: u64 = 24 * 3600 * 1000;
+
+/// With `rclone`, each removal is a process, and the verification of a new backup waits for them.
+const TIME_PER_CALL: Duration = Duration::from_secs(20);
+
+/// How the folders of a store are reached.
+#[derive(Clone)]
+pub(crate) enum Folders {
+    /// An object store has only names with slashes.
+    None,
+    /// The directory of the whole store.
+    Disk(PathBuf),
+    Rclone(Rclone),
+}
+
+fn on_disk(root: &std::path::Path, folder: &Path) -> PathBuf {
+    root.join(folder.as_ref())
+}
+
+fn names_in(directory: &std::path::Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect()
+}
+
+impl Folders {
+    /// Removes a folder if it is empty, and returns whether it did. A folder that stays loses no data, so that is no error.
+    pub(crate) async fn remove(&self, folder: &Path) -> bool {
+        let removal = async {
+            match self {
+                Folders::None => false,
+                Folders::Disk(root) => {
+                    tokio::fs::remove_dir(on_disk(root, folder)).await.is_ok()
+                }
+                Folders::Rclone(rclone) => rclone.remove_folder(folder).await.is_ok(),
+            }
+        };
+        timeout(SILENT_FOR, removal).await.unwrap_or(false)
+    }
+
+    /// Each `CLUSTER/ID` below the folder of a service.
+    async fn of_backups(&self, service: &Path) -> object_store::Result<Vec<Path>> {
+        match self {
+            Folders::None => Ok(Vec::new()),
+            Folders::Disk(root) => {
+                let (directory, service) = (on_disk(root, service), service.clone());
+                let listing = spawn_blocking(move || {
+                    let mut folders = Vec::new();
+                    for cluster in names_in(&directory) {
+                        for id in names_in(&directory.join(&cluster)) {
+                            folders.push(service.clone().join(cluster.as_str()).join(id));
+                        }
+                    }
+                    folders
+                });
+                Ok(listing.await?)
+            }
+            Folders::Rclone(rclone) => rclone.subfolders(service).await,
+        }
+    }
+}
+
+impl Store {
+    /// Removes some of the empty folders that releases before 2.0.0 have left. Returns whether there may be more.
+    ///
+    /// # Errors
+    ///
+    /// If the store does not list its folders.
+    pub async fn remove_empty_folders(&self, now_ms: u64) -> Result<bool, BackupError> {
+        let manifests = self.remembered(&[]);
+        let in_use: HashSet<Path> = manifests
+            .iter()
+            .map(|manifest| self.folder_of(manifest))
+            .collect();
+        let is_old = |folder: &Path| {
+            let id = folder.filename().unwrap_or_default();
+            NaiveDateTime::parse_from_str(id, ID_FORMAT)
+                .ok()
+                .and_then(|time| u64::try_from(time.and_utc().timestamp_millis()).ok())
+                .is_some_and(|begun_ms| begun_ms + MIN_AGE_MS < now_ms)
+        };
+        let mut folders = self
+            .answer(SILENT_FOR, self.folders.of_backups(&self.service))
+            .await?;
+        folders.retain(|folder| is_old(folder) && !in_use.contains(folder));
+        let started = Instant::now();
+        let mut has_removed = false;
+        for folder in &folders {
+            if started.elapsed() > TIME_PER_CALL {
+                return Ok(has_removed);
+            }
+            (self.fence)()?;
+            has_removed |= self.folders.remove(folder).await;
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,169 @@
+//! What differs between kinds of stores, and between versions of `rclone`.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::*;
+
+/// Plays `rclone` on a local disk. Like 1.60, it has no exit code for a missing file. Like 1.68, it reports a failed
+/// upload as a notice.
+const RCLONE: &str = r#"#!/bin/sh
+for last; do :; done
+root=$(dirname "$0")
+path=$root/${last#nas:}
+case $1 in
+rcat)
+    if [ -e "$root/full" ]; then
+        case "$*" in *--quiet*) ;; *) echo 'NOTICE: Failed to rcat: 507 Insufficient Storage' >&2 ;; esac
+        exit 1
+    fi
+    mkdir -p "${path%/*}" && exec cat >"$path" ;;
+cat) exec cat "$path" ;;
+deletefile) exec rm "$path" ;;
+rmdir) exec rmdir "$path" ;;
+lsf) exec find "$path" -mindepth 1 -maxdepth 2 -type d -printf '%P/\n' ;;
+lsjson)
+    [ -d "$path" ] || exit 3
+    exec find "$path" -type f -printf '{"Path": "%P", "Size": %s, "ModTime": "2026-12-20T00:00:00Z"}\n' ;;
+esac"#;
+
+fn on_disk() -> (TempDir, Store) {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", directory.path().display());
+    (directory, Store::open(&url, [], "etcd").unwrap())
+}
+
+fn behind_rclone() -> (TempDir, Store) {
+    let directory = tempfile::tempdir().unwrap();
+    let program = directory.path().join("rclone");
+    etcd_launch::write_program(&program, RCLONE).unwrap();
+    let setting = ("RCLONE".to_owned(), program.display().to_string());
+    (
+        directory,
+        Store::open("rclone://nas:", [setting], "etcd").unwrap(),
+    )
+}
+
+fn folders(directory: &TempDir) -> Vec<String> {
+    let entries = fs::read_dir(directory.path().join("etcd/c1")).unwrap();
+    let mut names: Vec<String> = entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
+    names.sort();
+    names
+}
+
+#[tokio::test]
+async fn a_folder_goes_with_its_backup_even_if_the_archive_is_gone() {
+    for (directory, store) in [on_disk(), behind_rclone()] {
+        let first = write(&store, b"first", NOW).await;
+        let second = write(&store, b"second", NOW + 1000).await;
+        store.delete(&first).await.unwrap();
+        assert_eq!(folders(&directory), [second.id.as_str()]);
+
+        fs::remove_file(
+            directory
+                .path()
+                .join("etcd/c1")
+                .join(&second.id)
+                .join(ARCHIVE),
+        )
+        .unwrap();
+        store.delete(&second).await.unwrap();
+        assert_eq!(folders(&directory), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn only_old_and_empty_folders_of_backups_are_removed() {
+    for (directory, store) in [on_disk(), behind_rclone()] {
+        let cluster = directory.path().join("etcd/c1");
+        let (with_file, running) = ("20200102-000000", id(NOW));
+        for name in ["20200101-000000", with_file, &running, "notes"] {
+            fs::create_dir_all(cluster.join(name)).unwrap();
+        }
+        fs::write(cluster.join(with_file).join("other"), "").unwrap();
+        assert!(!store.remove_empty_folders(NOW + 1000).await.unwrap());
+        assert_eq!(folders(&directory), [with_file, &running, "notes"]);
+    }
+}
+
+#[tokio::test]
+async fn an_aborted_upload_leaves_nothing() {
+    let mut data = vec![0; 12 << 20];
+    aws_lc_rs::rand::fill(&mut data).unwrap();
+    for (directory, store) in [on_disk(), behind_rclone()] {
+        let mut writing = store.begin("c1", NOW, 20 << 20).unwrap();
+        writing.put(&data).await.unwrap();
+        let folder = directory.path().join("etcd/c1").join(id(NOW));
+        let begun = async {
+            while fs::read_dir(&folder).map_or(0, Iterator::count) == 0 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), begun).await.unwrap();
+        writing.abort().await;
+        assert_eq!(folders(&directory), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_refused_upload_has_its_cause_and_spares_the_earlier_file() {
+    let (directory, store) = behind_rclone();
+    let written = write(&store, b"data", NOW).await;
+    fs::write(directory.path().join("full"), "").unwrap();
+    let error = store.update(&written).await.unwrap_err().to_string();
+    assert!(error.contains("507 Insufficient Storage"), "{error}");
+    assert!(
+        directory
+            .path()
+            .join("etcd/c1")
+            .join(&written.id)
+            .join(MANIFEST)
+            .exists()
+    );
+}
+
+#[tokio::test]
+async fn s3_deletes_without_delete_objects() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let settings = [
+        (
+            "AWS_ENDPOINT",
+            format!("http://{}", listener.local_addr().unwrap()),
+        ),
+        ("AWS_ACCESS_KEY_ID", "tester".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", "hunter22".to_owned()),
+    ];
+    let settings = settings.map(|(name, value)| (name.to_owned(), value));
+    let store = Store::open("s3://bucket", settings, "etcd").unwrap();
+    let deleting = tokio::spawn(async move { store.delete(&manifest("1")).await });
+    let accepted = timeout(Duration::from_secs(60), listener.accept()).await;
+    let mut start = [0; 25];
+    accepted
+        .unwrap()
+        .unwrap()
+        .0
+        .read_exact(&mut start)
+        .await
+        .unwrap();
+    deleting.abort();
+    assert_eq!(String::from_utf8_lossy(&start), "DELETE /bucket/etcd/c1/1/");
+}
+
+#[test]
+fn a_full_store_is_named_whatever_its_code() {
+    let body = "<Error><Code>NoSpace</Code><Message>No space.</Message></Error>";
+    let status = reqwest::StatusCode::INSUFFICIENT_STORAGE;
+    let error = object_store::Error::Generic {
+        store: "S3",
+        source: format!("Server returned non-2xx status code: {status}: {body}").into(),
+    };
+    assert_eq!(
+        Place::new("s3://bucket", &Vec::new())
+            .explain(error)
+            .to_string(),
+        "s3://bucket answers: No space (NoSpace, 507 Insufficient Storage)"
+    );
+}
