@@ -30,7 +30,7 @@ pub(crate) struct BackupRequest {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetentionMode {
     Never,
-    /// Only if the store has no space for the backup, and is the scheduler's own disk or has pins from a state loss.
+    /// Only if the store has no space for the backup.
     WhenFull,
     /// After the backup, and as with `WhenFull` before it.
     Always,

@@ -28,7 +28,7 @@ impl Retention {
     /// Checks that the store has space for `bytes`. If it has not, this deletes what has expired with the counts `keep`,
     /// and then what only a state loss has pinned, the oldest first, until there is enough.
     ///
-    /// Without `keep`, the options' counts apply, and nothing is deleted unless such pins are in the way.
+    /// Without `keep`, the options' counts apply.
     pub(crate) async fn make_space(
         &self,
         store: &Store,
@@ -36,11 +36,8 @@ impl Retention {
         keep: Option<Keep>,
         parent: &Job,
     ) -> Result<(), NoBackup> {
-        let Err(full) = self.check_space(store, bytes).await else {
+        if self.check_space(store, bytes).await.is_ok() {
             return Ok(());
-        };
-        if keep.is_none() && !self.can_yield_for(&full, None).await {
-            return Err(full);
         }
         let keep = keep.unwrap_or(self.repository.config().keep);
         self.delete_old(keep, parent).await;

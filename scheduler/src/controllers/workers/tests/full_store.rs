@@ -175,3 +175,22 @@ async fn pins_yield_to_a_safety_upload_but_not_to_an_import() {
     let ids = service.ids();
     assert_eq!((ids.len(), &ids[..3]), (4, &old[2..]));
 }
+
+#[tokio::test]
+async fn a_full_store_deletes_what_has_expired() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, false).await;
+    let old = adopt_with_backups(&service).await;
+    let Service {
+        _published: published,
+        ..
+    } = &service;
+    published.send_modify(|published| Arc::make_mut(published).record.adopted = None);
+    let request = BackupRequest {
+        retention: RetentionMode::WhenFull,
+        ..BackupRequest::regular("alice")
+    };
+    let running = service.backups.full.submit(request).unwrap();
+    let new = running.result().await.unwrap().manifest.id;
+    assert_eq!(service.ids(), [&old[3..], &[new]].concat());
+}
