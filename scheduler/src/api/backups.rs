@@ -1,5 +1,7 @@
 //! `/v1/backups`: backups in the store.
 
+mod upload;
+
 use std::io::Write;
 
 use axum::body::Body;
@@ -26,7 +28,7 @@ use super::routes::Routes;
 use super::{ApiState, answer, asking, download};
 use crate::controllers::backups::restoring::Checked;
 use crate::controllers::jobs::Job;
-use crate::controllers::workers::{NoBackup, Upload};
+use crate::controllers::workers::NoBackup;
 use crate::state::commands::{Actor, Command};
 
 /// Takes as long as the client needs.
@@ -124,13 +126,10 @@ async fn check(
             users,
         }
     } else {
-        let data = body
-            .into_data_stream()
-            .map_err(|error| error.to_string())
-            .boxed();
-        checker
-            .check_upload(Upload { data, length: None }, choice)
-            .await?
+        upload::receive(body, None, |upload| {
+            Box::pin(checker.check_upload(upload, choice))
+        })
+        .await?
     };
     let command = match given.optional(arg::BACKUP) {
         Some(_) => parse::restore(&given)?,
@@ -176,13 +175,9 @@ async fn import(
     Query(known): Query<Known>,
     body: Body,
 ) -> Answer {
-    let data = body.into_data_stream().map_err(|why| why.to_string());
-    let upload = Upload {
-        data: data.boxed(),
-        length: known.bytes,
-    };
     let by = by.to_string();
-    let mut backup = state.backups.import(upload, &by, known.plain_copy).await?;
+    let import = |upload| Box::pin(state.backups.import(upload, &by, known.plain_copy));
+    let mut backup = upload::receive(body, known.bytes, import).await?;
     backup
         .notes
         .extend(state.backups.repository.sandbox_note(&backup.id));

@@ -124,6 +124,8 @@ pub(crate) enum Refusal {
     LargeBody(usize),
     #[error("The request body did not arrive within {0} s.")]
     SlowBody(u64),
+    #[error("The upload has stalled: no data arrived for a minute. Send it again.")]
+    StalledBody,
     #[error("Too many clients follow the events. Use GET /v1/events?since=SEQUENCE.")]
     TooManyFollowers,
 
@@ -232,7 +234,9 @@ impl Refusal {
             | Self::BadRequest(_)
             | Self::BadBody(_) => (StatusCode::BAD_REQUEST, "bad_query"),
             Self::LargeBody(_) => (StatusCode::PAYLOAD_TOO_LARGE, "body_too_large"),
-            Self::SlowBody(_) => (StatusCode::REQUEST_TIMEOUT, "body_timeout"),
+            Self::SlowBody(_) | Self::StalledBody => {
+                (StatusCode::REQUEST_TIMEOUT, "body_timeout")
+            }
             Self::NoCertificate(_) => (StatusCode::CONFLICT, "no_certificate"),
             Self::TooManyFollowers => {
                 (StatusCode::SERVICE_UNAVAILABLE, "too_many_followers")
