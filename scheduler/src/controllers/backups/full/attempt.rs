@@ -20,6 +20,8 @@ const CANCELED_WITHIN: Duration = Duration::from_secs(20);
 /// How long the report of a failure waits for the removal of the backup's files, which then continues.
 const DISCARDED_WITHIN: Duration = Duration::from_secs(5);
 
+const INTERRUPTED: &str = "the scheduler restarted, or a standby took over";
+
 /// The backup that is under way, or the last one if it failed.
 #[derive(Default)]
 pub(super) struct Attempt {
@@ -243,18 +245,30 @@ impl FullBackups {
         Ok(failed)
     }
 
-    /// Adds the reason if a backup is unknown because it was cancelled.
+    /// Adds the reason if a backup is unknown because it was cancelled or interrupted.
     pub(crate) fn explain_cancelled(&self, error: NoBackup) -> NoBackup {
-        match error {
-            NoBackup::Unknown(id)
-                if self.attempt.borrow().cancelled.as_ref() == Some(&id) =>
-            {
-                NoBackup::NotCovered(format!(
-                    "there is no complete backup {id}: {}",
-                    NoBackup::Canceled
-                ))
+        let NoBackup::Unknown(id) = &error else {
+            return error;
+        };
+        let attempt = self.attempt.borrow();
+        let is_it = |backup: &&Backup| backup.id == *id;
+        let cause = if attempt.cancelled.as_ref() == Some(id) {
+            Some(NoBackup::Canceled.to_string())
+        } else if attempt.interrupted.iter().any(|backup| is_it(&backup)) {
+            Some(INTERRUPTED.to_owned())
+        } else {
+            // The listing that did not find it may have settled it.
+            attempt
+                .backup
+                .iter()
+                .find(is_it)
+                .and_then(|backup| backup.error.clone())
+        };
+        match cause {
+            Some(cause) => {
+                NoBackup::NotCovered(format!("there is no complete backup {id}: {cause}"))
             }
-            error => error,
+            None => error,
         }
     }
 
@@ -303,9 +317,7 @@ impl FullBackups {
                 .get(&backup.id)
                 .is_none_or(|entry| entry.manifest.is_placeholder())
         {
-            let error = NoBackup::BrokenOff(
-                "the scheduler restarted, or a standby took over".to_owned(),
-            );
+            let error = NoBackup::BrokenOff(INTERRUPTED.to_owned());
             self.context.events.add(
                 vec![self.failure_event(backup.id.clone(), &error)],
                 self.context.clock.now(),

@@ -41,6 +41,17 @@ async fn nobody_gives_a_snapshot() {
 }
 
 #[tokio::test]
+async fn a_backup_of_a_killed_scheduler_has_its_cause_at_once() {
+    let state = tempfile::tempdir().unwrap();
+    let start = || backups(state.path(), samples::published(&samples::healthy_model()));
+    let running = start().full.reserve("one", &Job::default()).unwrap().backup;
+    let next = start();
+    next.full.resume(running.clone());
+    let why = next.show(&running.id).await.unwrap_err().to_string();
+    assert!(why.contains("the scheduler restarted"), "{why}");
+}
+
+#[tokio::test]
 async fn never_two_at_once() {
     let state = tempfile::tempdir().unwrap();
     let published = samples::published(&samples::healthy_model());
