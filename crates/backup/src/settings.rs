@@ -18,6 +18,16 @@ pub(crate) type Settings = Vec<(String, String)>;
 /// Lets a store ask the metadata address of its host for an identity.
 pub const HOST_IDENTITY: &str = "USE_HOST_IDENTITY";
 
+/// Says that no key is wanted, although there are encrypted backups. A key that is set still encrypts.
+pub const ALLOW_UNENCRYPTED: &str = "ALLOW_UNENCRYPTED_BACKUPS";
+
+/// Whether the settings have [`ALLOW_UNENCRYPTED`]. The last such line counts.
+#[must_use]
+pub fn allows_unencrypted(settings: &[(String, String)]) -> bool {
+    let last = settings.iter().rfind(|(name, _)| name == ALLOW_UNENCRYPTED);
+    last.is_some_and(|(_, value)| value.eq_ignore_ascii_case("true"))
+}
+
 /// Certificates to trust for an S3 server: the path of a PEM file, or the PEM text itself. It is not taken from the
 /// environment, where it is often set for other programs.
 pub const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
@@ -30,7 +40,7 @@ pub(crate) fn is_pem(value: &str) -> bool {
 }
 
 /// What people mean most often.
-const USUAL: [&str; 13] = [
+const USUAL: [&str; 14] = [
     AGE_SECRET_KEY,
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
@@ -44,6 +54,7 @@ const USUAL: [&str; 13] = [
     "RCLONE",
     "RCLONE_CONFIG",
     HOST_IDENTITY,
+    ALLOW_UNENCRYPTED,
 ];
 /// Names that are less alike have nothing to do with each other. 1 is equal.
 const ALIKE: f64 = 0.75;
@@ -112,7 +123,7 @@ fn is_known(kind: &Kind, name: &str) -> bool {
 pub fn is_for_store(variable: &str) -> bool {
     let is_typing_error =
         |usual: &&str| strsim::osa_distance(variable, usual) <= WRONG_LETTERS;
-    variable == HOST_IDENTITY
+    [HOST_IDENTITY, ALLOW_UNENCRYPTED].contains(&variable)
         || variable.starts_with("AGE_")
         || ["AWS_", "AZURE_", "GOOGLE_"]
             .iter()
@@ -157,7 +168,9 @@ pub(crate) fn for_store(
     mut settings: Settings,
 ) -> Result<Settings, BackupError> {
     check_encryption(&settings)?;
-    let is_ours = |name: &str| [AGE_SECRET_KEY, HOST_IDENTITY, CA_BUNDLE].contains(&name);
+    let is_ours = |name: &str| {
+        [AGE_SECRET_KEY, ALLOW_UNENCRYPTED, HOST_IDENTITY, CA_BUNDLE].contains(&name)
+    };
     let mut names = settings.iter().map(|(name, _)| name);
     if let Some(name) = names.find(|name| !is_ours(name) && !is_known(kind, name)) {
         return Err(unknown(name));

@@ -255,7 +255,7 @@ fn the_end_of_encryption_is_a_warning() {
         catalog
             .warnings(None, None)
             .iter()
-            .any(|warning| warning.to_string().contains("NOT ENCRYPTED"))
+            .any(|warning| warning.to_string().contains("is not set any more"))
     };
     assert!(warns(&catalog));
     assert!(!warns(

@@ -304,8 +304,8 @@ impl Catalog {
             .count();
         (encrypted > 0 && self.service.keys.is_empty()).then(|| {
             Warning::NotVerified(format!(
-                "AGE_SECRET_KEY is not set any more: new backups are NOT ENCRYPTED, and older ones ({encrypted}) cannot be \
-                 restored. Put it back into backup.credentials, or delete those"
+                "AGE_SECRET_KEY is not set any more, so the encrypted backups ({encrypted}) cannot be restored. Put it back \
+                 into backup.credentials, or delete those"
             ))
         })
     }

@@ -3,6 +3,7 @@
 mod archives;
 mod deletion;
 mod editing;
+mod encryption;
 mod forwarding;
 mod listing;
 mod sandbox;
@@ -242,7 +243,13 @@ impl Repository {
 
     /// Opened for each use, so that changed credentials need no restart.
     pub(crate) async fn store(&self) -> Result<Store, NoBackup> {
-        let settings = self.settings().await?;
+        self.store_with(self.settings().await?).await
+    }
+
+    async fn store_with(
+        &self,
+        settings: Vec<(String, String)>,
+    ) -> Result<Store, NoBackup> {
         let open = |url: &str| self.open_fenced(url, settings.clone());
         let mut store = open(&self.config().url)?.knowing(&self.manifests);
         self.state().keys = store.key_ids();
@@ -307,10 +314,10 @@ impl Repository {
                                         .iter()
                                         .any(|(name, _)| name == "AGE_SECRET_KEY")
                                 });
-                            if had_key && store.key_ids().is_empty() {
-                                let why = "AGE_SECRET_KEY is missing. Only a restart \
-                                       switches the encryption off";
-                                return Err(BackupError::Setting(why.to_owned()));
+                            if had_key && encryption::lacks_key(&store, &settings) {
+                                return Err(BackupError::Setting(
+                                    encryption::missing_key(),
+                                ));
                             }
                             Ok(settings)
                         })

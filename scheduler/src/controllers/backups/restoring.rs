@@ -254,7 +254,7 @@ impl RestoreChecker {
         &self,
         source: Option<&str>,
     ) -> Result<(), NoBackup> {
-        let store = self.repository.store().await?;
+        let store = self.repository.store_for_data().await?;
         let largest = largest_database(&self.context.published.borrow());
         self.full
             .retention

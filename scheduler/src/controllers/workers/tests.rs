@@ -1,5 +1,6 @@
 //! The workers together on paused time, with a real etcd and store. The test stands in for the verifying agent.
 
+mod encryption;
 mod full_store;
 mod prefix_restore;
 mod store_faults;

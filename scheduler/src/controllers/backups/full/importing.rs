@@ -329,7 +329,9 @@ impl FullBackups {
         known: Manifest,
         job: &Job,
     ) -> Result<Manifest, NoBackup> {
-        let store = self.repository.store().await?;
+        let store = job
+            .interruptible(job.wait_for(self.repository.store_for_data()))
+            .await?;
         let source = job
             .interruptible(Source::open(upload, is_plain_copy))
             .await?;

@@ -215,10 +215,12 @@ impl FullBackups {
     }
 
     async fn open_listed_store(&self, job: &Job) -> Result<Store, NoBackup> {
-        let store = self.repository.store().await?;
         if self.repository.listing_age().is_none() {
+            // Its error says more than that of a listing, which other callers may share.
+            self.repository.store().await?;
             job.wait_for(self.repository.look()).await?;
         }
+        let store = self.repository.store_for_data().await?;
         // They only refine the doubt, and must not prevent a backup.
         let _ = self.repository.know_segments().await;
         Ok(store)

@@ -116,7 +116,7 @@ impl Recorder {
         &self,
         sealed: &Unstored,
     ) -> Result<PackedSegment, NoBackup> {
-        let store = self.repository.store().await?;
+        let store = self.repository.store_for_data().await?;
         Ok(store
             .pack_segment(sealed.segment, &[&sealed.encoded, &sealed.trailer()])
             .await?)

@@ -21,7 +21,7 @@ impl Snapshots {
     /// Returns the time by which a snapshot's ID refers to them.
     pub(crate) async fn save_users(&self, users: &AuthData) -> Result<u64, NoBackup> {
         let saved_at_ms = self.context.clock.now().0;
-        let store = self.repository.store().await?;
+        let store = self.repository.store_for_data().await?;
         let saved = store.put_users(saved_at_ms, &users.to_bytes()).await;
         saved.map_err(NoBackup::UsersNotSaved)?;
         self.saved_users().insert(saved_at_ms);

@@ -458,6 +458,10 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
     // It comes after the archive, the manifest and the search for both.
     let injection = Injection::new(Fault::Refused, 3);
     let mut service = service_with(&etcd, &store, &injection).await;
+    // An upload without a key needs a listing, whose requests are not to count.
+    injection.requests.store(4, Ordering::Relaxed);
+    service.backups.repository.look().await.unwrap();
+    injection.requests.store(0, Ordering::Relaxed);
     let full = Arc::clone(&service.backups.full);
     let upload = Upload {
         data: futures_util::stream::iter([Ok(archive)]).boxed(),
@@ -491,6 +495,9 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
     // It comes after the archive, the manifest and the search for both.
     let injection = Injection::new(Fault::Refused, 3);
     let service = service_with(&etcd, &store, &injection).await;
+    // An upload without a key needs a listing, whose requests are not to count.
+    injection.requests.store(4, Ordering::Relaxed);
+    service.backups.repository.look().await.unwrap();
     let receive = async |cluster_id, is_readable| {
         let next_request = if is_readable { 4 } else { 0 };
         injection.requests.store(next_request, Ordering::Relaxed);
