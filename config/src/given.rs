@@ -109,6 +109,12 @@ impl GivenOptions {
         options.with(&self.options, |row| self.names.contains(row.name))
     }
 
+    /// Whether the option with this dotted name was given.
+    #[must_use]
+    pub fn contains(&self, name: &str) -> bool {
+        self.names.contains(name)
+    }
+
     /// The rows of the options that were given.
     pub fn rows(&self) -> impl Iterator<Item = &'static OptionRow> {
         option_table().filter(|row| self.names.contains(row.name))

@@ -48,6 +48,7 @@ pub use check::{Problem, Warning};
 pub use choices::{DeployStrategy, DiskType, LogFormat, LogLevel, TlsCa};
 #[cfg(feature = "load")]
 pub use given::{GivenOptions, merged};
+pub use kept::{KEEP_OPTIONS, KeepCounts};
 pub use names::Signer;
 pub use new_defaults::{DEFAULTS_REVISION, NEW_DEFAULTS, NewDefault};
 pub use options::{

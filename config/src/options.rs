@@ -435,8 +435,7 @@ section! {
         /// Where backups are stored: `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER`,
         /// `az://CONTAINER/FOLDER` or `file:///DIRECTORY`. For WebDAV, SFTP and all others,
         /// `rclone://REMOTE:FOLDER` uses the `rclone` binary on the scheduler's host. Without
-        /// this option, backups are in `scheduler.state_dir`, and the newest three of each kind
-        /// (regular backups, safety backups and imports) are kept.
+        /// this option, backups are in `scheduler.state_dir`.
         store: Option<String> = None, Kind::OptionalText(text::BACKUP_STORE), BACKUP;
 
         /// Whether each new backup is restored into a temporary etcd, to see whether that is
@@ -463,19 +462,24 @@ section! {
         continuous_window: String = "7d".to_owned(), Kind::Text(text::WINDOW), BACKUP;
 
         /// How many of the newest backups are kept. A backup is kept if any of the options
-        /// `backup.keep_*` keeps it. If all of them are 0, all backups are kept.
+        /// `backup.keep_*` keeps it. If all of them are 0, all backups are kept. Without
+        /// `backup.store`, their defaults do not apply: only those count that you have set, and at
+        /// least the newest three backups are kept.
         keep_last: u64 = 7, KEEP, BACKUP;
 
         /// For how many hours the newest backup of each hour is kept.
         keep_hourly: u64 = 0, KEEP, BACKUP;
 
-        /// For how many days the newest backup of each day is kept.
+        /// For how many days the newest backup of each day is kept. The default applies only
+        /// with `backup.store`.
         keep_daily: u64 = 7, KEEP, BACKUP;
 
-        /// For how many weeks the newest backup of each week is kept.
+        /// For how many weeks the newest backup of each week is kept. The default applies only
+        /// with `backup.store`.
         keep_weekly: u64 = 4, KEEP, BACKUP;
 
-        /// For how many months the newest backup of each month is kept.
+        /// For how many months the newest backup of each month is kept. The default applies only
+        /// with `backup.store`.
         keep_monthly: u64 = 6, KEEP, BACKUP;
 
         /// Cluster IDs, as `backup show` prints them, whose backups the retention may

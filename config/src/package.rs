@@ -1,6 +1,6 @@
 //! The options that the DC/OS package keeps to itself.
 
-use crate::OptionRow;
+use crate::{KEEP_OPTIONS, OptionRow, PROTECTIONS};
 
 /// Options that the Marathon app sets: an operator cannot know them before the scheduler
 /// runs.
@@ -35,6 +35,13 @@ impl OptionRow {
     #[must_use]
     pub fn is_set_by_package(&self) -> bool {
         SET_BY_THE_APP.contains(&self.name)
+    }
+
+    /// Whether the package's schema has a default for it. Cosmos fills that in, and the scheduler then cannot tell
+    /// whether an operator has given the option.
+    #[must_use]
+    pub fn has_package_default(&self) -> bool {
+        !PROTECTIONS.contains(&self.name) && !KEEP_OPTIONS.contains(&self.name)
     }
 }
 

@@ -458,8 +458,9 @@ fn how_many_backups_stay_is_said() {
             .find(|it| it.option == "backup.keep_last")
             .map(|it| it.message)
     };
+    assert_eq!(said(json!({"keep_last": 5})), None);
     assert_eq!(
-        said(json!({"keep_last": 5})).unwrap(),
+        said(json!({"store": "s3://b", "keep_last": 5})).unwrap(),
         "the store keeps up to 19 backups: the newest 5, and one for each of the last 7 days, \
          4 weeks, 6 months. To keep only 5, set these to 0: backup.keep_daily, \
          backup.keep_weekly, backup.keep_monthly"

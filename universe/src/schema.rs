@@ -65,9 +65,8 @@ fn property(row: &OptionRow) -> Value {
         "title": title(row.name),
         "description": lines.join("\n").trim(),
     });
-    // Cosmos would fill it in, and the scheduler could not tell a missing option from one that is switched off.
-    // For the same reason, the template sets the variable of such a string only if the option is given.
-    if !etcd_config::PROTECTIONS.contains(&row.name) {
+    // Without a default, the template sets the variable of a string only if the option is given.
+    if row.has_package_default() {
         property["default"] = default(row);
     }
     let limits = match row.kind {

@@ -522,3 +522,22 @@ fn the_migration_keeps_the_subcommand() {
         assert!(command.split(' ').any(|word| word == "--app"), "{command}");
     }
 }
+
+#[test]
+fn the_scheduler_learns_which_retention_options_were_given() {
+    let given = json!({"backup": {"keep_last": 7, "keep_daily": 0}});
+    let app = render::app(&package(), &given, None, "").unwrap();
+    let environment = app["env"].as_object().unwrap().iter();
+    let environment = environment
+        .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())));
+    let sources = Sources {
+        environment: environment
+            .filter(|(name, _)| name.starts_with("ETCDFW_BACKUP"))
+            .collect(),
+        ..Sources::default()
+    };
+    let (loaded, _) = load::load_despite_errors(&sources).unwrap();
+    let found = etcd_config::GivenOptions::of(&loaded)
+        .only(|row| etcd_config::KEEP_OPTIONS.contains(&row.name));
+    assert_eq!(found.to_json(), given);
+}

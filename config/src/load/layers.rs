@@ -220,11 +220,12 @@ impl Reading {
                 continue;
             }
             let name = rest.to_ascii_lowercase().replacen("__", ".", 1);
-            // The DC/OS package has no defaults for the protections, and renders a missing switch so.
-            let is_switch =
-                find_option(&name).is_some_and(|row| matches!(row.kind, Kind::Switch));
-            if text.is_empty() && is_switch && crate::PROTECTIONS.contains(&name.as_str())
-            {
+            // The DC/OS package renders a missing switch or number so.
+            let may_be_missing = find_option(&name).is_some_and(|row| {
+                !row.has_package_default()
+                    && matches!(row.kind, Kind::Switch | Kind::Whole { .. })
+            });
+            if text.is_empty() && may_be_missing {
                 continue;
             }
             let value = Json::String(text.clone());

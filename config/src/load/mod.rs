@@ -191,19 +191,21 @@ fn keeps_more(
     provenance: &BTreeMap<&'static str, Origin>,
 ) -> Option<Warning> {
     const NUMBER: &str = "backup.keep_last";
-    let backup = &options.backup;
-    let others = [
-        ("backup.keep_hourly", backup.keep_hourly),
-        ("backup.keep_daily", backup.keep_daily),
-        ("backup.keep_weekly", backup.keep_weekly),
-        ("backup.keep_monthly", backup.keep_monthly),
-    ];
     let is_given = |name: &str| provenance.get(name) != Some(&Origin::Default);
+    let keep = options.backup.keep_counts(is_given);
+    let others = [
+        ("backup.keep_hourly", keep.hourly),
+        ("backup.keep_daily", keep.daily),
+        ("backup.keep_weekly", keep.weekly),
+        ("backup.keep_monthly", keep.monthly),
+    ];
     let counted = others.iter().filter(|(_, kept)| *kept > 0);
     let counted: Vec<&str> = counted.map(|(name, _)| *name).collect();
-    let is_only = is_given(NUMBER) && others.iter().all(|(name, _)| !is_given(name));
-    let kept = format!("the store keeps {}", backup.kept());
-    let message = match (backup.keep_last, counted.join(", ").as_str()) {
+    let is_only = is_given(NUMBER)
+        && !counted.is_empty()
+        && others.iter().all(|(name, _)| !is_given(name));
+    let kept = format!("the store keeps {keep}");
+    let message = match (keep.last, counted.join(", ").as_str()) {
         (0, "") => kept,
         (0, _) if is_only => kept,
         (last, counted) if is_only => {

@@ -299,11 +299,11 @@ async fn describe(client: &Client, all: bool, output: &Output) -> Result<(), Fai
         && let Some(set) = known.user_provided_options
     {
         let mut shown = known.resolved_options.filter(|_| all).unwrap_or(set);
-        // The package has no defaults for the protections.
+        // The package has no defaults for these.
         if all && let Ok(current) = client.read::<ConfigurationOptions>(&request).await {
-            for (section, key) in etcd_config::PROTECTIONS
-                .iter()
-                .filter_map(|option| option.split_once('.'))
+            for (section, key) in etcd_config::option_table()
+                .filter(|row| !row.has_package_default())
+                .filter_map(|row| row.name.split_once('.'))
             {
                 let value = &current.options[section][key];
                 let file = serde_json::json!({section: {key: value}});

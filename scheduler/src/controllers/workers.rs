@@ -11,7 +11,7 @@ use bytes::Bytes;
 use etcd_api::backups::{Backup, BackupList, BackupState};
 use etcd_api::keys::{PartialRestore, PrefixOrder, PrefixPreview, Usage};
 use etcd_backup::{BackupError, Manifest};
-use etcd_config::Options;
+use etcd_config::{GivenOptions, Options};
 use etcd_keys::{Database, Wanted};
 use etcd_planner::Event;
 use etcd_planner::record::{RestoreSource, SnapshotTaken, TargetId};
@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::adapters::members::reading::Readers;
 use crate::adapters::store::Store;
+use crate::adapters::store::option_keys;
 use crate::controllers::backups::full::{BackupRequest, FullBackups};
 use crate::controllers::backups::monitor::Monitor;
 use crate::controllers::backups::newest::NewestFinder;
@@ -88,15 +89,17 @@ impl Backups {
     ) -> Self {
         Self::with_context(
             options,
+            &GivenOptions::default(),
             Context::new(options, published, readers, results, events, metrics),
         )
     }
 
-    fn with_context(options: &Options, context: Context) -> Self {
+    fn with_context(options: &Options, given: &GivenOptions, context: Context) -> Self {
         let target = context.published.borrow().target_id.clone();
         let context = Arc::new(context);
         let keys = Arc::new(KeyReader::new(context.clone()));
-        let repository = Arc::new(Repository::new(context.clone(), &options.backup));
+        let repository =
+            Arc::new(Repository::new(context.clone(), &options.backup, given));
         let recorder = Arc::new(Recorder::new(repository.clone()));
         let snapshots = Arc::new(Snapshots::new(
             repository.clone(),
@@ -169,10 +172,10 @@ impl Backups {
         running.map_or(Ok(()), |it| Err(NoBackup::Busy(it.id)))
     }
 
-    pub(crate) async fn reconfigure(&self, options: &Options) {
+    pub(crate) async fn reconfigure(&self, options: &Options, given: &GivenOptions) {
         let _alone = self.reconfiguring.lock().await;
         let old = self.repository.config();
-        if old.options == options.backup {
+        if old.is_from(&options.backup, given) {
             return;
         }
         if old.options.store != options.backup.store {
@@ -181,7 +184,7 @@ impl Backups {
                 self.repository.forward_to(&options.backup)
             );
         }
-        if self.repository.reconfigure(&options.backup) {
+        if self.repository.reconfigure(&options.backup, given) {
             self.recorder.reset(Progress::default());
             self.verifier.set_comparison(None);
         }
@@ -198,10 +201,11 @@ impl Backups {
             let id = published.borrow().target_id.clone();
             let (store, key) = (Arc::clone(&store), id.clone());
             if id != *self.applied_target.borrow()
-                && let Ok(Ok(Some(options))) =
-                    tokio::task::spawn_blocking(move || store.options(&key)).await
+                && let Ok(Ok(Some(target))) =
+                    tokio::task::spawn_blocking(move || store.target(&key)).await
+                && let Ok(options) = option_keys::read(&target.options)
             {
-                self.reconfigure(&options).await;
+                self.reconfigure(&options, &target.given_options()).await;
                 self.applied_target.send_replace(id);
             }
         }

@@ -1,10 +1,31 @@
 //! Finds the options of a stored target that still have the default of an earlier release.
 
-use etcd_config::{Change, NEW_DEFAULTS, NewDefault, Options, find_option};
+use etcd_config::load::Origin;
+use etcd_config::{
+    Change, GivenOptions, KEEP_OPTIONS, NEW_DEFAULTS, NewDefault, OptionRow, Options,
+    find_option,
+};
 
-use super::StoredTarget;
+use super::{StoredTarget, option_keys};
 
 impl StoredTarget {
+    /// The options that were given. None if the release that stored it did not note them, or they cannot be read.
+    pub(crate) fn given_options(&self) -> GivenOptions {
+        let given = self.given.as_ref().and_then(|given| {
+            let text = option_keys::known(&self.completing(given)).to_string();
+            GivenOptions::parse(text.as_bytes(), &Origin::Stored).ok()
+        });
+        given.unwrap_or_default()
+    }
+
+    /// Whether Cosmos may have filled this option in: packages before 2.0.0 had defaults for `backup.keep_*`.
+    pub(crate) fn may_have_package_default(&self, row: &OptionRow) -> bool {
+        let (section, key) = row.name.split_once('.').unwrap_or_default();
+        self.defaults_revision == 0
+            && KEEP_OPTIONS.contains(&row.name)
+            && self.options[section][key] == (row.value)(&Options::default()).to_json()
+    }
+
     /// The new defaults that this target predates, unless it has another value than the earlier default.
     fn pending_defaults(&self) -> impl Iterator<Item = &'static NewDefault> {
         NEW_DEFAULTS.iter().filter(|new| {

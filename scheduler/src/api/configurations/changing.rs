@@ -481,7 +481,10 @@ pub(crate) async fn take(
     state
         .events
         .note_options(&proposal.changes, Some(by.clone()), clock::now());
-    state.backups.reconfigure(&proposal.options()?).await;
+    state
+        .backups
+        .reconfigure(&proposal.options()?, &proposal.wanted.given_options())
+        .await;
     state.note_unknown_options(&proposal.wanted);
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();

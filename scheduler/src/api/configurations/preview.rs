@@ -35,7 +35,7 @@ pub(super) async fn build(
         proposal.warnings.iter().map(ToString::to_string).collect();
     warnings.extend(rollout.misfits.iter().map(|misfit| misfit.describe(target)));
     warnings.extend(repeated_update(published, &rollout));
-    warnings.extend(backup_warnings(state, options, target).await);
+    warnings.extend(backup_warnings(state, options, proposal).await);
     if is_on_dcos {
         warnings.extend(store_owner_warning(changes, options));
     }
@@ -162,12 +162,13 @@ fn exceeded_quota(
 async fn backup_warnings(
     state: &ApiState,
     options: &Options,
-    target: &Target,
+    proposal: &Proposal,
 ) -> Vec<String> {
+    let (target, given) = (&proposal.wanted.target, proposal.wanted.given_options());
     let repository = &state.backups.repository;
     let mut warnings = Vec::from_iter(
         repository
-            .change_cost(&options.backup, target.program.version)
+            .change_cost(&options.backup, &given, target.program.version)
             .await,
     );
     warnings.extend(repository.restart_cost());

@@ -5,15 +5,12 @@ use std::sync::Arc;
 
 use etcd_backup::Keep;
 use etcd_backup::catalog::Policy;
-use etcd_config::{BackupOptions, Schedule};
+use etcd_config::{BackupOptions, GivenOptions, KeepCounts, Schedule};
 
 use crate::adapters::credential_file::LastGood;
 
 /// The backups on the scheduler's own disk, in the state directory.
 pub(crate) const OWN_DIRECTORY: &str = "backups";
-
-/// How many of them are kept.
-const KEPT_ON_OWN_DISK: u64 = 3;
 
 #[derive(Clone)]
 pub(crate) struct Config {
@@ -25,10 +22,10 @@ pub(crate) struct Config {
     pub(crate) settings: Arc<LastGood<Vec<(String, String)>>>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) keep: Keep,
+    /// The same, for messages.
+    pub(crate) kept: KeepCounts,
     /// Other clusters whose backups the retention applies to.
     pub(crate) taken_over: Vec<String>,
-    /// The same in words.
-    pub(crate) kept: String,
     /// Whether each new backup is verified.
     pub(crate) verifies: bool,
 }
@@ -36,6 +33,10 @@ pub(crate) struct Config {
 /// The store on the scheduler's own disk.
 pub(crate) fn own_url(state_dir: &Path) -> String {
     format!("file://{}", state_dir.join(OWN_DIRECTORY).display())
+}
+
+pub(crate) fn store_url(backup: &BackupOptions, state_dir: &Path) -> String {
+    backup.store.clone().unwrap_or_else(|| own_url(state_dir))
 }
 
 impl Config {
@@ -53,33 +54,35 @@ impl Config {
         }
     }
 
-    pub(crate) fn new(backup: &BackupOptions, state_dir: &Path) -> Self {
-        let keep = match &backup.store {
-            Some(_) => Keep {
-                last: backup.keep_last,
-                hourly: backup.keep_hourly,
-                daily: backup.keep_daily,
-                weekly: backup.keep_weekly,
-                monthly: backup.keep_monthly,
-            },
-            None => Keep {
-                last: KEPT_ON_OWN_DISK,
-                ..Keep::default()
-            },
+    /// Whether these options would change nothing.
+    pub(crate) fn is_from(&self, backup: &BackupOptions, given: &GivenOptions) -> bool {
+        self.options == *backup
+            && self.kept == backup.keep_counts(|name| given.contains(name))
+    }
+
+    pub(crate) fn new(
+        backup: &BackupOptions,
+        given: &GivenOptions,
+        state_dir: &Path,
+    ) -> Self {
+        let kept = backup.keep_counts(|name| given.contains(name));
+        let keep = Keep {
+            last: kept.last,
+            hourly: kept.hourly,
+            daily: kept.daily,
+            weekly: kept.weekly,
+            monthly: kept.monthly,
         };
         Config {
             options: backup.clone(),
-            url: backup.store.clone().unwrap_or_else(|| own_url(state_dir)),
+            url: store_url(backup, state_dir),
             is_own_disk: backup.store.is_none(),
             credentials: backup.credentials.clone(),
             settings: Arc::default(),
             schedule: Schedule::new(&backup.schedule).ok(),
             keep,
             taken_over: backup.take_over.clone(),
-            kept: match backup.store {
-                Some(_) => backup.kept(),
-                None => format!("the newest {KEPT_ON_OWN_DISK}"),
-            },
+            kept,
             verifies: backup.verify,
         }
     }

@@ -111,7 +111,7 @@ impl Monitor {
                 is_own_disk: config.is_own_disk,
                 next_at_ms,
                 later_at_ms,
-                kept: Some(config.kept.clone()),
+                kept: Some(config.kept.to_string()),
                 recoverable: catalog.ranges(),
                 notes: [catalog.caveats(), sandbox_notes].concat(),
                 deleted_next: expired

@@ -22,7 +22,7 @@ use etcd_backup::catalog::{
 };
 use etcd_backup::store::{Half, SILENT_FOR};
 use etcd_backup::{BackupError, Known, Manifest, Store, catalog};
-use etcd_config::BackupOptions;
+use etcd_config::{BackupOptions, GivenOptions};
 
 use etcd_planner::record::{RestoreSource, RestoreStage};
 use tokio::sync::{Notify, watch};
@@ -95,14 +95,18 @@ pub(crate) struct RepositoryState {
 }
 
 impl Repository {
-    pub(crate) fn new(context: Arc<Context>, options: &BackupOptions) -> Self {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        options: &BackupOptions,
+        given: &GivenOptions,
+    ) -> Self {
         let directory = &context.scratch.directory;
         let mut stores = Stores::read(directory);
         if options.store.is_some() && directory.join(OWN_DIRECTORY).is_dir() {
             // Backups from before the first store was set.
             stores.note(&own_url(directory), Found::Backups, context.clock.now().0);
         }
-        let config = Config::new(options, directory);
+        let config = Config::new(options, given, directory);
         Repository {
             state: Mutex::new(State::new(config.url.clone())),
             config: watch::Sender::new(Arc::new(config)),
@@ -141,13 +145,17 @@ impl Repository {
     }
 
     /// Returns whether the store has changed.
-    pub(crate) fn reconfigure(&self, options: &BackupOptions) -> bool {
+    pub(crate) fn reconfigure(
+        &self,
+        options: &BackupOptions,
+        given: &GivenOptions,
+    ) -> bool {
         let mut state = self.state();
         let old = self.config();
-        if old.options == *options {
+        if old.is_from(options, given) {
             return false;
         }
-        let mut new = Config::new(options, &self.context.scratch.directory);
+        let mut new = Config::new(options, given, &self.context.scratch.directory);
         let moves = old.url != new.url;
         if !moves && new.credentials == old.credentials {
             new.settings = Arc::clone(&old.settings);

@@ -82,6 +82,11 @@ impl Backups {
         let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
         let (pins_entry, pins) = Entry::<Pins>::open(store, PINS_KEY)?;
         let (volumes, earlier_saves) = Entry::open(store, VOLUMES_KEY)?;
+        let target_id = context.published.borrow().target_id.clone();
+        let given = store
+            .target(&target_id)?
+            .map(|target| target.given_options())
+            .unwrap_or_default();
         context.fence = store.fence();
         context.findings.send_modify(|findings| {
             findings.is_migration_incomplete = saved.is_migration_incomplete
@@ -93,7 +98,7 @@ impl Backups {
                 volumes,
                 earlier_saves,
             }),
-            ..Backups::with_context(options, context)
+            ..Backups::with_context(options, &given, context)
         };
         if saved.store != backups.repository.config().url {
             saved.continuous = Continuous::default();

@@ -84,7 +84,11 @@ impl Service {
             Context::new(&options, published, readers, results, log, Arc::default());
         context.clock = Clock::simulated(calendar);
         Service {
-            backups: Arc::new(Backups::with_context(&options, context)),
+            backups: Arc::new(Backups::with_context(
+                &options,
+                &Default::default(),
+                context,
+            )),
             options,
             _published: sender,
             _events: events,
@@ -187,7 +191,9 @@ async fn a_rebuild_from_the_former_store_learns_where_the_backups_went() {
         .unwrap();
     let last = lost.ids().pop().unwrap();
     lost.options.backup.store = url(&next);
-    lost.backups.reconfigure(&lost.options).await;
+    lost.backups
+        .reconfigure(&lost.options, &Default::default())
+        .await;
     lost.backups.list().await.unwrap();
     assert_eq!(lost.backups.repository.moved_condition(), None);
 

@@ -6,7 +6,7 @@ use etcd_api::backup_id;
 use etcd_backup::catalog::Catalog;
 use etcd_backup::store::ARCHIVE;
 use etcd_backup::{Keep, Store};
-use etcd_config::BackupOptions;
+use etcd_config::{BackupOptions, GivenOptions};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{RestoreSource, RestoreStage, SnapshotTaken};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -124,10 +124,11 @@ impl Repository {
     pub(crate) async fn change_cost(
         &self,
         options: &BackupOptions,
+        given: &GivenOptions,
         version: Option<EtcdVersion>,
     ) -> Option<String> {
         let old = self.config();
-        let new = Config::new(options, &self.context.scratch.directory);
+        let new = Config::new(options, given, &self.context.scratch.directory);
         let mut keys = None;
         if new.credentials != old.credentials
             && let Ok(settings) =

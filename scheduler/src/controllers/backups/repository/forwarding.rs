@@ -10,7 +10,8 @@ use etcd_config::{BackupOptions, hide_url_passwords};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::{Config, Repository, own_url};
+use super::{Repository, own_url};
+use crate::controllers::backups::config::store_url;
 use crate::controllers::errors::NoBackup;
 
 /// How long a store that the scheduler leaves gets for its last writes.
@@ -53,7 +54,7 @@ fn newest<'a>(backups: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifes
 impl Repository {
     /// To be called before these options take effect, since they may bring other credentials.
     pub(crate) async fn forward_to(&self, next: &BackupOptions) {
-        let to = Config::new(next, &self.context.scratch.directory).url;
+        let to = store_url(next, &self.context.scratch.directory);
         self.forward(&self.config().url, &to).await;
     }
 

@@ -99,9 +99,14 @@ impl Found {
         let (options, given) = options_of(stored)?;
         let is_outdated = |row: &OptionRow| stored.has_earlier_default(row.name);
         let of_start = self.started.given.only(is_outdated);
+        let is_filled_in = |row: &OptionRow| {
+            self.started.marathon.app.is_some()
+                && stored.may_have_package_default(row)
+                && !self.started.given.contains(row.name)
+        };
         Some((
             options.with(&self.started.options, is_outdated),
-            of_start.onto(&given.only(|row| !is_outdated(row))),
+            of_start.onto(&given.only(|row| !is_outdated(row) && !is_filled_in(row))),
         ))
     }
 

@@ -1,7 +1,9 @@
 //! Options that an operator asks for while the scheduler runs.
 
 use etcd_config::load::{LoadErrors, Origin, validate_limits};
-use etcd_config::{Asked, Change, GivenOptions, OptionRow, Options, Refusal, Warning};
+use etcd_config::{
+    Asked, Change, GivenOptions, KEEP_OPTIONS, OptionRow, Options, Refusal, Warning,
+};
 use etcd_planner::Record;
 use etcd_planner::alarms::megabytes;
 
@@ -95,6 +97,7 @@ pub(crate) fn propose_for(
     let programs = present.target.program.clone();
     let source = etcd_source::resolve(started, &old_given, &sent, replace)
         .map_err(|refusal| NotProposed::Refused(vec![*refusal]))?;
+    let old_keep = old.backup.keep_counts(|name| old_given.contains(name));
     let base = match combination {
         Combination::Merge => old_given,
         // Callers that leave out the backup options expect those of the scheduler's file.
@@ -136,17 +139,17 @@ pub(crate) fn propose_for(
     }
     let (_, mut warnings) = new.check();
     // These options add up, and whoever sets one may expect just that number.
-    if let Some(change) = changes
+    let keep = new.backup.keep_counts(|name| given.contains(name));
+    let changed = changes
         .iter()
-        .find(|it| it.option.starts_with("backup.keep_"))
-    {
+        .map(|change| change.option)
+        .find(|option| KEEP_OPTIONS.contains(option));
+    // In the default store, it also matters whether a default is given.
+    let has_other_effect = keep != old_keep && new.backup.store == old.backup.store;
+    if let Some(option) = changed.or(has_other_effect.then_some(KEEP_OPTIONS[0])) {
         warnings.push(Warning {
-            option: change.option,
-            message: if asked.backup.store.is_some() {
-                format!("the store keeps {}", asked.backup.kept())
-            } else {
-                "it has no effect without backup.store".to_owned()
-            },
+            option,
+            message: format!("the store keeps {keep}"),
         });
     }
     Ok(Proposal {

@@ -550,7 +550,10 @@ fn a_change_says_how_many_backups_stay() {
             .unwrap()
             .contains("up to 19 backups")
     );
-    assert!(said(json!({"keep_last": 5})).unwrap().contains("no effect"));
+    for count in [5, 7] {
+        let expected = format!("the store keeps the newest {count}");
+        assert_eq!(said(json!({"keep_last": count})), Some(expected));
+    }
     let only = json!({
         "store": "s3://b", "keep_last": 5, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0
     });

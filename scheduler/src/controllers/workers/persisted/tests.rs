@@ -241,7 +241,8 @@ async fn nothing_is_written_or_deleted_without_the_lock() {
     let lock = Arc::new(StandInLock::default());
     let mut context = Context::clone(&site.scheduler("a").context);
     context.fence = Fence(Some(lock.clone()));
-    let backups = Backups::with_context(&samples::options(), context);
+    let backups =
+        Backups::with_context(&samples::options(), &Default::default(), context);
     let manifest = upload(&backups, "20261229-080000").await;
     let store = backups.repository.store().await.unwrap();
     let packed = store.pack_segment(Segment::default(), &[]).await.unwrap();

@@ -16,7 +16,10 @@ async fn start(etcd: &Etcd, store: &TempDir, minutes: u32) -> Service {
     service.options.backup.credentials =
         Some(store.path().join("credentials").display().to_string());
     service.options.backup.verify = false;
-    service.backups.reconfigure(&service.options).await;
+    service
+        .backups
+        .reconfigure(&service.options, &Default::default())
+        .await;
     service
 }
 
@@ -76,11 +79,17 @@ async fn a_new_store_needs_the_key_too_unless_the_credentials_are_cleared() {
     fs::write(&credentials, WITHOUT_KEY).unwrap();
     service.options.backup.store = url(&next);
     service.options.backup.credentials = Some(credentials.display().to_string());
-    service.backups.reconfigure(&service.options).await;
+    service
+        .backups
+        .reconfigure(&service.options, &Default::default())
+        .await;
     let error = is_encrypted(&service).await.unwrap_err();
     assert!(error.to_string().contains(SWITCHED_OFF), "{error}");
 
     service.options.backup.credentials = None;
-    service.backups.reconfigure(&service.options).await;
+    service
+        .backups
+        .reconfigure(&service.options, &Default::default())
+        .await;
     assert!(!is_encrypted(&service).await.unwrap());
 }

@@ -64,7 +64,8 @@ async fn service_with_space(
         Arc::default(),
     );
     context.clock = old.clock.clone();
-    service.backups = Arc::new(Backups::with_context(options, context));
+    service.backups =
+        Arc::new(Backups::with_context(options, &Default::default(), context));
     service
 }
 
@@ -193,4 +194,29 @@ async fn a_full_store_deletes_what_has_expired() {
     let running = service.backups.full.submit(request).unwrap();
     let new = running.result().await.unwrap().manifest.id;
     assert_eq!(service.ids(), [&old[3..], &[new]].concat());
+}
+
+#[tokio::test]
+async fn the_default_store_keeps_what_the_operator_has_set() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let mut service = service_with_space(&etcd, &state, 100, true).await;
+    service.options.backup = etcd_config::BackupOptions {
+        verify: false,
+        ..Default::default()
+    };
+    let backups = &service.backups;
+    // The default's value, which counts only if it is given.
+    let text = br#"{"backup": {"keep_last": 7}}"#;
+    let given = GivenOptions::parse(text, &etcd_config::load::Origin::Request).unwrap();
+    for (given, expected) in [(given, 7), (GivenOptions::default(), 3)] {
+        backups.reconfigure(&service.options, &given).await;
+        for _ in 0..8 {
+            let running = backups
+                .full
+                .submit(BackupRequest::regular("alice"))
+                .unwrap();
+            running.result().await.unwrap();
+        }
+        assert_eq!(service.ids().len(), expected);
+    }
 }

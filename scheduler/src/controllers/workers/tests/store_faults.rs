@@ -189,7 +189,11 @@ async fn service_with(
             })
         })
     });
-    service.backups = Arc::new(Backups::with_context(&service.options, context));
+    service.backups = Arc::new(Backups::with_context(
+        &service.options,
+        &Default::default(),
+        context,
+    ));
     service
 }
 
@@ -554,7 +558,10 @@ async fn a_listing_that_hangs_does_not_hold_up_the_next_store() {
         .unwrap();
 
     service.options.backup.store = url(&next);
-    service.backups.reconfigure(&service.options).await;
+    service
+        .backups
+        .reconfigure(&service.options, &Default::default())
+        .await;
     let within = etcd_backup::store::SILENT_FOR / 2;
     let backup = timeout(within, back_up(&service)).await.unwrap();
     assert_eq!(files_of(&service, &next, &backup.id).len(), 2);

@@ -1,6 +1,6 @@
 //! The first start after release 1.7.0, on plain Mesos and on DC/OS.
 
-use etcd_config::{NEW_DEFAULTS, Seconds};
+use etcd_config::{KEEP_OPTIONS, NEW_DEFAULTS, Seconds};
 
 use super::*;
 
@@ -55,6 +55,49 @@ impl Service {
         let id = self.store.load().unwrap().unwrap().record.target;
         let stored = self.store.target(&id).unwrap().unwrap();
         (id, stored)
+    }
+}
+
+#[test]
+fn the_retention_that_cosmos_filled_in_for_1_7_0_does_not_count() {
+    for (backup, expected) in [
+        (json!({}), "the newest 3"),
+        (json!({"keep_last": 1}), "the newest 3"),
+        (json!({"keep_last": 7}), "the newest 7"),
+        (json!({"keep_last": 10}), "the newest 10"),
+        (
+            json!({"store": "s3://b", "keep_last": 5}),
+            "up to 19 backups",
+        ),
+    ] {
+        // Fewer members are refused.
+        for (app, members) in PLATFORMS.into_iter().flat_map(|app| [(app, 5), (app, 3)]) {
+            let options = |members| {
+                etcd_config::merged(file(members, 150), &json!({"backup": backup}))
+            };
+            let service = stored_by_1_7_0(app, &options(5));
+            let by_operator = started(&options(members)).given;
+            let mut start = start_on(app, &options(members));
+            start.given = start.given.only(|row| {
+                !KEEP_OPTIONS.contains(&row.name) || by_operator.contains(row.name)
+            });
+            for _ in 0..2 {
+                let beginning = begin(&service.store, &start, &usual()).unwrap();
+                assert_eq!(
+                    beginning.model.observed.target_errors.is_empty(),
+                    members == 5
+                );
+                let given = service.current_target().1.given_options();
+                let keep = beginning
+                    .options
+                    .backup
+                    .keep_counts(|name| given.contains(name));
+                assert!(
+                    keep.to_string().starts_with(expected),
+                    "{backup} {app:?} {members}: {keep}"
+                );
+            }
+        }
     }
 }
 

@@ -94,6 +94,7 @@ fn members_stay_as_they_are_if_their_target_is_lost() {
     for _ in 0..2 {
         let beginning = service.start(&file(1, 200));
         check(&beginning, (3, 100), &[unreadable::ADVICE]);
-        assert!(beginning.options.backup.kept().starts_with("all backups"));
+        let keep = beginning.options.backup.keep_counts(|_| false);
+        assert!(keep.to_string().starts_with("all backups"));
     }
 }
