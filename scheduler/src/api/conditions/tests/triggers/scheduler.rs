@@ -188,7 +188,10 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::DatabaseFillsUp, |scheduler| {
         let mut scenario = Scenario::healthy();
         let quota = scenario.model.target.tuning.quota_backend_bytes;
-        scenario.answer(&PODS, |answer| answer.db_size_bytes = quota / 10 * 9);
+        scenario.answer(&PODS, |answer| {
+            answer.db_size_bytes = quota / 10 * 9;
+            answer.db_size_in_use_bytes = answer.db_size_bytes;
+        });
         scheduler.publish(scenario.plan());
     }),
     (Code::ComparisonFailed, |scheduler| {
