@@ -58,6 +58,11 @@ async fn backup(
         Some(request) => format!("{ARTIFACT_PATH}{}", request.path),
         None => format!("{ARTIFACT_PATH}{path}/{file}"),
     };
+    if request.is_some() {
+        let find =
+            || restored_at(state, &path).or_else(|| state.backups.served_at(&path));
+        state.backups.context.find_once_published(find).await?;
+    }
     let (id, tasks) = match restored_at(state, &path) {
         Some(id) => {
             let published = state.published();

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_api::What;
 use etcd_conditions::Condition;
@@ -16,6 +17,7 @@ use etcd_planner::alarms::megabytes;
 use etcd_planner::changes::restore::retained::RetainedVolume;
 use etcd_planner::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
 
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Client;
@@ -153,6 +155,27 @@ impl Context {
         let volumes = self.retained_volumes.borrow();
         let backups = volumes.iter().flat_map(|volume| volume.state.backups());
         backups.map(|backup| backup.id.clone()).collect()
+    }
+
+    /// Looks up what an executor's request refers to. The event loop publishes a pass only after its effects, so an
+    /// executor that acts on one of them can be faster.
+    pub(crate) async fn find_once_published<T>(
+        &self,
+        find: impl Fn() -> Option<T>,
+    ) -> Option<T> {
+        const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
+
+        // These are published last.
+        let mut passes = self.retained_volumes.subscribe();
+        let search = async {
+            loop {
+                if let Some(found) = find() {
+                    return Some(found);
+                }
+                passes.changed().await.ok()?;
+            }
+        };
+        timeout(PUBLISHED_WITHIN, search).await.ok()?
     }
 
     pub(crate) fn members(&self) -> &Client {

@@ -24,8 +24,6 @@ use crate::state::clock;
 /// How long the planner's result waits for the deletion of one earlier copy.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
-
 /// Equal for uploads of the same data. Each attempt has another secret.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Origin {
@@ -52,20 +50,10 @@ enum Source {
 
 impl FullBackups {
     /// The upload with this path: its secret, a slash, and the revision of the data.
-    ///
-    /// The event loop publishes a pass after its effects, so an executor that only repeats an upload can be faster.
     pub(crate) async fn expected_upload(&self, path: &str) -> Option<Expected> {
-        // The last part of a pass that is published.
-        let mut passes = self.context.retained_volumes.subscribe();
-        let published = async {
-            loop {
-                if let Some(expected) = self.find_upload(path) {
-                    return Some(expected);
-                }
-                passes.changed().await.ok()?;
-            }
-        };
-        timeout(PUBLISHED_WITHIN, published).await.ok()?
+        self.context
+            .find_once_published(|| self.find_upload(path))
+            .await
     }
 
     fn find_upload(&self, path: &str) -> Option<Expected> {
