@@ -162,9 +162,12 @@ async fn the_next_scheduler_builds_the_same_snapshot_with_the_kept_users() {
     let source = shell.run(
         r#"dcos-etcd backup list --json | jq -r '.backups[].by | select(startswith("the restore of")) | split(" ")[-1]'"#,
     );
+    assert_eq!(source.trim(), id);
+    let store = service.root().join("scheduler/backups/etcd@state");
+    let saved_at = shell.run(&format!("basename {}/users.*.gz .gz", store.display()));
     let users = shell.run(&format!(
-        "dcos-etcd backup keys {} --limit 0 --json | jq -c '.contents.users // empty | map(.name)'",
-        source.trim()
+        "dcos-etcd backup keys {id}_users-{} --limit 0 --json | jq -c '.contents.users // empty | map(.name)'",
+        saved_at.trim().trim_start_matches("users.")
     ));
     assert_eq!(users.trim(), r#"["app","root"]"#);
 }
