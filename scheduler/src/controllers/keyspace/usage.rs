@@ -89,9 +89,10 @@ impl Fill {
 
     /// The fullest one, if it is near its quota. An automatic compaction leaves a large file, whose space etcd reuses.
     fn near_quota(published: &Published) -> Option<Fill> {
+        let has_compacted = !published.target.keeps_history
+            && published.record.maintenance.reclaim.compaction.is_some();
         let is_at_risk = |fill: &Fill| {
-            published.target.keeps_history
-                || fill.in_use * 100 >= fill.quota * COMPACT_FROM_PERCENT
+            !has_compacted || fill.in_use * 100 >= fill.quota * COMPACT_FROM_PERCENT
         };
         let at_risk = Fill::all(published).filter(is_at_risk);
         let fullest = at_risk.max_by_key(Fill::percent);
@@ -243,6 +244,7 @@ impl UsageMeter {
 #[cfg(test)]
 mod tests {
     use etcd_api::keys::PrefixUsage;
+    use etcd_planner::record::Compaction;
 
     use super::*;
     use crate::samples;
@@ -290,6 +292,14 @@ mod tests {
         let probe = published.probes.get_mut(&PodIndex(1)).unwrap();
         let answer = probe.answer.as_mut().unwrap();
         (answer.db_size_bytes, answer.db_size_in_use_bytes) = (quota / 10 * 9, quota / 2);
+        assert!(Fill::near_quota(&published).is_some());
+
+        published.record.maintenance.reclaim.compaction = Some(Compaction {
+            revision: 2,
+            next_from: 4,
+            is_done: true,
+            lowest_in_use: None,
+        });
         for keeps_history in [false, true] {
             published.target.keeps_history = keeps_history;
             assert_eq!(Fill::near_quota(&published).is_some(), keeps_history);
