@@ -352,6 +352,8 @@ fn configure(scheduler: &mut Scheduler, shell: &Shell, zookeeper: &ZooKeeper) {
         ("service", "user", json!("nobody")),
         ("service", "log_level", json!("DEBUG")),
         ("etcd", "quota", json!(96)),
+        // The backfill needs the history of a database that is nearly full.
+        ("etcd", "reclaim_history", json!(false)),
         ("etcd", "tls_enabled", json!(true)),
         ("etcd", "client_cert_auth", json!(true)),
         ("etcd", "auth_enabled", json!(true)),
