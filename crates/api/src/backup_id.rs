@@ -17,9 +17,9 @@ const USERS: &str = "_users-";
 /// Whose users and roles a restored cluster gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserChoice {
-    /// Those of the cluster that it replaces.
+    /// The users and roles of the cluster that the restore replaces.
     Current,
-    /// Those of the backup.
+    /// The users and roles in the backup.
     Backup,
 }
 

@@ -295,7 +295,7 @@ impl Rclone {
 #[derive(Clone, Copy, PartialEq)]
 enum OnFailure {
     Delete,
-    /// It may still be the earlier version, as of a manifest.
+    /// For a file that is overwritten, such as a manifest: its earlier version may still be intact.
     Keep,
 }
 

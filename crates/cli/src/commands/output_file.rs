@@ -46,7 +46,7 @@ pub(crate) const ONLY_FILES: &str = "This command creates its file only once the
 ///
 /// # Errors
 ///
-/// Those of the command, or that no `what` was saved.
+/// If the command fails, or a signal interrupts it. `what` names the unsaved file in that message.
 pub(crate) async fn interruptible(
     what: &str,
     command: impl Future<Output = Result<(), Failure>>,

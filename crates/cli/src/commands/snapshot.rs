@@ -112,9 +112,9 @@ pub(crate) fn cannot_write(target: &Path, why: io::Error) -> Failure {
 /// An unfinished file next to its target. Deleted when dropped.
 #[derive(Debug)]
 pub(crate) struct Part<'a> {
-    /// As the user has named it.
+    /// The path that the user has given, for messages.
     name: &'a Path,
-    /// The same after following links.
+    /// The path of the finished file, with symbolic links followed.
     target: PathBuf,
     may_replace: bool,
     pub(crate) file: File,

@@ -22,7 +22,7 @@ pub(crate) struct Config {
     pub(crate) settings: Arc<LastGood<Vec<(String, String)>>>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) keep: Keep,
-    /// The same, for messages.
+    /// The retention counts of `keep`, in the form that messages print.
     pub(crate) kept: KeepCounts,
     /// Other clusters whose backups the retention applies to.
     pub(crate) taken_over: Vec<String>,

@@ -46,7 +46,7 @@ enum Outcome {
     /// The release guard deletes it while the voters have a quorum.
     DeleteWithQuorum,
     SaveThenDelete,
-    /// It needs a save, and its agent is away.
+    /// The volume is kept: it has to be saved first, and Mesos does not list its agent.
     Stay,
 }
 
