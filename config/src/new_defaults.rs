@@ -23,6 +23,11 @@ pub struct NewDefault {
 /// All new defaults. Rows stay, since an upgrade may skip releases.
 pub const NEW_DEFAULTS: &[NewDefault] = &[
     NewDefault {
+        option: "backup.schedule",
+        earlier: Value::Text(String::new()),
+        revision: 1,
+    },
+    NewDefault {
         option: "etcd.reclaim_history",
         earlier: Value::Switch(false),
         revision: 1,

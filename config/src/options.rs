@@ -450,8 +450,9 @@ section! {
 
         /// When backups are taken: a number of seconds between two of them, or a cron pattern
         /// such as `0 3 * * *` for 3:00 UTC every day. `@midnight`, `@every 6h` and a prefix such as
-        /// `CRON_TZ=Europe/Berlin` work too. Empty for never.
-        schedule: String = String::new(), Kind::Text(text::SCHEDULE), BACKUP;
+        /// `CRON_TZ=Europe/Berlin` work too. Empty for never. The backups of the default give way to all others, and
+        /// a cluster without a write gets none.
+        schedule: String = "@every 12h".to_owned(), Kind::Text(text::SCHEDULE), BACKUP;
 
         /// Whether every change is also written to the store, within about 10 seconds, so that the
         /// data of any recovery point can be restored.

@@ -56,6 +56,8 @@ impl Scheduler {
         let options = json!({
             "node": {"mem": 256, "disk": 600},
             "etcd": {"quota": 64, "kill_grace_seconds": 10},
+            // The default takes a backup after each restore, at a moment that a test does not control.
+            "backup": {"schedule": ""},
             "scheduler": {
                 "masters": [cluster.master_address().to_string()],
                 "listen": listen,

@@ -18,7 +18,7 @@ pub struct BackupList {
     /// Which backups stay, in words.
     #[serde(default)]
     pub kept: Option<String>,
-    /// The ids of those that are deleted after the next good backup.
+    /// The ids of those that are deleted after the next good backup of their kind, scheduled or requested.
     #[serde(default)]
     pub deleted_next: Vec<String>,
     /// What the continuous backup covers, the oldest range first.
@@ -85,15 +85,16 @@ impl BackupOverview {
 }
 
 /// Protects a backup from retention for a time. `backup delete` still deletes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 pub struct BackupPin {
     /// The ID of the full backup.
     pub backup: String,
     /// Why it is kept.
     pub reason: PinReason,
-    /// When the pin ends, in milliseconds since 1970. Absent while `status` warns of the lost keys, while the
-    /// volume of the backup is retained, and for the backup of a volume from before a state loss.
+    /// When the pin ends, in milliseconds since 1970. Absent for the backup of a retained volume, and after
+    /// `backup pin` without a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_at_ms: Option<u64>,
     /// For a recovery point: the segments from the backup up to this revision are pinned too.
@@ -108,9 +109,10 @@ pub struct BackupPin {
 }
 
 /// Why a backup is pinned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum PinReason {
     /// A restore has read it, and the operator may need more of it.
     RestoreSource,
@@ -119,13 +121,16 @@ pub enum PinReason {
     /// The backup has keys that a later one lacks.
     BeforeKeyLoss,
     /// The backup is of a volume that is still retained.
-    RetainedVolume = 4,
-    /// The backup is from before an adoption, so the lost state may have pinned it.
-    StateLoss = 5,
+    RetainedVolume,
+    /// The backup is from before an adoption, and its release kept the pins in the state that was lost.
+    StateLoss,
+    /// The backup has the data that a restore, reseed or migration has replaced.
+    SafetyBackup,
+    /// `backup pin` was run.
+    Operator,
     /// A reason of a later release.
-    // serde needs it last, and the discriminant that it was released with has to stay.
     #[serde(other)]
-    Unknown = 3,
+    Unknown,
 }
 
 impl BackupPin {
@@ -149,16 +154,16 @@ impl BackupPin {
             None if self.reason == PinReason::RetainedVolume => {
                 "until the volume is deleted".to_owned()
             }
-            None if self.reason == PinReason::StateLoss => {
-                "until you delete it".to_owned()
-            }
-            None => "while `status` warns of lost keys".to_owned(),
+            None => "until you unpin or delete it".to_owned(),
         };
         let reason = match (self.reason, &self.etcd_version) {
             (PinReason::RestoreSource, _) => "a restore has read it".to_owned(),
             (PinReason::BeforeUpgrade, Some(version)) => {
                 format!("it is from etcd {version}, before a version change")
             }
+            (PinReason::BeforeUpgrade, None) => "it is from before a version change".to_owned(),
+            (PinReason::SafetyBackup, _) => "it has the data that a restore has replaced".to_owned(),
+            (PinReason::Operator, _) => "`backup pin` was run".to_owned(),
             (PinReason::BeforeKeyLoss, _) => {
                 "it is from before keys were lost".to_owned()
             }
@@ -169,7 +174,7 @@ impl BackupPin {
                 "it has the data of a retained volume, from before the scheduler lost its state".to_owned()
             }
             (PinReason::StateLoss, _) => "it is from before the scheduler lost its state".to_owned(),
-            _ => "the scheduler needs it".to_owned(),
+            (PinReason::Unknown, _) => "the scheduler needs it".to_owned(),
         };
         let segments = match self.revision {
             Some(revision) => format!(", with the changes up to revision {revision},"),
@@ -219,6 +224,15 @@ pub struct Backup {
     pub state: BackupState,
     /// Who asked for it.
     pub by: String,
+    /// The text of `backup create --label`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// Whether the scheduler took it by itself. Retention counts those apart from the backups that somebody asked for.
+    #[serde(default)]
+    pub is_scheduled: bool,
+    /// What keeps retention from deleting it. Not set in lists, which have all pins in one field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pins: Vec<BackupPin>,
     /// When it was started, in milliseconds since 1970.
     pub begun_at_ms: u64,
     /// How much of the database was copied, in bytes.
@@ -235,6 +249,9 @@ pub struct Backup {
     /// The newest verification. `None` if it was never verified.
     #[serde(default)]
     pub verified: Option<BackupVerified>,
+    /// Why the last attempt to verify it has failed or had no result. Not set in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification_failure: Option<String>,
     /// The part of the newest verification that checked the continuous backup.
     #[serde(default)]
     pub verified_moment: Option<VerifiedMoment>,
@@ -254,7 +271,7 @@ pub struct Backup {
     /// The recovery points that deleting it would cost. Not set in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_cost: Option<String>,
-    /// For `latest`, a time or a revision: what was skipped, is newer, or is unknown. For a new backup: that the next update leaves it behind.
+    /// For `latest`, a time or a revision: what was skipped, is newer, or is unknown. After `backup pin`: that the store has refused the pin's file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// Whether `latest` has skipped newer data that may be recoverable. A restore then needs the ID.
@@ -316,7 +333,7 @@ pub enum BackupState {
     Running,
     /// It can be used.
     Complete,
-    /// Nothing of it can be used.
+    /// It was not finished, or its manifest cannot be read.
     Failed,
 }
 

@@ -232,6 +232,11 @@ pub enum What {
         /// The id of the backup.
         id: String,
     },
+    /// Backups in an earlier scheduler's sandbox could not be fetched, and are given up.
+    BackupsLost {
+        /// Their IDs. At most the newest 50 of one sandbox.
+        ids: Vec<String>,
+    },
     /// The continuous backup has missed changes, and continues with the current ones.
     BackupGap,
     /// The continuous backup takes a full backup.
@@ -247,7 +252,7 @@ pub enum What {
     /// Something is newly wrong with the backups, and `/v1/status` warns of it.
     BackupTrouble {
         /// `unreadable`, `late`, `ahead`, `not_deleted`, `worse`, `store_changed`,
-        /// `earlier_unreadable`, `continuous_behind` or `continuous_not_verified`.
+        /// `earlier_unreadable`, `missing`, `not_fetched`, `continuous_behind` or `continuous_not_verified`.
         code: String,
     },
     /// A certificate of the pod was not renewed in time.

@@ -17,7 +17,7 @@ mod resolution;
 mod types;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use ancestry::{Cluster, Origin, TimelineInfo};
@@ -25,11 +25,11 @@ pub use coverage::{Cost, utc};
 pub use resolution::{Latest, Located, ResolveError};
 pub use types::{
     BackupId, BackupKind, Defect, Entry, KeyId, Location, RecoveryPoint, Target,
-    TimelineId,
+    TimelineId, Trigger,
 };
 pub use warnings::{DeletionSearch, Warning};
 
-use crate::store::Segment;
+use crate::store::{PinFile, Segment};
 use crate::timeline::{Head, Timeline};
 use crate::{Keep, Manifest};
 
@@ -41,6 +41,8 @@ pub type Segments = BTreeMap<TimelineId, Vec<Segment>>;
 pub struct Listing {
     /// In the [order](crate::order) of their age.
     pub backups: Arc<Vec<Entry>>,
+    /// The pin files beside those backups, including the ones that have ended.
+    pub pins: Arc<BTreeSet<PinFile>>,
     /// Those of the current store.
     pub segments: Arc<Segments>,
     /// How far this scheduler has recorded each timeline.
@@ -66,12 +68,14 @@ impl Listing {
         });
         *self = Listing {
             backups: Arc::new(backups.collect()),
+            pins: Arc::clone(&self.pins),
             ..Listing::default()
         };
     }
 
-    /// Removes a backup, and the doubts that refer to it.
+    /// Removes a backup, its pins, and the doubts that refer to it.
     pub fn remove(&mut self, id: &str) {
+        Arc::make_mut(&mut self.pins).retain(|file| file.pin.backup != id);
         Arc::make_mut(&mut self.backups).retain_mut(|entry| {
             entry.manifest.doubt.take_if(|doubt| doubt.better == id);
             *entry.id != *id
@@ -91,6 +95,8 @@ impl Listing {
 pub struct Service {
     /// `None` before it has one.
     pub cluster: Option<Cluster>,
+    /// Whether a scheduler without state has taken the service over. The origin of its cluster may then be unknown.
+    pub is_adopted: bool,
     /// Whether that cluster has a quorum.
     pub is_serving: bool,
     /// The timelines that it is known to have run, the oldest first.
@@ -208,6 +214,12 @@ impl Catalog {
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.now_ms
+    }
+
+    /// Whether no `backup.store` is set.
+    #[must_use]
+    pub fn is_default_store(&self) -> bool {
+        self.policy.is_own_disk
     }
 
     /// The full backup with an ID.

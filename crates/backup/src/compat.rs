@@ -8,7 +8,7 @@ impl Catalog {
     #[deprecated(note = "it knows no pins; use `after_next_backup`")]
     #[must_use]
     pub fn expiring_next(&self, at_ms: Option<u64>) -> Vec<BackupId> {
-        self.after_next_backup(at_ms)
+        self.after_next_backup(crate::catalog::Trigger::Request, at_ms)
             .expired_backups()
             .into_iter()
             .map(|entry| entry.id.clone())

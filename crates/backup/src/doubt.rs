@@ -1,9 +1,12 @@
 //! Whether a new backup is as good as those before it. A worse one must not displace them: somebody
 //! may have lost data without noticing.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Manifest;
+use crate::catalog::BackupKind;
 
 /// Fewer keys than one in so many of those before are too few.
 const KEYS: u64 = 2;
@@ -69,6 +72,77 @@ pub fn compare(new: &Manifest, before: &[&Manifest]) -> Option<Doubt> {
     }
 }
 
+/// How much data a backup has, or the maximum of several.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataSize {
+    /// 0 if they were not counted.
+    pub keys: u64,
+    /// The size of the database.
+    pub database_bytes: u64,
+}
+
+impl DataSize {
+    fn of(backup: &Manifest) -> Self {
+        DataSize {
+            keys: backup.content.map_or(0, |content| content.keys),
+            database_bytes: backup.database_bytes,
+        }
+    }
+
+    /// The most keys, and the largest database, of these backups.
+    pub fn maximum<'a>(backups: impl IntoIterator<Item = &'a Manifest>) -> Self {
+        let sizes = backups.into_iter().map(DataSize::of);
+        sizes.fold(DataSize::default(), |most, size| DataSize {
+            keys: most.keys.max(size.keys),
+            database_bytes: most.database_bytes.max(size.database_bytes),
+        })
+    }
+
+    fn exceeds(self, other: DataSize) -> bool {
+        self.keys > other.keys || self.database_bytes > other.database_bytes
+    }
+}
+
+/// Compares each backup with the earlier ones that the store did not show when it was taken. The oldest comes first.
+///
+/// A backup that was taken while the store looked empty has no doubt, whatever it lacks. Once the earlier backups are back,
+/// it would displace them. One that has more data than a later backup has recorded in `largest_before` cannot have been
+/// compared with it, so that is made up for here.
+pub fn compare_with_returned(backups: &mut [Manifest]) {
+    // By cluster: the positions of the good backups with the most keys, and with the largest database.
+    let mut largest = BTreeMap::<String, [usize; 2]>::new();
+    for position in 0..backups.len() {
+        let backup = &backups[position];
+        let is_comparable = BackupKind::of(backup) == BackupKind::Regular
+            && backup.earlier_store.is_none()
+            && backup.verification_error().is_none();
+        if !is_comparable || backup.doubt.is_some() {
+            continue;
+        }
+        let [most_keys, most_bytes] = largest
+            .entry(backup.cluster_id.clone())
+            .or_insert([position; 2]);
+        let doubt = [*most_keys, *most_bytes].into_iter().find_map(|earlier| {
+            let earlier = &backups[earlier];
+            if !DataSize::of(earlier).exceeds(backup.largest_before?) {
+                return None;
+            }
+            compare(backup, &[earlier])
+        });
+        if doubt.is_some() {
+            backups[position].doubt = doubt;
+            continue;
+        }
+        let size = DataSize::of(backup);
+        if size.keys >= DataSize::of(&backups[*most_keys]).keys {
+            *most_keys = position;
+        }
+        if size.database_bytes >= backups[*most_bytes].database_bytes {
+            *most_bytes = position;
+        }
+    }
+}
+
 /// Whether so many keys are gone that data may have been lost.
 #[must_use]
 pub fn has_too_few_keys(keys: u64, keys_before: u64) -> bool {
@@ -117,6 +191,34 @@ mod tests {
         assert_eq!(why(&small).as_deref(), Some(smaller));
         assert_eq!(why(&same(100, None)), None);
         assert_eq!(compare(&old, &[]), None);
+    }
+
+    #[test]
+    fn a_backup_is_compared_with_those_that_return() {
+        let seen = |keys| {
+            Some(DataSize {
+                keys,
+                database_bytes: 8 << 20,
+            })
+        };
+        for (keys, largest_before, expected) in [
+            (0, Some(DataSize::default()), Some("a")),
+            (24, seen(30), Some("a")),
+            (25, Some(DataSize::default()), None),
+            // The loss was gradual, or leases have explained it.
+            (0, seen(50), None),
+            // An operator has accepted it.
+            (0, None, None),
+        ] {
+            let later = Manifest {
+                largest_before,
+                ..backup("b", "c1", 101, Some(keys))
+            };
+            let mut backups = [backup("a", "c1", 100, Some(50)), later];
+            compare_with_returned(&mut backups);
+            let better = backups[1].doubt.as_ref().map(|doubt| doubt.better.as_str());
+            assert_eq!(better, expected, "{keys} keys after {largest_before:?}");
+        }
     }
 
     /// An emptied cluster gets new keys, and its revision rises. What was lost is still lost.

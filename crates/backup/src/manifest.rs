@@ -3,8 +3,8 @@
 pub use etcd_launch::verification::Content;
 use serde::{Deserialize, Serialize};
 
-use crate::Doubt;
-use crate::catalog::{BackupKind, KeyId, TimelineInfo};
+use crate::catalog::{BackupKind, KeyId, TimelineInfo, Trigger};
+use crate::doubt::{DataSize, Doubt};
 
 /// The present form of manifests. Readers ignore what they do not know.
 pub const FORMAT: u32 = 1;
@@ -67,6 +67,16 @@ pub struct Manifest {
     /// The last revision before the deletions that caused `doubt`, if the segments showed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intact_revision: Option<i64>,
+    /// `None` in the manifests of releases that kept their pins in the scheduler's state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<Trigger>,
+    /// The text of `backup create --label`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// The most data that an earlier backup of its cluster had, among those that the store showed when this one was taken.
+    /// `None` if that is unknown, or an operator has accepted this backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub largest_before: Option<DataSize>,
     /// The URL of the earlier store that has it. `None` if the present one has it.
     #[serde(skip)]
     pub earlier_store: Option<String>,

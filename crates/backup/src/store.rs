@@ -30,6 +30,7 @@ mod folders;
 mod forwarding;
 mod halves;
 mod listing;
+mod pins;
 mod placeholders;
 mod saved_users;
 mod segments;
@@ -38,6 +39,7 @@ mod state_copies;
 pub(crate) use folders::Folders;
 pub use halves::Half;
 pub use listing::{Known, Listed, SILENT_FOR};
+pub use pins::PinFile;
 pub use segments::{PackedSegment, Segment};
 pub use state_copies::StateCopyId;
 

@@ -39,7 +39,7 @@ const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// The same behind Admin Router, which refreshes its routes every 25 s.
 const ROUTED_WITHIN: Duration = Duration::from_secs(30);
 /// If Marathon has the app: its scheduler may have to be launched and get the lock before that refresh.
-const DEPLOYED_WITHIN: Duration = Duration::from_secs(90);
+pub(crate) const DEPLOYED_WITHIN: Duration = Duration::from_secs(90);
 /// A standby answers by then.
 pub(crate) const TAKEOVER_WITHIN: Duration = Duration::from_secs(30);
 /// The same after a clean stop, with a margin.

@@ -222,6 +222,8 @@ pub(crate) async fn carry_out(
         | Id::BackupList
         | Id::BackupShow
         | Id::BackupAccept
+        | Id::BackupPin
+        | Id::BackupUnpin
         | Id::ConfigList
         | Id::ConfigShow
         | Id::ConfigTarget

@@ -3,6 +3,7 @@
 mod upload;
 
 use std::io::Write;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Extension, Path, Query, State};
@@ -45,6 +46,8 @@ pub(crate) fn routes() -> Routes {
         .post(IMPORT, import)
         .post(CHECK, check)
         .post("/v1/backups/{id}/accept", accept)
+        .post("/v1/backups/{id}/pin", pin)
+        .delete("/v1/backups/{id}/pin", unpin)
         .post("/v1/backups/{id}/verify", verify)
         .get("/v1/backups/{id}/archive", archive)
 }
@@ -53,11 +56,29 @@ async fn list(State(state): State<ApiState>) -> Answer {
     Ok(answer::ok(&state.backups.monitor.overview().await?))
 }
 
+#[derive(Deserialize)]
+struct CreateQuery {
+    label: Option<String>,
+}
+
+/// Each listing holds all labels in memory, and prints them in a table.
+fn validate_label(label: &str) -> Result<(), &'static str> {
+    if label.chars().count() > 200 || label.contains(char::is_control) {
+        return Err("a label is one line of at most 200 characters");
+    }
+    Ok(())
+}
+
 async fn create(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
+    Query(query): Query<CreateQuery>,
 ) -> Answer {
-    let mut backup = state.backups.begin(&by.to_string())?;
+    let label = query.label.filter(|label| !label.is_empty());
+    if let Some(label) = &label {
+        validate_label(label).map_err(Refused::bad_request)?;
+    }
+    let mut backup = state.backups.begin(&by.to_string(), label).await?;
     backup
         .notes
         .extend(state.backups.repository.sandbox_note(&backup.id));
@@ -91,6 +112,51 @@ async fn accept(
 ) -> Answer {
     let backup = state.backups.repository.accept(&id).await?;
     info!(%by, id = backup.id, "accepted a backup");
+    Ok(answer::ok(&backup))
+}
+
+#[derive(Deserialize)]
+struct PinQuery {
+    #[serde(rename = "for")]
+    duration: Option<String>,
+}
+
+fn parse_pin_duration(text: &str) -> Result<Duration, String> {
+    const LONGEST: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+    match humantime::parse_duration(text) {
+        Ok(duration) if (Duration::from_secs(1)..=LONGEST).contains(&duration) => {
+            Ok(duration)
+        }
+        _ => Err(format!(
+            "{text:?} is no time from 1s to 100y. Give one with its unit, such as 36h or 30d"
+        )),
+    }
+}
+
+async fn pin(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(id): Path<String>,
+    Query(query): Query<PinQuery>,
+) -> Answer {
+    let duration = query.duration.as_deref().map(parse_pin_duration);
+    let duration = duration.transpose().map_err(Refused::bad_request)?;
+    let backup = state
+        .backups
+        .repository
+        .pin_for_operator(&id, duration)
+        .await?;
+    info!(%by, id = backup.id, "pinned a backup");
+    Ok(answer::ok(&backup))
+}
+
+async fn unpin(
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    Path(id): Path<String>,
+) -> Answer {
+    let backup = state.backups.repository.unpin(&id).await?;
+    info!(%by, id = backup.id, "unpinned a backup");
     Ok(answer::ok(&backup))
 }
 

@@ -80,6 +80,7 @@ pub(crate) async fn command(
         // The URL may have a password, and all can see what is restored.
         let (url, _) = backup_id::split_user_choice(backup);
         let url = url.strip_suffix(UNLEASED).unwrap_or(url);
+        state.backups.full.preempt().await;
         let begun = state.backups.fetch(url, &by.to_string())?;
         backup.replace_range(..url.len(), fetched.insert(begun.id));
     }

@@ -25,6 +25,7 @@ use crate::adapters::store::option_keys;
 use crate::controllers::backups::full::{BackupRequest, FullBackups};
 use crate::controllers::backups::monitor::Monitor;
 use crate::controllers::backups::newest::NewestFinder;
+use crate::controllers::backups::pins;
 use crate::controllers::backups::recorder::{Progress, Recorder};
 use crate::controllers::backups::repository::Repository;
 use crate::controllers::backups::restoring::RestoreChecker;
@@ -119,14 +120,14 @@ impl Backups {
             verifier.clone(),
             retention.clone(),
         ));
+        let schedule = Arc::new(BackupSchedule::new(
+            repository.clone(),
+            recorder.clone(),
+            snapshots.clone(),
+            verifier.clone(),
+            full.clone(),
+        ));
         Backups {
-            schedule: Arc::new(BackupSchedule::new(
-                repository.clone(),
-                recorder.clone(),
-                snapshots.clone(),
-                verifier.clone(),
-                full.clone(),
-            )),
             restore: RestoreChecker::new(
                 repository.clone(),
                 snapshots.clone(),
@@ -139,6 +140,7 @@ impl Backups {
                 verifier.clone(),
                 retention.clone(),
                 full.clone(),
+                schedule.clone(),
             ),
             comparison: MemberComparison::new(keys.clone()),
             prefix_restore: Arc::new(PrefixRestore::new(
@@ -159,12 +161,16 @@ impl Backups {
             verifier,
             retention,
             full,
+            schedule,
         }
     }
 
     /// Refuses another store while a backup is being written to the current one.
-    pub(crate) fn check_options(&self, options: &Options) -> Result<(), NoBackup> {
+    pub(crate) async fn check_options(&self, options: &Options) -> Result<(), NoBackup> {
         let moves = options.backup.store != self.repository.config().options.store;
+        if moves {
+            self.full.preempt().await;
+        }
         let running = self
             .full
             .attempt()
@@ -214,11 +220,17 @@ impl Backups {
 
 impl Backups {
     /// Starts a backup in the background for an operator, even if a member failed during the last one.
-    pub fn begin(self: &Arc<Self>, by: &str) -> Result<Backup, NoBackup> {
+    pub async fn begin(
+        self: &Arc<Self>,
+        by: &str,
+        label: Option<String>,
+    ) -> Result<Backup, NoBackup> {
+        self.full.preempt().await;
         self.context.readers.client.breaker.reset();
         self.context.jobs.cancel_overdue();
         let request = BackupRequest {
             parent: self.context.operator_request(self.context.clock.now().0),
+            label,
             ..BackupRequest::regular(by)
         };
         Ok(self.full.submit(request)?.backup)
@@ -233,7 +245,11 @@ impl Backups {
             verify: false,
             ..BackupRequest::regular("an update of etcd")
         };
+        self.full.preempt().await;
         let stored = self.full.submit(request)?.result().await?;
+        self.repository
+            .pin(pins::before_upgrade(&stored.manifest, &target.0));
+        self.context.persist().await;
         Ok(SnapshotTaken {
             target,
             path: stored.location,

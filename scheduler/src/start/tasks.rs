@@ -51,6 +51,11 @@ pub(crate) fn register_backups(
         &backups.schedule,
         BackupSchedule::keep_listed,
     );
+    supervisor.spawn(
+        "backup-pins",
+        &backups.repository,
+        Repository::keep_pin_files,
+    );
     supervisor.spawn("backup-schedule", &backups.schedule, BackupSchedule::run);
     supervisor.spawn("backup-monitor", backups, |backups| async move {
         backups.monitor.run().await

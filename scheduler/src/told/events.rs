@@ -16,6 +16,7 @@ mod narrator;
 #[cfg(test)]
 mod narrator_tests;
 mod requests;
+pub(crate) use requests::has_work;
 pub(crate) mod sentences;
 
 use std::collections::BTreeSet;

@@ -222,7 +222,8 @@ pub(super) async fn carry_out(
             Some(command) => commands::submit(&state, by, command).await.map(drop),
             None => state
                 .backups
-                .begin(&by.to_string())
+                .begin(&by.to_string(), None)
+                .await
                 .map(drop)
                 .map_err(Refusal::from),
         },

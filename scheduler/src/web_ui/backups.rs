@@ -99,6 +99,7 @@ fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
                     @if backup.database_bytes < 1 << 20 { "under 1 MB" } @else { (bytes(backup.database_bytes)) }
                     @if let Some(keys) = backup.content.as_ref().and_then(|it| it.keys) { ", " (keys) @if keys == 1 { " key" } @else { " keys" } }
                     ", by " (backup.by)
+                    @if let Some(label) = &backup.label { ": " (label) }
                 }
                 @if let Some(why) = why { p.trouble { (why) } }
             }

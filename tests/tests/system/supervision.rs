@@ -177,6 +177,11 @@ const WORK: [(&str, &str, &str); 20] = [
         "dcos-etcd backup list | grep 'complete.*the continuous backup'",
     ),
     (
+        "backup-pins",
+        "dcos-etcd restore latest --prefix /none --yes",
+        "ls store/*/*/*/pin.restore_source.*",
+    ),
+    (
         "backup-monitor",
         "",
         "api metrics/prometheus | grep 'newest_backup_timestamp_seconds [1-9]'",

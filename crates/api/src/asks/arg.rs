@@ -154,6 +154,7 @@ args! {
     KEEP_REVISIONS: Count = "keep-revisions",
     KEY: Text = "key",
     KEY_FILE: File = "key-file",
+    LABEL: Text = "label",
     LIMIT: Count = "limit",
     LINES: Count = "lines",
     NAME: Text = "name",

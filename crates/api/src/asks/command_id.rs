@@ -90,6 +90,8 @@ commands! {
     BackupImport = "backup import",
     BackupVerify = "backup verify",
     BackupAccept = "backup accept",
+    BackupPin = "backup pin",
+    BackupUnpin = "backup unpin",
     BackupDelete = "backup delete",
     BackupDiscardKeptData = "backup discard-kept-data",
     Restore = "restore",

@@ -235,9 +235,11 @@ pub static ASKS: &[Ask] = {
     ask("backup create", "A backup of all data is written into the store.\n\nThe command line waits until it is complete.")
         .at(Post, "/v1/backups", Operators).button("back-up", "Back up")
         .with(&[flag("verify", "Then verify it by a test restore, and wait for the result.").local(),
+            option("label", "TEXT", "A note that `backup list` shows beside the backup: one line of at most 200 \
+                characters.").of(Text).excludes("retained"),
             option("retained", "POD", "Save the retained volumes of this pod instead of the running cluster. No member is \
                 started on them.").local()])
-        .answers(&[gives::<Backup>("202", "The backup that was started."),
+        .answers(&[gives::<Backup>("202", "The backup that was started."), refuses("400", "The label is not allowed."),
             refuses("409", "Another backup is in progress.")]),
     ask("backup list", "List all backups, and the time ranges of the continuous backup.")
         .reads("/v1/backups", &[gives::<BackupOverview>("200", "The backups."), NO_STORE]),
@@ -285,6 +287,15 @@ pub static ASKS: &[Ask] = {
     ask("backup accept", "Confirm that a backup has less data than an older one on purpose.\n\n\
             The warning \"may lack data\" ends, and retention treats both backups as usual.")
         .at(Post, "/v1/backups/{id}/accept", Writers).answers(BACKUP).with(&[ID]),
+    ask("backup pin", "Keep a backup, whatever the retention says.\n\nAnother `backup pin` replaces the time. `backup delete` still deletes it.")
+        .at(Post, "/v1/backups/{id}/pin", Operators)
+        .with(&[ID, option("for", "TIME", "For how long, such as 36h or 30d. Without it, until `backup unpin`.").of(Text)])
+        .answers(&[gives::<Backup>("200", "The backup, with its pins."), refuses("400", "That is no time."), NO_BACKUP, NO_STORE]),
+    ask("backup unpin", "Let the retention delete a backup again.\n\n\
+            This also ends the scheduler's own pins, except while a retained volume or a warning relies on the backup. \
+            The pins of other installations stay.")
+        .at(Delete, "/v1/backups/{id}/pin", Writers).with(&[ID])
+        .answers(&[gives::<Backup>("200", "The backup, with the pins that are left."), NO_BACKUP, NO_STORE]),
     ask("backup delete", "Delete a backup.\n\nOn a terminal, the command line asks first if it is pinned or if recovery points depend on it.")
         .at(Delete, "/v1/backups/{id}", Writers).answers(DELETED_BACKUP).with(&[ID, DRY_RUN.local(), YES]),
     api("Make the checks of a restore, and restore nothing.").at(Post, "/v1/backups/check", Writers).takes(BYTES[0])

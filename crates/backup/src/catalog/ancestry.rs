@@ -219,6 +219,14 @@ impl Catalog {
             .is_some_and(|cluster| *cluster.id == *timeline)
     }
 
+    /// The ID of this installation. `None` before it has a cluster, and until the store is listed: after a state loss,
+    /// only the manifests know it.
+    #[must_use]
+    pub fn installation(&self) -> Option<&TimelineId> {
+        let own = self.current().or(self.service.history.last())?;
+        self.listing.has_backups_listed.then_some(&own.installation)
+    }
+
     /// Whether a timeline belongs to this installation.
     #[must_use]
     pub fn is_own(&self, timeline: &str) -> bool {

@@ -203,11 +203,12 @@ impl Catalog {
     }
 
     fn newest_where(&self, accepts: fn(&Entry) -> bool) -> Option<&Manifest> {
+        let needs_own_backup = self.is_restored() || self.service.is_adopted;
         let newest = self.lineage_backups().into_iter().rfind(|entry| {
             let is_locked = entry.is_intact() && !self.includes(View::Restorable, entry);
             entry.is_base()
                 && accepts(entry)
-                && (!self.is_restored() || self.is_current(&entry.manifest.cluster_id))
+                && (!needs_own_backup || self.is_current(&entry.manifest.cluster_id))
                 && !is_locked
                 && !is_ahead(entry.manifest.begun_at_ms, self.now_ms)
         });

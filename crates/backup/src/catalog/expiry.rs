@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Catalog, Entry, Location, TimelineId, View};
+use super::{Catalog, Entry, Location, TimelineId, Trigger, View};
+use crate::Manifest;
+use crate::manifest::Verified;
 use crate::order::is_ahead;
-use crate::{Keep, Manifest};
 
 const VIEWS: [View; 2] = [View::Restorable, View::Stored];
 
@@ -67,28 +68,7 @@ impl Catalog {
     /// The full backups to delete. None while the listing is incomplete.
     #[must_use]
     pub fn expired_backups(&self) -> Vec<&Entry> {
-        self.expired_with(&self.superseded())
-    }
-
-    /// The IDs of the full backups that had expired at an earlier time, as far as those that are left show it.
-    #[must_use]
-    pub fn backups_expired_at(&self, at_ms: u64) -> Vec<String> {
-        let earlier = Catalog {
-            now_ms: at_ms,
-            ..self.with(|listing, _, _| {
-                Arc::make_mut(&mut listing.backups)
-                    .retain(|entry| entry.manifest.begun_at_ms <= at_ms);
-            })
-        };
-        // A timeline that has been superseded since then was the current one.
-        let expired = earlier.expired_with(&self.superseded());
-        expired
-            .into_iter()
-            .map(|entry| entry.manifest.id.clone())
-            .collect()
-    }
-
-    fn expired_with(&self, superseded: &BTreeSet<&str>) -> Vec<&Entry> {
+        let superseded = self.superseded();
         if !self.is_complete() {
             return Vec::new();
         }
@@ -127,6 +107,7 @@ impl Catalog {
                 None,
             ),
         );
+        kept.extend(self.newest_verified());
         // Deleting it would clear the doubt.
         let last = self
             .lineage_backups()
@@ -150,7 +131,24 @@ impl Catalog {
         managed
     }
 
-    /// Only backups of the same owner, kind and quality displace each other.
+    /// The newest backups that a verification has proven good, with and without a doubt. The ones after them may yet turn
+    /// out to be damaged.
+    fn newest_verified(&self) -> Vec<&str> {
+        let mut verified = self.lineage_backups();
+        verified.retain(|entry| entry.is_base() && entry.manifest.verified.is_some());
+        let mut newest = Vec::new();
+        for view in VIEWS {
+            let good = verified.iter().filter(|entry| self.includes(view, entry));
+            newest.extend(good.clone().next_back());
+            newest.extend(good.clone().rfind(|entry| entry.manifest.doubt.is_none()));
+        }
+        newest
+            .into_iter()
+            .map(|entry: &&Entry| &*entry.id)
+            .collect()
+    }
+
+    /// Only backups of the same owner, kind and quality displace each other, and no scheduled one a requested one.
     fn kept_by_count<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
@@ -170,6 +168,7 @@ impl Catalog {
                 .entry((
                     is_taken_over.then_some(&manifest.cluster_id),
                     entry.kind,
+                    Trigger::of(manifest).is_scheduled(),
                     quality,
                 ))
                 .or_default()
@@ -224,17 +223,6 @@ impl Catalog {
         self.backups_of(id).any(|entry| is_held(&entry.id))
     }
 
-    /// The retention that makes room for one more backup. `None` unless the store is the
-    /// scheduler's disk: other stores are never pruned for lack of space.
-    #[must_use]
-    pub fn keep_to_make_room(&self) -> Option<Keep> {
-        let keep = self.policy.keep;
-        self.policy.is_own_disk.then(|| Keep {
-            last: keep.last.saturating_sub(1),
-            ..keep
-        })
-    }
-
     /// The catalog after retention has run.
     pub(crate) fn pruned(&self) -> Catalog {
         let expired: BTreeSet<_> = self
@@ -251,23 +239,29 @@ impl Catalog {
         })
     }
 
-    /// The catalog once a good backup has been taken at a time, or now. That backup has an empty ID.
+    /// The catalog once a good backup has been taken and verified at a time, or now. That backup has an empty ID.
     #[must_use]
-    pub fn after_next_backup(&self, at_ms: Option<u64>) -> Catalog {
+    pub fn after_next_backup(&self, trigger: Trigger, at_ms: Option<u64>) -> Catalog {
+        let begun_at_ms = at_ms.unwrap_or_default().max(self.now_ms);
         let next = Manifest {
             cluster_id: self
                 .current()
                 .map(|info| info.id.to_string())
                 .unwrap_or_default(),
-            begun_at_ms: at_ms.unwrap_or_default().max(self.now_ms),
+            begun_at_ms,
             revision: self
                 .current()
                 .and_then(|info| self.newest_point(&info.id))
                 .map_or(0, |point| point.revision),
+            trigger: Some(trigger),
+            verified: Some(Verified {
+                at_ms: begun_at_ms,
+                error: None,
+            }),
             ..Manifest::default()
         };
         Catalog {
-            now_ms: next.begun_at_ms,
+            now_ms: begun_at_ms,
             ..self.with(|listing, _, _| {
                 Arc::make_mut(&mut listing.backups).push(next.into())
             })

@@ -103,6 +103,37 @@ impl BackupKind {
     }
 }
 
+/// Whether somebody has asked for a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Trigger {
+    /// A command, or a procedure that a command has started.
+    Request,
+    /// A `backup.schedule` that an operator has set, or the continuous backup.
+    Schedule,
+    /// The default of `backup.schedule`, or the loss of a sandbox. Nobody has asked for such a backup, so it displaces only
+    /// its own kind, and gives way to all others.
+    DefaultSchedule,
+}
+
+impl Trigger {
+    /// Also for a manifest without the field, which has the trigger only in `by`.
+    #[must_use]
+    pub fn of(manifest: &Manifest) -> Self {
+        match (manifest.trigger, manifest.by.as_str()) {
+            (Some(trigger), _) => trigger,
+            (None, "the schedule" | "the continuous backup") => Trigger::Schedule,
+            (None, _) => Trigger::Request,
+        }
+    }
+
+    /// Whether the scheduler took the backup by itself.
+    #[must_use]
+    pub fn is_scheduled(self) -> bool {
+        self != Trigger::Request
+    }
+}
+
 /// Which store has a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use etcd_api::backup_id::LATEST;
+use etcd_api::backups::name_some;
 
 use super::{
     BackupId, BackupKind, Catalog, Defect, Entry, Location, RecoveryPoint, View,
@@ -56,6 +57,15 @@ pub enum Warning {
     StoreChanged { url: String, count: usize },
     #[error("backup.store was changed. The backups in {url} cannot be read: {why}")]
     EarlierUnreadable { url: String, why: String },
+    #[error(
+        "Backups that the scheduler has not deleted are missing from the store ({}): {}. Check who else can delete there, \
+         and whether the right bucket or disk is in place. This warning ends when they are back, or after 24 hours",
+        .0.len(),
+        name_some(.0, .0.len())
+    )]
+    Missing(Vec<String>),
+    #[error("{0}")]
+    NotFetched(String),
     #[error("The continuous backup lacks the last {seconds} s of writes: {why}")]
     Behind { seconds: u64, why: String },
     #[error("The continuous backup is not verified: {0}")]
@@ -79,6 +89,8 @@ impl Warning {
             Warning::Worse { .. } => "worse",
             Warning::StoreChanged { .. } => "store_changed",
             Warning::EarlierUnreadable { .. } => "earlier_unreadable",
+            Warning::Missing(_) => "missing",
+            Warning::NotFetched(_) => "not_fetched",
             Warning::Behind { .. } => "continuous_behind",
             Warning::ContinuousNotVerified(_) => "continuous_not_verified",
             Warning::RequestsSuspended(_) => "requests_suspended",
@@ -92,6 +104,7 @@ impl Warning {
             Warning::Ahead { count, .. }
             | Warning::NotDeleted { count, .. }
             | Warning::StoreChanged { count, .. } => *count,
+            Warning::Missing(ids) => ids.len(),
             _ => 1,
         }
     }
@@ -168,6 +181,13 @@ impl Catalog {
         }
         self.doubt_after_loss(new)
             .or_else(|| doubt::compare(new, &earlier))
+    }
+
+    /// The value of [`Manifest::largest_before`] for a new backup of a timeline.
+    #[must_use]
+    pub fn largest_backup(&self, timeline: &str) -> doubt::DataSize {
+        let bases = self.backups_of(timeline).filter(|entry| entry.is_base());
+        doubt::DataSize::maximum(bases.map(|entry| &entry.manifest))
     }
 
     fn doubt_after_loss(&self, new: &Manifest) -> Option<Doubt> {

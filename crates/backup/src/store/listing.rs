@@ -1,6 +1,6 @@
 //! Which backups there are. Each manifest is read once, as long as its file does not change.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::archive_name;
 use super::halves::Half;
-use super::{BackupError, MANIFEST, Store, placeholders};
+use super::{BackupError, MANIFEST, PinFile, Store, placeholders};
 use crate::manifest::Verified;
 use crate::place::is_archived;
 use crate::{Doubt, Manifest};
@@ -33,6 +33,8 @@ pub struct Listed {
     pub manifests: Vec<Manifest>,
     /// The URLs of earlier stores that cannot be read, and why.
     pub unread: Vec<(String, String)>,
+    /// Those beside the listed backups, including the ones that have ended.
+    pub pins: BTreeSet<PinFile>,
     /// Unfinished uploads.
     pub halves: Vec<Half>,
 }
@@ -99,6 +101,10 @@ fn archive_fault(manifest: &Manifest, stored_bytes: Option<u64>) -> Option<Verif
         at_ms: manifest.ended_at_ms,
         error: Some(error),
     })
+}
+
+fn pins_in(files: &[ObjectMeta]) -> Vec<PinFile> {
+    files.iter().filter_map(PinFile::parse).collect()
 }
 
 fn with_fault(manifest: Manifest, fault: Option<Verified>) -> Manifest {
@@ -224,18 +230,31 @@ impl Store {
     ///
     /// If the present store does not answer.
     pub async fn look(&self) -> Result<Listed, BackupError> {
-        let halves = self.read_new(SILENT_FOR).await?;
+        let files = self.read_new(SILENT_FOR).await?;
+        let mut pins = vec![(None, pins_in(&files))];
         let mut unread = self.not_opened.clone();
         let reading = self.earlier.iter().map(Store::read_earlier);
         for (earlier, read) in self.earlier.iter().zip(join_all(reading).await) {
-            if let Err(why) = read {
-                unread.push((earlier.place.url.clone(), why.to_string()));
+            let url = &earlier.place.url;
+            match read {
+                Ok(files) => pins.push((Some(url), pins_in(&files))),
+                Err(why) => unread.push((url.clone(), why.to_string())),
             }
         }
+        let manifests = self.remembered(&unread);
+        // Of a backup that several stores have, only one copy is listed.
+        let listed: HashSet<(Option<&String>, &str)> = manifests
+            .iter()
+            .map(|manifest| (manifest.earlier_store.as_ref(), manifest.id.as_str()))
+            .collect();
+        for (store, files) in &mut pins {
+            files.retain(|file| listed.contains(&(*store, file.pin.backup.as_str())));
+        }
         Ok(Listed {
-            manifests: self.remembered(&unread),
+            pins: pins.into_iter().flat_map(|(_, files)| files).collect(),
+            halves: Half::all(&files),
+            manifests,
             unread,
-            halves,
         })
     }
 
@@ -277,17 +296,16 @@ impl Store {
         manifests
     }
 
-    async fn read_earlier(&self) -> Result<(), BackupError> {
+    async fn read_earlier(&self) -> Result<Vec<ObjectMeta>, BackupError> {
         self.look_for_directory(true, EARLIER_SILENT_FOR).await?;
-        self.read_new(EARLIER_SILENT_FOR).await?;
-        Ok(())
+        self.read_new(EARLIER_SILENT_FOR).await
     }
 
-    /// Reads the manifests that are not known yet. Returns the archives without one.
+    /// Reads the manifests that are not known yet. Returns all files.
     pub(super) async fn read_new(
         &self,
         silent_for: Duration,
-    ) -> Result<Vec<Half>, BackupError> {
+    ) -> Result<Vec<ObjectMeta>, BackupError> {
         let files = self.files(silent_for).await?;
         let is_manifest = |it: &&ObjectMeta| it.location.filename() == Some(MANIFEST);
         let manifests: Vec<&ObjectMeta> = files.iter().filter(is_manifest).collect();
@@ -311,7 +329,7 @@ impl Store {
         let placeholders =
             placeholders::find(&files, fault, |manifest| self.location(manifest));
         read.placeholders.insert(url.clone(), placeholders);
-        Ok(Half::all(&files))
+        Ok(files)
     }
 
     /// Returns the file's path if it is in an archive storage class. It is then read again by each listing.

@@ -9,7 +9,7 @@ use etcd_api::keys::size;
 use sha2::{Digest, Sha256};
 
 use crate::client::request::Request;
-use crate::client::{Client, TAKEOVER_WITHIN};
+use crate::client::{Client, DEPLOYED_WITHIN, TAKEOVER_WITHIN};
 use crate::commands::key_lines;
 use crate::commands::snapshot::{Part, Sums};
 use crate::failure::Failure;
@@ -50,15 +50,14 @@ pub(crate) async fn run(
             .await?
         }
         Some(CommandId::BackupVerify) => verify(client, given).await?,
-        _ if given.is_set(arg::VERIFY) => {
-            let created = create(client).await?;
-            let verified = verify_once(client, &created).await?;
-            Backup {
-                notes: created.notes,
-                ..verified
+        _ => {
+            let created = create(client, given.optional(arg::LABEL)).await?;
+            if given.is_set(arg::VERIFY) {
+                verify_once(client, &created).await?
+            } else {
+                created
             }
         }
-        _ => create(client).await?,
     };
     output.data(&backup, drawn)
 }
@@ -74,7 +73,7 @@ pub(crate) async fn save(
         None => {
             // Found out before anything is written.
             drop(Part::of(given)?);
-            create(client).await?.id
+            create(client, None).await?.id
         }
     };
     let (backup, file) = (download(client, &id, given).await?, given.path(arg::FILE));
@@ -148,6 +147,20 @@ fn pins_of(overview: &BackupOverview, id: &str) -> String {
     pins.map(|pin| pin.describe(utc::text) + "\n").collect()
 }
 
+/// The result of `backup pin` and `backup unpin`.
+pub(crate) fn pins(backup: &Backup) -> String {
+    let mut lines: Vec<String> = backup
+        .pins
+        .iter()
+        .map(|pin| pin.describe(utc::text))
+        .collect();
+    if lines.is_empty() {
+        lines.push(format!("{} is not pinned.", backup.id));
+    }
+    lines.extend(backup.notes.iter().map(|note| format!("note: {note}")));
+    lines.join("\n")
+}
+
 /// What an ID means. The scheduler's notes on that choice go to stderr.
 pub(crate) async fn resolve(client: &Client, id: &str) -> Result<Backup, Failure> {
     let backup: Backup = client.read(&Request::get(&path(id))).await?;
@@ -191,6 +204,11 @@ pub(crate) fn is_elsewhere(name: &str) -> bool {
 
 /// Reads a backup that was started, also across a restart or takeover of the scheduler.
 async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
+    // Marathon waits longer before each further start of a task that keeps ending.
+    let patience = match client.dcos_service() {
+        Some(_) => DEPLOYED_WITHIN,
+        None => TAKEOVER_WITHIN,
+    };
     let mut away_since = None;
     loop {
         match client.read(&Request::get(&path(id))).await {
@@ -208,7 +226,7 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
             Err(error)
                 if error.may_pass()
                     && away_since.get_or_insert_with(Instant::now).elapsed()
-                        < TAKEOVER_WITHIN =>
+                        < patience =>
             {
                 progress("waiting for a scheduler");
                 tokio::time::sleep(LOOK_EVERY).await;
@@ -219,15 +237,10 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
 }
 
 /// Begins a backup, and waits for its end.
-async fn create(client: &Client) -> Result<Backup, Failure> {
-    let request = Request::post(&["v1", "backups"]);
+async fn create(client: &Client, label: Option<&str>) -> Result<Backup, Failure> {
+    let request = Request::post(&["v1", "backups"]).with("label", label);
     let started = start_when_free(client, &request).await?;
-    // Only this answer says whether the next update leaves the backup behind.
-    let notes = started.notes.clone();
-    Ok(Backup {
-        notes,
-        ..follow(client, started).await?
-    })
+    follow(client, started).await
 }
 
 async fn follow(client: &Client, mut backup: Backup) -> Result<Backup, Failure> {
@@ -442,6 +455,9 @@ pub(crate) fn drawn(backup: &Backup) -> String {
         utc::text(backup.begun_at_ms),
         backup.by
     );
+    if let Some(label) = &backup.label {
+        text += &format!("label: {label}\n");
+    }
     if let Some(why) = &backup.error {
         text += &format!("error: {why}\n");
     }
@@ -479,6 +495,9 @@ pub(crate) fn drawn(backup: &Backup) -> String {
     }
     if let Some(cost) = &backup.deletion_cost {
         text += &format!("needed for: {cost}\n");
+    }
+    for pin in &backup.pins {
+        text += &format!("pin: {}\n", pin.describe(utc::text));
     }
     text.trim_end().to_owned() + &notes
 }
@@ -618,7 +637,10 @@ fn row(backup: &Backup) -> [Cell; 7] {
         Cell::plain(size(backup.database_bytes)),
         Cell::maybe(revision.as_deref()),
         Cell::maybe(content.map(|it| it.etcd_version.as_str())),
-        Cell::plain(&backup.by),
+        Cell::plain(match &backup.label {
+            Some(label) => format!("{}: {label}", backup.by),
+            None => backup.by.clone(),
+        }),
     ]
 }
 

@@ -89,6 +89,9 @@ fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Fail
         Some(CommandId::TlsStatus) => tls::drawn(&answer.parse()?, utc::now(), paint),
         Some(CommandId::BackupList) => backup::listed(&answer.parse()?, paint),
         Some(CommandId::BackupShow) => backup::drawn(&answer.parse()?),
+        Some(CommandId::BackupPin | CommandId::BackupUnpin) => {
+            backup::pins(&answer.parse()?)
+        }
         Some(CommandId::BackupAccept) => {
             format!("Backup {} is accepted.", answer.parse::<Backup>()?.id)
         }

@@ -35,22 +35,26 @@ where
         store: &Arc<Store>,
         key: &'static str,
     ) -> Result<(Self, T), StoreError> {
-        let value = match Self::read(store, key) {
-            Err(StoreError::Damaged { .. } | StoreError::Newer { .. }) => {
-                warn!(
-                    key,
-                    "ignoring an entry of the state store that is damaged or of a newer release"
-                );
-                T::default()
-            }
-            value => value?,
-        };
+        let value = Self::read_or_default(store, key)?;
         let entry = Entry {
             store: Arc::clone(store),
             key,
             saved: Arc::new(Mutex::new(value.clone())),
         };
         Ok((entry, value))
+    }
+
+    pub(super) fn read_or_default(store: &Store, key: &str) -> Result<T, StoreError> {
+        match Self::read(store, key) {
+            Err(StoreError::Damaged { .. } | StoreError::Newer { .. }) => {
+                warn!(
+                    key,
+                    "ignoring an entry of the state store that is damaged or of a newer release"
+                );
+                Ok(T::default())
+            }
+            value => value,
+        }
     }
 
     pub(crate) fn read(store: &Store, key: &str) -> Result<T, StoreError> {

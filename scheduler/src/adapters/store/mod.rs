@@ -38,6 +38,7 @@ mod past;
 mod rollback_point;
 mod sealed;
 pub mod stable_uuid;
+mod upgrade;
 mod zookeeper;
 
 use std::path::{Path, PathBuf};

@@ -200,7 +200,7 @@ pub(crate) async fn change(
         if dry_run {
             return Ok(change);
         }
-        state.backups.check_options(&options)?;
+        state.backups.check_options(&options).await?;
         match take(state, by, &published, &proposal).await? {
             None => return Ok(change),
             Some(present) if headers.contains_key(header::IF_MATCH) => {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use etcd_backup::Keep;
-use etcd_backup::catalog::Policy;
+use etcd_backup::catalog::{Policy, Trigger};
 use etcd_config::{BackupOptions, GivenOptions, KeepCounts, Schedule};
 
 use crate::adapters::credential_file::LastGood;
@@ -51,6 +51,15 @@ impl Config {
                 .unwrap_or(u64::MAX),
             is_own_disk: self.is_own_disk,
             taken_over: self.taken_over.clone(),
+        }
+    }
+
+    /// The trigger of scheduled backups. Cosmos fills in the default, so it is known by its value.
+    pub(crate) fn schedule_trigger(&self) -> Trigger {
+        if self.options.schedule == BackupOptions::default().schedule {
+            Trigger::DefaultSchedule
+        } else {
+            Trigger::Schedule
         }
     }
 

@@ -9,13 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_backoff::Backoff;
-use etcd_backup::catalog::{Catalog, Listing, TimelineId};
+use etcd_backup::catalog::{Catalog, Entry, Listing, TimelineId, Trigger};
 use etcd_backup::manifest::Auth;
 use etcd_backup::store::Segment;
 use etcd_backup::timeline::Due;
 use etcd_backup::{Keep, Manifest};
-use etcd_config::Schedule;
-use etcd_planner::record::SnapshotTaken;
 
 use super::pins::Pins;
 
@@ -34,18 +32,12 @@ pub(crate) struct Requests {
     pub(crate) verify: Option<VerifyRequests>,
     pub(crate) delete: Option<DeleteRequest>,
     pub(crate) in_use: InUse,
-    /// The backup before the last change of etcd's version.
-    pub(crate) upgrade: Option<SnapshotTaken>,
-    /// The backups of volumes that are still retained.
-    pub(crate) of_retained_volumes: BTreeSet<String>,
-    /// When a scheduler that had lost its state last took over the service.
-    pub(crate) adopted_at_ms: Option<u64>,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct TakeRequests {
-    /// `backup.schedule`, once the cluster has formed.
-    pub(crate) schedule: Option<Schedule>,
+    /// When the next scheduled backup is due, in milliseconds since 1970.
+    pub(crate) scheduled_at_ms: Option<u64>,
     pub(crate) scheduled_failures: Attempts,
     /// The cluster's users and roles, while the continuous backup records and a member can give a snapshot.
     pub(crate) continuous: Option<Auth>,
@@ -64,16 +56,42 @@ pub(crate) struct VerifyRequests {
 
 #[derive(Clone)]
 pub(crate) enum DeleteRequest {
-    /// What retention does not keep with these counts.
-    Expired(Keep),
-    /// The next of what only a state loss keeps from expiring. Nothing, if all of that is less than the store lacks.
-    ForSpace { keep: Keep, missing_bytes: u64 },
+    /// What retention does not keep with these counts, as far as a backup with this trigger may displace it.
+    Expired { keep: Keep, trigger: Trigger },
+    /// What may make space for a new backup, in the order of deletion. Nothing, if all of it is less than the store lacks.
+    ForSpace {
+        keep: Keep,
+        claim: SpaceClaim,
+        missing_bytes: u64,
+    },
     /// `backup delete`.
     ByOperator(Box<Manifest>),
     /// What a backup has written before it failed or was cancelled.
     Failed(Box<Manifest>),
     /// An upload that could not be read back, and whose data has been stored again.
     Duplicate(Box<Manifest>),
+}
+
+/// The backup that a full store has no space for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SpaceClaim {
+    /// A snapshot of a member.
+    Snapshot(Trigger),
+    /// Replaced data or a retained volume, from an executor.
+    Upload,
+    /// Its length is only a claim until its checksum has been read, and its data may turn out to be useless.
+    Import,
+}
+
+impl SpaceClaim {
+    /// The trigger whose retention may run for it.
+    pub(crate) fn trigger(self) -> Trigger {
+        match self {
+            SpaceClaim::Snapshot(trigger) => trigger,
+            SpaceClaim::Upload => Trigger::Request,
+            SpaceClaim::Import => Trigger::DefaultSchedule,
+        }
+    }
 }
 
 /// Consecutive attempts, for a backoff.
@@ -126,8 +144,6 @@ pub(crate) struct Decision {
     pub(crate) verify: Option<Manifest>,
     pub(crate) backups_to_delete: Vec<BackupPermit>,
     pub(crate) segments_to_delete: Vec<SegmentPermit>,
-    /// The pins from now on. The permits respect them.
-    pub(crate) pins: Pins,
 }
 
 /// Allows the deletion of one full backup.
@@ -139,8 +155,6 @@ pub(crate) struct BackupPermit {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ground {
     Expired,
-    /// Expired, and the store is full.
-    Space,
     Operator,
     Failed,
 }
@@ -155,8 +169,7 @@ impl BackupPermit {
     pub(crate) fn revalidate(self, pins: &Pins, in_use: &InUse) -> Option<Self> {
         let id = &self.manifest.id;
         let is_pinned = match self.ground {
-            Ground::Expired => pins.has_backup(&self.manifest),
-            Ground::Space => pins.in_full_store().has_backup(&self.manifest),
+            Ground::Expired => pins.has_backup(id),
             Ground::Operator | Ground::Failed => false,
         };
         if is_pinned || in_use.contains(id) {
@@ -171,7 +184,6 @@ pub(crate) struct SegmentPermit {
     timeline: TimelineId,
     /// In order.
     segments: Vec<Segment>,
-    ground: Ground,
 }
 
 impl SegmentPermit {
@@ -193,15 +205,7 @@ impl SegmentPermit {
         if catalog.are_segments_held(&self.timeline, |id| in_use.is_restored(id)) {
             return None;
         }
-        if self.ground == Ground::Space {
-            pins.in_full_store().spare_segments(
-                catalog,
-                &self.timeline,
-                &mut self.segments,
-            );
-        } else {
-            pins.spare_segments(catalog, &self.timeline, &mut self.segments);
-        }
+        pins.spare_segments(catalog, &self.timeline, &mut self.segments);
         if self.segments.is_empty() {
             return None;
         }
@@ -241,15 +245,7 @@ impl Decision {
 }
 
 pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Decision {
-    let mut decision = Decision {
-        pins: pins.updated(
-            catalog,
-            requests.upgrade.as_ref(),
-            &requests.of_retained_volumes,
-            requests.adopted_at_ms,
-        ),
-        ..Decision::default()
-    };
+    let mut decision = Decision::default();
     if let Some(take) = &requests.take {
         decide_backup(catalog, take, &mut decision);
     }
@@ -258,25 +254,33 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
     }
     match &requests.delete {
         None => {}
-        Some(DeleteRequest::Expired(keep)) => {
+        Some(DeleteRequest::Expired { keep, trigger }) => {
             let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
-            permit_expired(&catalog, &requests.in_use, Ground::Expired, &mut decision);
+            decision.backups_to_delete =
+                permits(expired(&catalog, *trigger), pins, &requests.in_use);
+            if *trigger != Trigger::DefaultSchedule {
+                decision.segments_to_delete =
+                    segment_permits(&catalog, pins, &requests.in_use);
+            }
         }
         Some(DeleteRequest::ForSpace {
             keep,
+            claim,
             missing_bytes,
         }) => {
-            decision.pins.note_expired_at_adoption(catalog);
-            let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
-            permit_expired(&catalog, &requests.in_use, Ground::Space, &mut decision);
-            narrow_to_next_pinned(&catalog, *missing_bytes, &mut decision);
+            let permits =
+                permits(displaceable(catalog, *keep, *claim), pins, &requests.in_use);
+            let sizes = permits.iter().map(|permit| permit.manifest.archive_bytes);
+            if sizes.fold(0, u64::saturating_add) >= *missing_bytes {
+                decision.backups_to_delete = permits;
+            }
         }
         Some(DeleteRequest::ByOperator(manifest)) => {
             let permit = BackupPermit {
                 manifest: Manifest::clone(manifest),
                 ground: Ground::Operator,
             };
-            let permit = permit.revalidate(&decision.pins, &requests.in_use);
+            let permit = permit.revalidate(pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);
         }
         // It was listed as complete, so pins and readers count.
@@ -285,7 +289,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
                 manifest: Manifest::clone(manifest),
                 ground: Ground::Expired,
             };
-            let permit = permit.revalidate(&decision.pins, &requests.in_use);
+            let permit = permit.revalidate(pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);
         }
         // Nobody was told that it is complete, so no pin or reader can rely on it.
@@ -300,10 +304,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
 }
 
 fn decide_backup(catalog: &Catalog, requests: &TakeRequests, decision: &mut Decision) {
-    if let Some(schedule) = &requests.schedule
-        && let Some(due_ms) =
-            catalog.next_scheduled_ms(|after_ms| schedule.next_after(after_ms))
-    {
+    if let Some(due_ms) = requests.scheduled_at_ms {
         let until_due = Duration::from_millis(due_ms.saturating_sub(catalog.now_ms()));
         let delay = until_due.max(
             requests
@@ -343,21 +344,61 @@ fn backup_to_verify<'a>(
     Some(&catalog.get(id)?.manifest)
 }
 
-fn permit_expired(
-    catalog: &Catalog,
-    in_use: &InUse,
-    ground: Ground,
-    decision: &mut Decision,
-) {
-    for entry in catalog.expired_backups() {
-        let permit = BackupPermit {
-            manifest: entry.manifest.clone(),
-            ground,
-        };
-        decision
-            .backups_to_delete
-            .extend(permit.revalidate(&decision.pins, in_use));
+/// The expired backups that may go for one with this trigger. Nobody has asked for the default schedule, so all others stay
+/// as they would without it.
+fn expired(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
+    let may_go = |entry: &&Entry| {
+        trigger != Trigger::DefaultSchedule
+            || Trigger::of(&entry.manifest) == Trigger::DefaultSchedule
+    };
+    let expired = catalog.expired_backups().into_iter().filter(may_go);
+    expired.map(|entry| entry.manifest.clone()).collect()
+}
+
+/// What a full store gives up for a new backup, in this order: what has expired, and in the default store the older backups
+/// of the default schedule, and then the oldest one that `backup.keep_last` keeps.
+fn displaceable(catalog: &Catalog, keep: Keep, claim: SpaceClaim) -> Vec<Manifest> {
+    let expired_with = |keep, trigger| {
+        expired(&catalog.with(|_, _, policy| policy.keep = keep), trigger)
+    };
+    let mut backups = expired_with(keep, claim.trigger());
+    if catalog.is_default_store() {
+        backups.extend(expired_with(
+            Keep {
+                last: 1,
+                ..Keep::default()
+            },
+            Trigger::DefaultSchedule,
+        ));
+        if let SpaceClaim::Snapshot(trigger) = claim {
+            let one_fewer = Keep {
+                last: keep.last.saturating_sub(1),
+                ..keep
+            };
+            let mut oldest = expired_with(one_fewer, trigger);
+            oldest.retain(|backup| {
+                !trigger.is_scheduled() || Trigger::of(backup).is_scheduled()
+            });
+            backups.extend(oldest);
+        }
     }
+    let mut seen = BTreeSet::new();
+    backups.retain(|backup| seen.insert(backup.id.clone()));
+    backups
+}
+
+fn permits(expired: Vec<Manifest>, pins: &Pins, in_use: &InUse) -> Vec<BackupPermit> {
+    let permits = expired.into_iter().map(|manifest| BackupPermit {
+        manifest,
+        ground: Ground::Expired,
+    });
+    permits
+        .filter_map(|permit| permit.revalidate(pins, in_use))
+        .collect()
+}
+
+fn segment_permits(catalog: &Catalog, pins: &Pins, in_use: &InUse) -> Vec<SegmentPermit> {
+    let mut permits = Vec::new();
     for (timeline, until) in catalog.expired_segments() {
         let stored = catalog
             .listing()
@@ -371,66 +412,11 @@ fn permit_expired(
                 .filter(|segment| segment.last <= until)
                 .copied()
                 .collect(),
-            ground,
         };
-        decision.segments_to_delete.extend(permit.revalidate(
-            catalog,
-            &decision.pins,
-            in_use,
-        ));
+        permits.extend(permit.revalidate(catalog, pins, in_use));
     }
-}
-
-/// Leaves the permits for one pinned backup, and for the pinned segments between it and the next one. That is the oldest
-/// backup, except that those which had already expired at the adoption come last.
-fn narrow_to_next_pinned(catalog: &Catalog, missing_bytes: u64, decision: &mut Decision) {
-    let (backups, segments) = (
-        &mut decision.backups_to_delete,
-        &mut decision.segments_to_delete,
-    );
-    let sizes = backups
-        .iter()
-        .map(|permit| permit.manifest.archive_bytes)
-        .chain(
-            segments
-                .iter()
-                .flat_map(|permit| &permit.segments)
-                .map(|segment| segment.bytes),
-        );
-    if sizes.fold(0, u64::saturating_add) < missing_bytes {
-        backups.clear();
-        segments.clear();
-    }
-
-    backups.retain(|permit| decision.pins.has_backup(&permit.manifest));
-    backups.sort_by_key(|permit| permit.manifest.begun_at_ms);
-    let index = backups
-        .iter()
-        .position(|permit| !decision.pins.yields_last(&permit.manifest))
-        .unwrap_or(0);
-    // Earlier segments stay as long as an earlier backup does.
-    let from_ms = if index == 0 {
-        0
-    } else {
-        backups[index].manifest.begun_at_ms
-    };
-    let next_ms = backups
-        .get(index + 1)
-        .map_or(u64::MAX, |permit| permit.manifest.begun_at_ms);
-    backups.drain(..index);
-    backups.truncate(1);
-    segments.retain_mut(|permit| {
-        let mut unpinned = permit.segments.clone();
-        decision
-            .pins
-            .spare_segments(catalog, &permit.timeline, &mut unpinned);
-        let unpinned: BTreeSet<Segment> = unpinned.into_iter().collect();
-        permit.segments.retain(|segment| {
-            (from_ms..next_ms).contains(&segment.until_ms) && !unpinned.contains(segment)
-        });
-        !permit.segments.is_empty()
-    });
+    permits
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

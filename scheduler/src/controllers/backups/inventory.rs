@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use etcd_backup::catalog::{Listing, TimelineId};
 use etcd_backup::manifest::Verified;
-use etcd_backup::store::Segment;
+use etcd_backup::store::{PinFile, Segment};
 use etcd_backup::timeline::Head;
-use etcd_backup::{Manifest, order};
+use etcd_backup::{Manifest, doubt, order};
 
 /// The position of an input among all inputs. It identifies the listing or the edit that the input began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +47,7 @@ pub(crate) enum Input {
 pub(crate) enum ListingResult {
     Backups {
         manifests: Vec<Manifest>,
+        pins: BTreeSet<PinFile>,
         /// The URLs of earlier stores that cannot be read, and why.
         unreadable_stores: Vec<(String, String)>,
     },
@@ -68,6 +69,8 @@ pub(crate) enum Edit {
     /// An operator has cleared the doubt about this backup.
     Accepted(String),
     Deleted(String),
+    Pinned(PinFile),
+    Unpinned(PinFile),
     /// Ignored unless `store` is the current one.
     Segments {
         store: String,
@@ -221,10 +224,12 @@ impl Inventory {
         match result {
             ListingResult::Backups {
                 manifests,
+                pins,
                 unreadable_stores,
             } => {
                 self.contents.set_backups(manifests, now_ms);
                 let listing = &mut self.contents.listing;
+                listing.pins = Arc::new(pins);
                 listing.has_backups_listed = true;
                 listing.unreadable_stores = unreadable_stores;
                 listing.error = None;
@@ -261,7 +266,10 @@ impl Edit {
                 manifest.verified = Some(result.clone());
                 manifest.is_archive_incomplete = false;
             }
-            Edit::Accepted(id) if *id == manifest.id => manifest.doubt = None,
+            Edit::Accepted(id) if *id == manifest.id => {
+                manifest.doubt = None;
+                manifest.largest_before = None;
+            }
             _ => {}
         }
     }
@@ -287,6 +295,12 @@ impl Contents {
                 }
             }
             Edit::Unfinished(id) | Edit::Deleted(id) => self.listing.remove(id),
+            Edit::Pinned(file) => {
+                Arc::make_mut(&mut self.listing.pins).insert(file.clone());
+            }
+            Edit::Unpinned(file) => {
+                Arc::make_mut(&mut self.listing.pins).remove(file);
+            }
             Edit::Segments {
                 timeline, change, ..
             } => self.edit_segments(timeline, change),
@@ -334,6 +348,7 @@ impl Contents {
 
     fn set_backups(&mut self, mut manifests: Vec<Manifest>, now_ms: u64) {
         order::sort(&mut manifests, now_ms);
+        doubt::compare_with_returned(&mut manifests);
         self.listing.backups = Arc::new(manifests.into_iter().map(Into::into).collect());
     }
 

@@ -20,6 +20,7 @@ pub(crate) mod decision;
 pub(crate) mod full;
 mod inventory;
 mod keyed_lock;
+mod missing;
 pub(crate) mod monitor;
 pub(crate) mod newest;
 pub(crate) mod pins;

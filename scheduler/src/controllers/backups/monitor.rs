@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupList, BackupOverview};
-use etcd_backup::catalog::{Catalog, Latest, Warning};
+use etcd_backup::catalog::{Catalog, Latest, Trigger, Warning};
 use etcd_planner::changes::restore::retained::RetainedVolume;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::retained::{BackupChecks, VolumeState};
@@ -16,7 +16,7 @@ use super::full::FullBackups;
 use super::recorder::{Recorder, RecorderStatus, describe_due};
 use super::repository::Repository;
 use super::retention::Retention;
-use super::schedule::next_scheduled_ms;
+use super::schedule::BackupSchedule;
 use super::snapshots::Snapshots;
 use super::snapshots::resolution::Resolved;
 use super::verification::Verifier;
@@ -50,6 +50,7 @@ pub(crate) struct Monitor {
     verifier: Arc<Verifier>,
     retention: Arc<Retention>,
     full: Arc<FullBackups>,
+    schedule: Arc<BackupSchedule>,
     state: Mutex<State>,
 }
 
@@ -61,6 +62,7 @@ impl Monitor {
         verifier: Arc<Verifier>,
         retention: Arc<Retention>,
         full: Arc<FullBackups>,
+        schedule: Arc<BackupSchedule>,
     ) -> Self {
         Monitor {
             context: Arc::clone(&repository.context),
@@ -70,6 +72,7 @@ impl Monitor {
             verifier,
             retention,
             full,
+            schedule,
             state: Mutex::default(),
         }
     }
@@ -88,7 +91,7 @@ impl Monitor {
         self.full.settle_interrupted(&catalog);
         let attempt = self.full.attempt().or(attempt_before);
         let config = self.repository.config();
-        let next_at_ms = next_scheduled_ms(&self.repository, &catalog);
+        let next_at_ms = self.schedule.next_ms(&catalog);
         let later = config
             .schedule
             .iter()
@@ -100,12 +103,22 @@ impl Monitor {
         let in_use = self.retention.in_use();
         let mut sandbox_notes = self.repository.left_behind_notes("");
         sandbox_notes.extend(self.repository.restart_cost());
+        sandbox_notes.extend(self.repository.unwritten_pins_note());
         let list = move |catalog: &Catalog| {
             let mut backups = Repository::describe_all(catalog, &store);
             backups.extend(attempt.filter(|attempt| catalog.get(&attempt.id).is_none()));
-            let expired = retention
-                .decide(&catalog.after_next_backup(next_at_ms))
-                .backups_to_delete;
+            let mut next_backups = vec![(Trigger::Request, None)];
+            if next_at_ms.is_some() {
+                next_backups.push((config.schedule_trigger(), next_at_ms));
+            }
+            let mut deleted_next = BTreeSet::new();
+            for (trigger, at_ms) in next_backups {
+                let decision =
+                    retention.decide(&catalog.after_next_backup(trigger, at_ms), trigger);
+                let permits = decision.backups_to_delete.iter();
+                deleted_next.extend(permits.map(|permit| permit.manifest().id.clone()));
+            }
+            deleted_next.remove("");
             let list = BackupList {
                 store: config.url.clone(),
                 is_own_disk: config.is_own_disk,
@@ -114,11 +127,7 @@ impl Monitor {
                 kept: Some(config.kept.to_string()),
                 recoverable: catalog.ranges(),
                 notes: [catalog.caveats(), sandbox_notes].concat(),
-                deleted_next: expired
-                    .iter()
-                    .map(|permit| permit.manifest().id.clone())
-                    .filter(|id| !id.is_empty())
-                    .collect(),
+                deleted_next: deleted_next.into_iter().collect(),
                 backups,
             };
             let mut overview = BackupOverview::new(list, pins);
@@ -182,6 +191,10 @@ impl Monitor {
         });
         Ok(Backup {
             is_being_verified: being_verified.as_ref() == Some(&backup.id),
+            verification_failure: self
+                .repository
+                .not_verified()
+                .and_then(|(id, failure)| (id == backup.id).then_some(failure)),
             verified_moment: self.verifier.verified_moment(&backup.id),
             deletion_cost: deletion_cost.map(|cost| cost.to_string()),
             notes: skips
@@ -203,7 +216,7 @@ impl Monitor {
                 .map(Warning::Failed),
         );
         warnings.extend(catalog.warnings(
-            next_scheduled_ms(&self.repository, &catalog),
+            self.schedule.next_ms(&catalog),
             self.repository.not_verified().as_ref(),
         ));
         if self.context.published.borrow().supports_continuous_backup() {
@@ -227,6 +240,7 @@ impl Monitor {
                 .map(|suspension| Warning::RequestsSuspended(suspension.to_string())),
         );
         warnings.extend(self.retention.warning());
+        warnings.extend(self.repository.missing_warning());
         warnings
     }
 

@@ -6,6 +6,7 @@ mod editing;
 mod encryption;
 mod forwarding;
 mod listing;
+mod pinning;
 mod sandbox;
 mod segments;
 
@@ -31,7 +32,8 @@ use tokio::time::Instant;
 use super::config::{Config, OWN_DIRECTORY, own_url};
 use super::inventory::{Edit, Input, Inventory, Sequence};
 use super::keyed_lock::KeyedLock;
-use super::pins::Pins;
+use super::missing::ExpectedBackups;
+use super::pins::HeldPins;
 use super::settings;
 use super::stores::{Found, Stores};
 use crate::adapters::credential_file::Changes;
@@ -63,7 +65,11 @@ pub(crate) struct Repository {
     /// By backup ID. Held while its manifest is written or deleted, so that an earlier write cannot overtake a later one.
     backup_locks: KeyedLock,
     changed: Notify,
-    pins: Mutex<Pins>,
+    /// Locked before `state`, if both are needed.
+    held_pins: Mutex<HeldPins>,
+    pin_added: Notify,
+    /// Held while pin files are written or removed.
+    changing_pins: tokio::sync::Mutex<()>,
 }
 
 struct State {
@@ -79,6 +85,9 @@ struct State {
     /// The checksum of the last archive that this scheduler has written, from a snapshot that it had checked.
     last_written: Option<String>,
     holds: Vec<Weak<str>>,
+    /// Why the last attempt to write or remove a pin's file has failed.
+    pin_failure: Option<String>,
+    expected: ExpectedBackups,
     /// The former stores in which this scheduler has left a note.
     forwarded: BTreeSet<String>,
     moved: Option<Moved>,
@@ -92,6 +101,8 @@ pub(crate) struct RepositoryState {
     pub(crate) history: Vec<TimelineInfo>,
     pub(crate) not_verified: Option<(String, String)>,
     pub(crate) damaged: BTreeSet<String>,
+    pub(crate) newest_backup: Option<String>,
+    pub(crate) pins: HeldPins,
 }
 
 impl Repository {
@@ -118,7 +129,9 @@ impl Repository {
             listing_segments: tokio::sync::Mutex::default(),
             backup_locks: KeyedLock::default(),
             changed: Notify::new(),
-            pins: Mutex::default(),
+            held_pins: Mutex::default(),
+            pin_added: Notify::new(),
+            changing_pins: tokio::sync::Mutex::default(),
             context,
         }
     }
@@ -176,6 +189,7 @@ impl Repository {
                 self.context.clock.now().0,
             );
             state.moved = None;
+            state.expected = ExpectedBackups::default();
         }
         state.last_listing = None;
         self.config.send_replace(Arc::new(new));
@@ -189,6 +203,7 @@ impl Repository {
         let listing = state.inventory.listing().clone();
         let service = Service {
             cluster: current_cluster(&published, &listing),
+            is_adopted: published.record.adopted.is_some(),
             is_serving: !published.healthy.is_empty(),
             history: state.history.clone(),
             keys: state.keys.clone(),
@@ -398,12 +413,18 @@ impl Repository {
     /// Records a backup that has just been written.
     pub(crate) fn add(&self, manifest: Manifest) {
         self.state().last_written = Some(manifest.archive_sha256.clone());
+        let id = manifest.id.clone();
         self.apply(Input::Edited(Edit::Added(Box::new(manifest))));
+        self.state().expected.add(&id);
         self.stores().note(
             &self.config().url,
             Found::Backups,
             self.context.clock.now().0,
         );
+    }
+
+    pub(crate) fn missing_warning(&self) -> Option<catalog::Warning> {
+        self.state().expected.warning()
     }
 
     pub(crate) fn take_halves(&self) -> Vec<Half> {
@@ -415,8 +436,11 @@ impl Repository {
         // No other host has this disk.
         stores.remove(&own_url(&self.context.scratch.directory));
         let sandbox_backups = self.export_sandbox_backups();
+        let pins = self.held_pins().clone();
         let state = self.state();
         RepositoryState {
+            pins,
+            newest_backup: state.expected.newest(),
             stores,
             sandbox_backups,
             history: state.history.clone(),
@@ -428,7 +452,9 @@ impl Repository {
     /// To be called before the first listing.
     pub(crate) fn resume(&self, saved: RepositoryState) {
         self.stores().known.extend(saved.stores);
+        *self.held_pins() = saved.pins;
         let mut state = self.state();
+        state.expected = ExpectedBackups::resume(saved.newest_backup);
         state.left_behind = sandbox::LeftBehind::resume(
             saved.sandbox_backups,
             self.context.clock.now().0,
@@ -451,6 +477,8 @@ impl State {
             not_verified: None,
             last_written: None,
             holds: Vec::new(),
+            pin_failure: None,
+            expected: ExpectedBackups::default(),
             forwarded: BTreeSet::new(),
             moved: None,
             left_behind: sandbox::LeftBehind::default(),

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use tracing::info;
 use uuid::Uuid;
 
+use super::decision::SpaceClaim;
 use super::full::FullBackups;
 use super::full::importing::{Scanned, Upload};
 use super::repository::Repository;
@@ -83,6 +84,7 @@ impl RestoreChecker {
     ) -> Result<(RestoreSource, bool), NoBackup> {
         let (id, choice) = backup_id::split_user_choice(request);
         let (backup, _) = backup_id::split(id);
+        self.full.preempt().await;
         // It may still be on its way from a URL.
         if let Some(why) = job
             .wait_for(self.full.copy_ended(backup))
@@ -95,7 +97,7 @@ impl RestoreChecker {
             Some(UserChoice::Current) => self.users.keep_current(id, &job).await?,
             _ => id.to_owned(),
         };
-        let current = current_revision(self).await;
+        let current = current_revision(&self.context).await;
         let announce = |manifest: &Manifest| self.announce(manifest, current);
         let unread = self.for_one_pass(id, &job).await;
         let is_unread = unread.is_some();
@@ -258,7 +260,7 @@ impl RestoreChecker {
         let largest = largest_database(&self.context.published.borrow());
         self.full
             .retention
-            .check_can_make_space(&store, largest, source)
+            .check_can_make_space(&store, largest, SpaceClaim::Upload, source)
             .await?;
         store
             .try_writing()
@@ -498,11 +500,10 @@ fn judge(contents: &Contents, target: &Target) -> Result<(), String> {
 }
 
 /// The highest revision that a member reports.
-async fn current_revision(backups: &RestoreChecker) -> Option<i64> {
-    let members = running_members(&backups.context.published.borrow());
+pub(super) async fn current_revision(context: &Context) -> Option<i64> {
+    let members = running_members(&context.published.borrow());
     let asked = members.into_iter().map(|(_, url)| async move {
-        let client = backups
-            .context
+        let client = context
             .members()
             .connect_with(&url, CallLimits::default())
             .await

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::What;
 use etcd_api::backups::Backup;
-use etcd_backup::catalog::{Location, Warning};
-use etcd_backup::{Keep, Manifest, Store};
+use etcd_backup::catalog::{Location, Trigger, Warning};
+use etcd_backup::{Manifest, Store};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -31,6 +31,8 @@ pub(crate) struct Retention {
     halves_seen: Mutex<BTreeMap<String, u64>>,
     /// The URL of the last store in which no empty folders of earlier releases were left.
     tidied_store: watch::Sender<Option<String>>,
+    /// The newest backup that a run has followed, until it is verified.
+    awaited_backup: watch::Sender<Option<String>>,
     warning: watch::Sender<Option<Warning>>,
 }
 
@@ -42,6 +44,7 @@ impl Retention {
             runs: KeyedLock::default(),
             halves_seen: Mutex::default(),
             tidied_store: watch::Sender::default(),
+            awaited_backup: watch::Sender::default(),
             warning: watch::Sender::default(),
         }
     }
@@ -72,8 +75,42 @@ impl Retention {
         self.warning.borrow().clone()
     }
 
-    pub(crate) async fn delete_old(&self, keep: Keep, parent: &Job) {
-        let deletion = |job| caught(self.try_delete_old(keep, job));
+    fn decide_expired(&self, trigger: Trigger) -> Decision {
+        let keep = self.repository.config().keep;
+        self.decide(DeleteRequest::Expired { keep, trigger })
+    }
+
+    /// Runs after a new backup. The newest verified one stays until that is verified too, so another run follows then.
+    pub(crate) async fn delete_displaced_by(&self, backup: &Manifest, parent: &Job) {
+        self.delete_old(Trigger::of(backup), parent).await;
+        self.awaited_backup.send_replace(Some(backup.id.clone()));
+    }
+
+    /// Starts the run that [`Self::delete_displaced_by`] has left for later, if it is due and would delete anything.
+    pub(crate) fn follow_verification(self: &Arc<Self>) {
+        let Some(id) = self.awaited_backup.borrow().clone() else {
+            return;
+        };
+        let catalog = self.repository.catalog();
+        let Some(backup) = catalog.get(&id).map(|entry| &entry.manifest) else {
+            return;
+        };
+        if backup.verified.is_none() {
+            return;
+        }
+        self.awaited_backup
+            .send_if_modified(|awaited| awaited.take_if(|other| *other == id).is_some());
+        let trigger = Trigger::of(backup);
+        if !self.decide_expired(trigger).deletes_nothing() {
+            let retention = Arc::clone(self);
+            let run = async move { retention.delete_old(trigger, &Job::default()).await };
+            self.repository.context.jobs.spawn(run);
+        }
+    }
+
+    /// Deletes what has expired, as far as a backup with this trigger may displace it.
+    pub(crate) async fn delete_old(&self, trigger: Trigger, parent: &Job) {
+        let deletion = |job| caught(self.try_delete_old(trigger, job));
         match self
             .repository
             .context
@@ -98,7 +135,7 @@ impl Retention {
     /// Returns the errors of single deletions.
     async fn try_delete_old(
         &self,
-        keep: Keep,
+        trigger: Trigger,
         job: Job,
     ) -> Result<Vec<NoBackup>, NoBackup> {
         let job = &job;
@@ -110,7 +147,7 @@ impl Retention {
         job.wait_for(self.repository.look()).await?;
         self.repository.know_segments().await?;
         let catalog = self.repository.catalog();
-        let decision = self.decide(DeleteRequest::Expired(keep));
+        let decision = self.decide_expired(trigger);
         if has_left_store() {
             return Ok(Vec::new());
         }

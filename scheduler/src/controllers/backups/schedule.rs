@@ -4,9 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_api::What;
-use etcd_backup::catalog::Catalog;
+use etcd_backup::catalog::{Catalog, Trigger};
 use etcd_backup::timeline::Due;
-use etcd_config::Schedule;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -15,12 +14,14 @@ use super::decision::{Requests, Take, TakeRequests};
 use super::full::{BackupRequest, FullBackups};
 use super::recorder::{Recorder, describe_due};
 use super::repository::Repository;
+use super::restoring::current_revision;
 use super::snapshots::Snapshots;
 use super::verification::Verifier;
 use crate::adapters::members::snapshots::{Donors, can_be_taken};
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind};
+use crate::told::events::has_work;
 
 /// Each look at a store on the network is some requests.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
@@ -30,25 +31,12 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 const DECISION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `backup.schedule`, once the cluster has formed.
-fn schedule_in_effect(repository: &Repository) -> Option<Schedule> {
-    let is_formed = repository
-        .context
-        .published
-        .borrow()
-        .record
-        .cluster
-        .is_formed();
-    repository.config().schedule.clone().filter(|_| is_formed)
-}
+/// How long the default schedule waits for a plan, which may stop the member that gives the snapshot. A plan can wait for
+/// an operator, and the warning of a late backup comes after ten minutes.
+const PLAN_PATIENCE_MS: u64 = 5 * 60 * 1000;
 
-pub(crate) fn next_scheduled_ms(
-    repository: &Repository,
-    catalog: &Catalog,
-) -> Option<u64> {
-    let schedule = schedule_in_effect(repository)?;
-    catalog.next_scheduled_ms(|after_ms| schedule.next_after(after_ms))
-}
+/// The revision of an etcd without writes.
+const EMPTY_REVISION: i64 = 1;
 
 pub(crate) struct BackupSchedule {
     context: Arc<Context>,
@@ -57,6 +45,7 @@ pub(crate) struct BackupSchedule {
     snapshots: Arc<Snapshots>,
     verifier: Arc<Verifier>,
     full: Arc<FullBackups>,
+    started_at_ms: u64,
     state: Mutex<State>,
 }
 
@@ -68,6 +57,8 @@ struct State {
     continuous_attempts: AttemptCounter,
     /// The cluster that `continuous_attempts` counts for.
     cluster_id: String,
+    /// When this scheduler last skipped a backup of the default schedule, since the cluster had no write.
+    skipped_at_ms: Option<u64>,
 }
 
 impl BackupSchedule {
@@ -80,6 +71,7 @@ impl BackupSchedule {
     ) -> Self {
         BackupSchedule {
             context: Arc::clone(&repository.context),
+            started_at_ms: repository.context.clock.now().0,
             repository,
             recorder,
             snapshots,
@@ -91,6 +83,33 @@ impl BackupSchedule {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// When `backup.schedule` wants its next backup. `None` until the cluster has formed and the store is listed.
+    pub(crate) fn next_ms(&self, catalog: &Catalog) -> Option<u64> {
+        let config = self.repository.config();
+        let is_formed = self.context.published.borrow().record.cluster.is_formed();
+        let schedule = config.schedule.as_ref().filter(|_| is_formed)?;
+        let due_ms =
+            catalog.next_scheduled_ms(|after_ms| schedule.next_after(after_ms))?;
+        if config.schedule_trigger() != Trigger::DefaultSchedule {
+            return Some(due_ms);
+        }
+        // It is not late for the time before this scheduler, whose release may have had no such default.
+        let after_skip = self.state().skipped_at_ms;
+        let after_skip = after_skip.and_then(|at_ms| schedule.next_after(at_ms));
+        Some(due_ms.max(after_skip.unwrap_or(self.started_at_ms)))
+    }
+
+    /// When to start the next scheduled backup. One that nobody has asked for does not start where it would fail.
+    fn next_start_ms(&self, has_source: bool) -> Option<u64> {
+        let due_ms = self.next_ms(&self.repository.catalog())?;
+        if self.repository.config().schedule_trigger() != Trigger::DefaultSchedule {
+            return Some(due_ms);
+        }
+        let has_plan = has_work(&self.context.published.borrow());
+        let delay_ms = if has_plan { PLAN_PATIENCE_MS } else { 0 };
+        has_source.then_some(due_ms + delay_ms)
     }
 
     /// Starts what is due, for as long as the scheduler runs.
@@ -121,6 +140,7 @@ impl BackupSchedule {
         if let Some(manifest) = &decision.verify {
             let _ = self.verifier.verify(manifest);
         }
+        self.full.retention.follow_verification();
         if decision.is_continuous_settled {
             self.state().continuous_attempts = AttemptCounter::default();
         }
@@ -136,15 +156,16 @@ impl BackupSchedule {
             return None;
         }
         let has_source = can_be_taken(&self.context.published.borrow(), Donors::Healthy);
+        let scheduled_at_ms = self.next_start_ms(has_source);
         let cluster_id = self.context.cluster_id();
         let mut state = self.state();
         if state.cluster_id != cluster_id {
             state.cluster_id = cluster_id;
             state.continuous_attempts = AttemptCounter::default();
+            state.skipped_at_ms = None;
         }
         Some(TakeRequests {
-            schedule: schedule_in_effect(&self.repository)
-                .filter(|_| !state.is_scheduled_running),
+            scheduled_at_ms: scheduled_at_ms.filter(|_| !state.is_scheduled_running),
             scheduled_failures: state.scheduled_failures.attempts(),
             continuous: self.recorder.auth().filter(|_| has_source),
             continuous_attempts: state.continuous_attempts.attempts(),
@@ -152,28 +173,42 @@ impl BackupSchedule {
     }
 
     fn start_scheduled(self: &Arc<Self>) {
-        let Ok(running) = self.full.submit(BackupRequest::regular("the schedule")) else {
-            return;
-        };
         self.state().is_scheduled_running = true;
         let schedule = Arc::clone(self);
         self.context.jobs.spawn(async move {
-            let result = running.result().await;
+            let result = caught(schedule.take_scheduled()).await;
             let mut state = schedule.state();
             state.is_scheduled_running = false;
             match result {
-                Ok(_) => state.scheduled_failures = AttemptCounter::default(),
+                Ok(()) => state.scheduled_failures = AttemptCounter::default(),
+                // An operator's request was quicker. The next decision knows of that.
+                Err(NoBackup::Busy(_)) => {}
                 Err(_) => state.scheduled_failures.add(),
             }
         });
     }
 
-    fn start_for_continuous(&self, due: Due) {
-        if self
-            .full
-            .submit(BackupRequest::regular("the continuous backup"))
-            .is_ok()
+    async fn take_scheduled(&self) -> Result<(), NoBackup> {
+        let trigger = self.repository.config().schedule_trigger();
+        if trigger == Trigger::DefaultSchedule
+            && current_revision(&self.context).await == Some(EMPTY_REVISION)
         {
+            self.state().skipped_at_ms = Some(self.context.clock.now().0);
+            return Ok(());
+        }
+        let request = BackupRequest {
+            trigger,
+            ..BackupRequest::regular("the schedule")
+        };
+        self.full.submit(request)?.result().await.map(drop)
+    }
+
+    fn start_for_continuous(&self, due: Due) {
+        let request = BackupRequest {
+            trigger: Trigger::Schedule,
+            ..BackupRequest::regular("the continuous backup")
+        };
+        if self.full.submit(request).is_ok() {
             let (code, reason) = describe_due(due);
             self.context.announce(
                 What::BackupDue {

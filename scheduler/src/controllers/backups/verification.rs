@@ -8,7 +8,7 @@ use etcd_api::backup_id::{LATEST, Point};
 use etcd_api::backups::{Backup, VerifiedMoment};
 
 use etcd_backup::Manifest;
-use etcd_backup::catalog::View;
+use etcd_backup::catalog::{Trigger, View};
 use etcd_keys::Wanted;
 use etcd_launch::SNAPSHOT_FILE;
 use etcd_launch::fault::Fault;
@@ -38,6 +38,8 @@ use crate::controllers::keyspace::{Doing, KeyReader, aside};
 
 /// How long an agent with enough resources is looked for.
 const BEGUN_WITHIN: Duration = Duration::from_secs(600);
+/// For a backup of the default schedule. Agents that are full are no fault, and operators' commands wait for this.
+const OPTIONAL_BEGUN_WITHIN: Duration = Duration::from_secs(60);
 /// An agent downloads the archive, and etcd reads all of it.
 const ENDED_WITHIN: Duration = Duration::from_secs(3600);
 
@@ -51,6 +53,15 @@ enum Told {
     Nothing,
     HasBegun,
     HasEnded(Found),
+}
+
+/// What it means if no agent has the capacity for a verification.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// A warning, and another attempt later.
+    Required,
+    /// The backup stays unverified.
+    Optional,
 }
 
 /// A verification that is under way.
@@ -109,7 +120,7 @@ impl Verifier {
     ) -> Result<Backup, NoBackup> {
         let store = self.repository.store().await?;
         let manifest = self.repository.find_full(&store, id).await?;
-        self.verify(&manifest)?;
+        self.start(&manifest, Need::Required)?;
         Ok(Backup {
             is_being_verified: true,
             ..self.repository.describe(manifest, &store)
@@ -118,6 +129,18 @@ impl Verifier {
 
     /// Verifies this backup in the background.
     pub(crate) fn verify(self: &Arc<Self>, manifest: &Manifest) -> Result<(), NoBackup> {
+        let is_retry = self
+            .state()
+            .retry
+            .as_ref()
+            .is_some_and(|(id, _)| *id == manifest.id);
+        if Trigger::of(manifest) == Trigger::DefaultSchedule && !is_retry {
+            return self.start(manifest, Need::Optional);
+        }
+        self.start(manifest, Need::Required)
+    }
+
+    fn start(self: &Arc<Self>, manifest: &Manifest, need: Need) -> Result<(), NoBackup> {
         let (asked, told) = self.enter_verification(manifest)?;
         self.state().new_backup.take_if(|id| *id == manifest.id);
         let retry = self.state().retry.take_if(|(id, _)| *id == manifest.id);
@@ -130,7 +153,8 @@ impl Verifier {
             let (this, manifest) = (&this, &manifest);
             let followed = |job: Job| {
                 caught(async move {
-                    let outcome = this.follow(manifest.clone(), asked, told, &job).await;
+                    let outcome =
+                        this.follow(manifest.clone(), asked, told, need, &job).await;
                     // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
                     if outcome.is_ok() || is_first_attempt {
                         this.repository.reread_damaged_segments().await;
@@ -254,15 +278,25 @@ impl Verifier {
         manifest: Manifest,
         asked: Verification,
         mut told: watch::Receiver<Told>,
+        need: Need,
         job: &Job,
     ) -> Result<(), String> {
-        let found = job.wait_for(self.look_into(asked, &mut told)).await;
+        let within = match need {
+            Need::Required => BEGUN_WITHIN,
+            Need::Optional => OPTIONAL_BEGUN_WITHIN,
+        };
+        let found = job.wait_for(self.look_into(asked, &mut told, within)).await;
+        let has_begun = !matches!(*told.borrow(), Told::Nothing);
         let has_run = matches!(*told.borrow(), Told::HasEnded(_));
         let error = match found {
             Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
             Ok(Verified::Damaged { why }) => Some(why),
             // Of a damaged archive, the agent sees only that the data breaks off.
             Err(_) if has_run && self.repository.is_damaged(&manifest, job).await => {
+                return Ok(());
+            }
+            Err(why) if !has_begun && need == Need::Optional => {
+                info!(id = manifest.id, why, "the backup stays unverified");
                 return Ok(());
             }
             Err(why) => return Err(why),
@@ -275,16 +309,17 @@ impl Verifier {
         &self,
         asked: Verification,
         told: &mut watch::Receiver<Told>,
+        begun_within: Duration,
     ) -> Found {
         let asked = Event::VerificationAsked(asked);
         let _ = self.context.results.send(asked).await;
         let has_begun = told.wait_for(|told| !matches!(told, Told::Nothing));
-        if timeout(BEGUN_WITHIN, has_begun).await.is_err() {
+        if timeout(begun_within, has_begun).await.is_err() {
             let needs = &self.context.published.borrow().target.needs;
             let (cpus, mem) = (needs.cpus.0 + needs.executor_cpus.0, needs.mem.0);
             let cpus = cpus as f64 / 1000.0;
             return Err(format!(
-                "no agent had {cpus} cpus and {mem} MB of memory free within {BEGUN_WITHIN:?}"
+                "no agent had {cpus} cpus and {mem} MB of memory free within {begun_within:?}"
             ));
         }
         let has_ended = told.wait_for(|told| matches!(told, Told::HasEnded(_)));

@@ -15,14 +15,12 @@ use tokio::time::timeout;
 
 use super::Backups;
 use crate::adapters::store::{Entry, Store, StoreError};
-use crate::controllers::backups::pins::Pins;
+use crate::controllers::backups::pins::HeldPins;
 use crate::controllers::backups::recorder::Progress;
 use crate::controllers::backups::repository::{RepositoryState, SandboxBackup};
 use crate::controllers::context::Context;
 
 const KEY: &str = "backup-state";
-/// An entry of its own, which 1.5.0 leaves as it is after a rollback.
-const PINS_KEY: &str = "backup-pins";
 
 /// How the saves of retained volumes have ended. Releases before 1.7.0 leave it as it is.
 const VOLUMES_KEY: &str = "retained-volumes";
@@ -46,8 +44,12 @@ pub(crate) struct Persisted {
     last_begun_at_ms: u64,
     /// The backup whose verification failed last, and why.
     not_verified: Option<(String, String)>,
-    /// The store that `continuous` is about.
+    pins: HeldPins,
+    /// The store that `newest_backup` and `continuous` are about.
     store: String,
+    /// So that the next scheduler notices if it has vanished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    newest_backup: Option<String>,
     continuous: Continuous,
     /// The timelines that this installation has run, the oldest first.
     history: Vec<TimelineInfo>,
@@ -66,7 +68,6 @@ struct Continuous {
 
 pub(super) struct Entries {
     state: Entry<Persisted>,
-    pins: Entry<Pins>,
     volumes: Entry<Vec<SaveResult>>,
     /// The results that the previous scheduler has left.
     earlier_saves: Vec<SaveResult>,
@@ -79,8 +80,8 @@ impl Backups {
         mut context: Context,
         store: &Arc<Store>,
     ) -> Result<Self, StoreError> {
+        store.upgrade_backup_state(context.clock.now().0)?;
         let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
-        let (pins_entry, pins) = Entry::<Pins>::open(store, PINS_KEY)?;
         let (volumes, earlier_saves) = Entry::open(store, VOLUMES_KEY)?;
         let target_id = context.published.borrow().target_id.clone();
         let given = store
@@ -94,7 +95,6 @@ impl Backups {
         let backups = Backups {
             persisted: Some(Entries {
                 state: entry,
-                pins: pins_entry,
                 volumes,
                 earlier_saves,
             }),
@@ -102,6 +102,7 @@ impl Backups {
         };
         if saved.store != backups.repository.config().url {
             saved.continuous = Continuous::default();
+            saved.newest_backup = None;
         }
         let Persisted {
             stores,
@@ -111,6 +112,8 @@ impl Backups {
             not_verified,
             history,
             continuous,
+            newest_backup,
+            pins,
             ..
         } = saved;
         backups.repository.resume(RepositoryState {
@@ -119,8 +122,9 @@ impl Backups {
             history,
             not_verified,
             damaged: continuous.damaged,
+            newest_backup,
+            pins,
         });
-        *backups.repository.pins() = pins;
         backups.recorder.reset(continuous.progress);
         backups.verifier.set_comparison(continuous.verified);
         backups.full.set_last_begun_at_ms(last_begun_at_ms);
@@ -155,7 +159,6 @@ impl Backups {
         if let Some(entries) = &self.persisted {
             tokio::join!(
                 entries.state.save(|| self.to_persisted()),
-                entries.pins.save(|| self.repository.pins().clone()),
                 entries.volumes.save(|| {
                     let volumes = self.context.retained_volumes.borrow();
                     volumes.iter().filter_map(RetainedVolume::result).collect()
@@ -171,8 +174,12 @@ impl Backups {
             history,
             not_verified,
             damaged,
+            newest_backup,
+            pins,
         } = self.repository.export();
         Persisted {
+            pins,
+            newest_backup,
             stores,
             sandbox_backups,
             history,

@@ -1,7 +1,9 @@
 //! The workers together on paused time, with a real etcd and store. The test stands in for the verifying agent.
 
+mod default_schedule;
 mod encryption;
 mod full_store;
+mod missing_backups;
 mod prefix_restore;
 mod store_faults;
 mod weeks;

@@ -95,7 +95,7 @@ impl Requests {
 }
 
 /// A pod that recovers by itself keeps no request open.
-fn has_work(now: &Published) -> bool {
+pub(crate) fn has_work(now: &Published) -> bool {
     let mut plans = now.plans.iter();
     plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
         || now.record.seats.values().any(Seat::is_to_be_replaced)

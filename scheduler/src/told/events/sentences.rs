@@ -61,6 +61,9 @@ pub(crate) fn sentence(
             "the scheduler compacts all history and defragments the members".to_owned()
         }
         What::BackupDeleted { id } => format!("backup {id} was deleted"),
+        What::BackupsLost { ids } => {
+            format!("these backups are lost: {}", ids.join(", "))
+        }
         What::OptionsChanged { options } => {
             format!("options changed: {}", options.join(", "))
         }

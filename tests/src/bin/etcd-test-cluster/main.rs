@@ -10,7 +10,7 @@ mod steps;
 use anyhow::{Context, Result, ensure};
 use etcd_api::ServiceStatus;
 use etcd_api::agents::Agent;
-use etcd_api::backups::{Backup, BackupList};
+use etcd_api::backups::{Backup, BackupList, BackupState};
 use etcd_tests::mission::Operator;
 use etcd_tests::service::is_healthy;
 use serde_json::Value;
@@ -26,6 +26,8 @@ struct Run {
     members: usize,
     heartbeat_ms: u64,
     can_grow: bool,
+    /// The IDs of the scheduled backups from before the test.
+    earlier_backups: Vec<String>,
 }
 
 fn main() -> Result<()> {
@@ -125,8 +127,10 @@ impl Run {
             options["backup"]["continuous"] != true,
             "the service has a continuous backup. Use one without it"
         );
+        // The test displaces no scheduled backup, and the schedule replaces those that it deletes.
+        let earlier = backups(cli)?;
         ensure!(
-            backups(cli)?.is_empty(),
+            earlier.iter().all(|backup| backup.is_scheduled),
             "the service has backups: see `dcos-etcd backup list`. Use a store without any. {CLEANUP_HINT}"
         );
         let agents: Vec<Agent> = cli.json("agent list")?;
@@ -143,6 +147,7 @@ impl Run {
             members,
             heartbeat_ms: heartbeat_ms(&options)?,
             can_grow,
+            earlier_backups: earlier.into_iter().map(|backup| backup.id).collect(),
         })
     }
 
@@ -170,7 +175,10 @@ impl Run {
         self.steps.step("Backup and verification", || {
             cli.operate("backup create --verify").map(drop)
         })?;
-        let backup: Backup = cli.json("backup show latest")?;
+        let backup = backups(cli)?
+            .into_iter()
+            .rfind(|backup| !backup.is_scheduled);
+        let backup = backup.context("the new backup is not listed")?;
         self.steps.keys.delete()?;
         self.steps.keys.validate()?;
         self.steps.step_then(
@@ -195,7 +203,9 @@ impl Run {
             cli.wait_until_healthy(3)?;
             cli.operate("plan resume decommission")?;
         }
-        for Backup { id, .. } in backups(cli)? {
+        let mut created = backups(cli)?;
+        created.retain(|backup| !self.earlier_backups.contains(&backup.id));
+        for Backup { id, state, .. } in created {
             // The safety backup has what another client wrote just before the restore.
             let lines = |arguments: String| {
                 anyhow::Ok(
@@ -205,8 +215,9 @@ impl Run {
                         .count(),
                 )
             };
-            let is_own = lines(format!("backup keys {id} --json"))?
-                == lines(format!("backup keys {id} {PREFIX} --json"))?;
+            let is_own = state != BackupState::Complete
+                || lines(format!("backup keys {id} --json"))?
+                    == lines(format!("backup keys {id} {PREFIX} --json"))?;
             ensure!(is_own, "backup {id} has another client's keys, and stays");
             // A verification may still read it.
             cli::wait_for(|| cli.output(&format!("backup delete {id} --yes")))?;

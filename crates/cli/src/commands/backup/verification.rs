@@ -9,6 +9,9 @@ use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::terminal::progress;
 
+/// How often a verification is asked for again after a restart of the scheduler has ended it.
+const RESTARTS: u32 = 10;
+
 /// Begins a verification, and waits for its end.
 pub(super) async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
     let begun = start_when_free(client, &Request::of(given)).await?;
@@ -20,32 +23,46 @@ pub(super) async fn verify_once(
     client: &Client,
     created: &Backup,
 ) -> Result<Backup, Failure> {
-    let command =
-        Given::to(CommandId::BackupVerify.ask()).with_value(arg::ID, &created.id);
-    for attempt in 1..=START_ATTEMPTS {
-        let backup = poll(client, &created.id).await?;
-        if backup.is_being_verified || backup.verified.is_some() {
-            break;
-        }
-        match client.ask(&Request::of(&command)).await {
-            Ok(_) => break,
-            Err(Failure::Refused(busy))
-                if busy.status == 409 && attempt < START_ATTEMPTS =>
-            {
-                progress(&busy.text);
-                tokio::time::sleep(LOOK_EVERY).await;
+    let unverified = Backup {
+        verified: None,
+        ..created.clone()
+    };
+    wait_for_verification(client, &unverified).await
+}
+
+/// Whether a verification has ended since `begun`. A missing or truncated archive is marked before it begins.
+fn has_result(backup: &Backup, begun: &Backup) -> bool {
+    backup
+        .verified
+        .as_ref()
+        .is_some_and(|now| now.error.is_some() || begun.verified.as_ref() != Some(now))
+}
+
+/// Returns the backup once no verification of it runs. If none has run, or a restart has ended it, this asks for one.
+async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure> {
+    let command = Given::to(CommandId::BackupVerify.ask()).with_value(arg::ID, &begun.id);
+    let (mut starts, mut refusals) = (0..RESTARTS, 1..START_ATTEMPTS);
+    loop {
+        let backup = poll(client, &begun.id).await?;
+        if backup.is_being_verified {
+            progress("a task restores the backup");
+        } else if has_result(&backup, begun) || backup.verification_failure.is_some() {
+            return Ok(backup);
+        } else {
+            match client.ask(&Request::of(&command)).await {
+                Ok(_) if starts.next().is_some() => continue,
+                Ok(_) => return Ok(backup),
+                Err(Failure::Refused(busy))
+                    if busy.status == 409 && refusals.next().is_some() =>
+                {
+                    progress(&busy.text)
+                }
+                Err(failure) if failure.may_pass() && refusals.next().is_some() => {}
+                Err(failure) => return Err(failure),
             }
-            Err(failure) => return Err(failure),
         }
+        tokio::time::sleep(LOOK_EVERY).await;
     }
-    wait_for_verification(
-        client,
-        &Backup {
-            verified: None,
-            ..created.clone()
-        },
-    )
-    .await
 }
 
 /// `begun` is the backup as it was before the verification.
@@ -53,33 +70,25 @@ async fn wait_for_verification(
     client: &Client,
     begun: &Backup,
 ) -> Result<Backup, Failure> {
-    let mut backup = poll(client, &begun.id).await?;
-    while backup.is_being_verified {
-        progress("a task restores the backup");
-        tokio::time::sleep(LOOK_EVERY).await;
-        backup = poll(client, &begun.id).await?;
-    }
+    let backup = wait_for_end(client, begun).await?;
     progress("");
     let moment = backup
         .verified_moment
         .as_ref()
         .and_then(|it| it.error.as_ref());
     let why = match &backup.verified {
-        // A missing or truncated archive is marked before the verification begins.
-        Some(now) if now.error.is_some() || begun.verified.as_ref() != Some(now) => {
-            match &now.error {
-                None => match moment {
-                    None => return Ok(backup),
-                    Some(why) => {
-                        format!(
-                            "is good, but the continuous backup is not verified: {why}"
-                        )
-                    }
-                },
-                Some(why) => format!("cannot be restored: {why}"),
-            }
-        }
-        _ => "was not verified. `status` says why".to_owned(),
+        Some(now) if has_result(&backup, begun) => match &now.error {
+            None => match moment {
+                None => return Ok(backup),
+                Some(why) => {
+                    format!("is good, but the continuous backup is not verified: {why}")
+                }
+            },
+            Some(why) => format!("cannot be restored: {why}"),
+        },
+        _ => backup.verification_failure.clone().unwrap_or_else(|| {
+            "was not verified: the scheduler has restarted during each attempt".to_owned()
+        }),
     };
     Err(Failure::NoBackup { id: backup.id, why })
 }

@@ -1,13 +1,11 @@
-use etcd_api::backups::{BackupList, BackupOverview, PinReason};
-use etcd_backup::Doubt;
-use etcd_backup::catalog::{BackupKind, Cluster, Origin, Policy, Service};
-use etcd_planner::Timestamp;
-use etcd_planner::record::TargetId;
+use etcd_backup::catalog::{Cluster, Origin, Policy, Service};
+use etcd_backup::manifest::Verified;
 
 use super::*;
+use crate::controllers::backups::pins::{self, HeldPins};
 
-const HOUR_MS: u64 = 3600 * 1000;
-const DAY_MS: u64 = 24 * HOUR_MS;
+pub(crate) const HOUR_MS: u64 = 3600 * 1000;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 const KEEP_ONE: Keep = Keep {
     last: 1,
     hourly: 0,
@@ -17,7 +15,7 @@ const KEEP_ONE: Keep = Keep {
 };
 
 /// A backup of the hour `revision / 10`.
-fn backup(id: &str, revision: i64) -> Manifest {
+pub(crate) fn backup(id: &str, revision: i64) -> Manifest {
     Manifest {
         id: id.to_owned(),
         cluster_id: "c1".to_owned(),
@@ -29,7 +27,7 @@ fn backup(id: &str, revision: i64) -> Manifest {
 }
 
 /// With segments of five revisions, from 11 to 30, that the window no longer needs once there is a backup of revision 30.
-fn catalog(backups: &[Manifest], now_ms: u64) -> Catalog {
+pub(crate) fn catalog(backups: &[Manifest], now_ms: u64) -> Catalog {
     let segments = [11, 16, 21, 26].map(|first| Segment {
         first,
         last: first + 4,
@@ -54,15 +52,18 @@ fn catalog(backups: &[Manifest], now_ms: u64) -> Catalog {
     Catalog::new(listing, service, Policy::default(), now_ms)
 }
 
-fn retention() -> Requests {
+pub(crate) fn retention() -> Requests {
     Requests {
-        delete: Some(DeleteRequest::Expired(KEEP_ONE)),
+        delete: Some(DeleteRequest::Expired {
+            keep: KEEP_ONE,
+            trigger: Trigger::Request,
+        }),
         ..Requests::default()
     }
 }
 
 /// The IDs of the backups, and the first revisions of the segments.
-fn deleted(decision: &Decision) -> String {
+pub(crate) fn deleted(decision: &Decision) -> String {
     let backups = decision
         .backups_to_delete
         .iter()
@@ -77,8 +78,14 @@ fn deleted(decision: &Decision) -> String {
     names.join(" ")
 }
 
-fn three_backups() -> [Manifest; 3] {
+pub(crate) fn three_backups() -> [Manifest; 3] {
     [backup("a", 10), backup("b", 20), backup("c", 30)]
+}
+
+fn restore_source(id: &str, at_ms: u64, now_ms: u64) -> Pins {
+    let mut held = HeldPins::default();
+    held.add(pins::restore_source(id, at_ms).unwrap());
+    Pins::new(&Listing::default(), &held, now_ms)
 }
 
 #[test]
@@ -90,8 +97,7 @@ fn a_restores_source_stays_for_a_day_with_the_segments_that_it_needs() {
         ("b_r21", DAY_MS - 1, "a 11 16 26"),
         ("a_r16", DAY_MS, "a b 11 16 21 26"),
     ] {
-        let mut pins = Pins::default();
-        pins.add_restore_source(source, pinned_at);
+        let pins = restore_source(source, pinned_at, pinned_at + age_ms);
         let decision = decide(
             &catalog(&three_backups(), pinned_at + age_ms),
             &retention(),
@@ -102,232 +108,107 @@ fn a_restores_source_stays_for_a_day_with_the_segments_that_it_needs() {
 }
 
 #[test]
-fn the_backup_before_each_upgrade_stays_for_two_weeks() {
-    let upgrade = |id: &str, target: &str| Requests {
-        upgrade: Some(SnapshotTaken {
-            target: TargetId(target.to_owned()),
-            path: format!("s3://bucket/etcd/c1/{id}/etcd_snapshot.tar.gz"),
-            revision: 0,
-            bytes: 0,
-            at: Timestamp::default(),
+fn the_newest_verified_backup_stays_until_a_later_one_is_verified() {
+    let verified = |backup, error: Option<&str>| Manifest {
+        verified: Some(Verified {
+            at_ms: 0,
+            error: error.map(str::to_owned),
         }),
-        ..retention()
+        ..backup
     };
-    let today = catalog(&three_backups(), DAY_MS);
-    let first = decide(&today, &upgrade("a", "t1"), &Pins::default()).pins;
-    assert_eq!(
-        first.listed(&today)[0].etcd_version.as_deref(),
-        Some("3.5.36")
-    );
-    for (target, now_ms, expected) in [
-        ("t2", DAY_MS, ""),
-        // The same update has repeated its backup.
-        ("t1", DAY_MS, "a "),
-        ("t2", 14 * DAY_MS + HOUR_MS, "a "),
-        ("t2", 14 * DAY_MS + 2 * HOUR_MS, "a b "),
+    let [a, b, c] = three_backups();
+    for (newest, expected) in [
+        (c.clone(), "b"),
+        (verified(c.clone(), Some("bad page")), ""),
+        (verified(c, None), "a b"),
     ] {
-        let decision = decide(
-            &catalog(&three_backups(), now_ms),
-            &upgrade("b", target),
-            &first,
-        );
-        assert_eq!(
-            deleted(&decision),
-            format!("{expected}11 16 21 26"),
-            "{target} at {now_ms}"
-        );
-    }
-}
-
-#[test]
-fn the_backup_of_a_volume_stays_as_long_as_that_is_retained() {
-    let catalog = catalog(&three_backups(), 1000 * DAY_MS);
-    let requests = Requests {
-        of_retained_volumes: ["a".to_owned()].into(),
-        ..retention()
-    };
-    let retained = decide(&catalog, &requests, &Pins::default());
-    assert_eq!(deleted(&retained), "b 11 16 21 26");
-    let released = decide(&catalog, &retention(), &retained.pins);
-    assert_eq!(deleted(&released), "a b 11 16 21 26");
-}
-
-#[test]
-fn what_the_store_had_at_an_adoption_stays_for_two_weeks_and_a_volumes_backup_for_good() {
-    let of_volume = |id, revision| Manifest {
-        kind: Some(BackupKind::Safety),
-        by: "the retained volume on agent-1".to_owned(),
-        ..backup(id, revision)
-    };
-    let backups = [
-        backup("a", 10),
-        of_volume("v", 10),
-        backup("b", 20),
-        backup("c", 30),
-        of_volume("w", 30),
-        backup("d", 40),
-        of_volume("x", 40),
-    ];
-    let adopted_at_ms = 2 * HOUR_MS + 1;
-    let requests = Requests {
-        adopted_at_ms: Some(adopted_at_ms),
-        ..retention()
-    };
-    let of_volume = "v is pinned until you delete it: it has the data of a retained volume, from before the scheduler \
-        lost its state.";
-    let of_others = "2 backups from a to b are pinned until hour 338: they are from before the scheduler lost its state.";
-    for (age_ms, expected, sentences) in [
-        (14 * DAY_MS - 1, "c w", &[of_volume, of_others][..]),
-        (14 * DAY_MS, "a b c w 11 16 21 26", &[of_volume]),
-    ] {
-        let catalog = catalog(&backups, adopted_at_ms + age_ms);
-        // No stored pin is needed, so a restart changes nothing.
-        let decision = decide(&catalog, &requests, &Pins::default());
+        let catalog = catalog(&[verified(a.clone(), None), b.clone(), newest], DAY_MS);
+        let mut decision = decide(&catalog, &retention(), &Pins::default());
+        decision.segments_to_delete.clear();
         assert_eq!(deleted(&decision), expected);
-        assert_eq!(serde_json::to_string(&decision.pins).unwrap(), "[]");
-        let overview =
-            BackupOverview::new(BackupList::default(), decision.pins.listed(&catalog));
-        assert_eq!(
-            overview.describe_pins(|at_ms| format!("hour {}", at_ms / HOUR_MS)),
-            sentences
-        );
     }
 }
 
-#[test]
-fn in_a_full_store_only_the_pins_of_a_state_loss_yield_the_oldest_first() {
-    let sized = |id, revision| Manifest {
+/// `r` stands for a request, `s` for a schedule that was set, and `d` for the default one.
+fn by_trigger(ids: &str) -> Vec<Manifest> {
+    let backups = ids.split(' ').zip(1..).map(|(id, hour)| Manifest {
+        trigger: Some(match &id[..1] {
+            "r" => Trigger::Request,
+            "s" => Trigger::Schedule,
+            _ => Trigger::DefaultSchedule,
+        }),
         archive_bytes: 100,
-        ..backup(id, revision)
-    };
-    let of_volume = |id, revision| Manifest {
-        kind: Some(BackupKind::Safety),
-        by: "the retained volume on agent-1".to_owned(),
-        ..sized(id, revision)
-    };
-    let backups = [
-        of_volume("v", 0),
-        sized("source", 0),
-        sized("a", 10),
-        sized("b", 20),
-        of_volume("w", 30),
-        sized("c", 30),
-    ];
-    let mut catalog = catalog(&backups, DAY_MS).with(|listing, _, _| {
-        for segment in Arc::make_mut(&mut listing.segments).values_mut().flatten() {
-            segment.until_ms = segment.first.unsigned_abs() / 10 * HOUR_MS;
-        }
+        ..backup(id, hour * 10)
     });
-    let mut pins = Pins::default();
-    pins.add_restore_source("source", DAY_MS);
-    let lacking = |missing_bytes| Requests {
-        delete: Some(DeleteRequest::ForSpace {
-            keep: KEEP_ONE,
-            missing_bytes,
-        }),
-        adopted_at_ms: Some(4 * HOUR_MS),
-        ..Requests::default()
-    };
-    assert_eq!(
-        deleted(&decide(&catalog, &lacking(201), &pins)),
-        "",
-        "it would not help"
-    );
-    let never_adopted = Requests {
-        adopted_at_ms: None,
-        ..lacking(1)
-    };
-    assert_eq!(deleted(&decide(&catalog, &never_adopted, &pins)), "");
-    for expected in ["a 11 16", "b 21 26", ""] {
-        let decision = decide(&catalog, &lacking(1), &pins);
-        assert_eq!(deleted(&decision), expected);
-        catalog = decision.applied_to(&catalog);
+    backups.collect()
+}
+
+#[test]
+fn the_schedule_never_displaces_a_requested_backup() {
+    for (backups, trigger, expected) in [
+        ("r1 s1 s2", Trigger::Schedule, "s1 11 16 21 26"),
+        ("r1 d1 r2 d2", Trigger::Request, "r1 d1 11 16 21 26"),
+        // What had expired before also stays, as it did without that default.
+        ("r1 s1 d1 r2 d2", Trigger::DefaultSchedule, "d1"),
+    ] {
+        let requests = Requests {
+            delete: Some(DeleteRequest::Expired {
+                keep: KEEP_ONE,
+                trigger,
+            }),
+            ..Requests::default()
+        };
+        let decision = decide(
+            &catalog(&by_trigger(backups), DAY_MS),
+            &requests,
+            &Pins::default(),
+        );
+        assert_eq!(deleted(&decision), expected, "{backups}");
     }
 }
 
 #[test]
-fn what_had_expired_before_the_adoption_yields_last() {
-    let keep = Keep {
-        last: 2,
-        ..KEEP_ONE
-    };
-    let backups = [
-        backup("pinned", 10),
-        backup("a", 20),
-        backup("b", 30),
-        backup("c", 40),
-        backup("d", 50),
-    ];
-    let mut catalog = catalog(&backups, DAY_MS).with(|listing, _, policy| {
-        policy.keep = keep;
-        for segment in Arc::make_mut(&mut listing.segments).values_mut().flatten() {
-            segment.until_ms = segment.first.unsigned_abs() / 10 * HOUR_MS;
-        }
-    });
-    let requests = Requests {
-        delete: Some(DeleteRequest::ForSpace {
-            keep,
-            missing_bytes: 0,
-        }),
-        adopted_at_ms: Some(3 * HOUR_MS + 1),
-        ..Requests::default()
-    };
-    let mut stored = "[]".to_owned();
-    for (listed, expected) in [(3, "a 21 26"), (2, "b"), (1, "pinned 11 16"), (0, "")] {
-        // The scheduler restarts before each round.
-        let pins = serde_json::from_str(&stored).unwrap();
-        let decision = decide(&catalog, &requests, &pins);
-        assert_eq!(deleted(&decision), expected);
-        assert_eq!(decision.pins.listed(&catalog).len(), listed);
-        stored = serde_json::to_string(&decision.pins).unwrap();
-        catalog = decision.applied_to(&catalog);
+fn what_gives_way_in_a_full_store() {
+    let snapshot = SpaceClaim::Snapshot;
+    let backups = by_trigger("r0 r1 r2 r3 r4 d1 d2 d3");
+    let pins = restore_source("r0", DAY_MS, DAY_MS);
+    for (is_default_store, claim, missing_bytes, expected) in [
+        (false, snapshot(Trigger::Request), 1, "r1"),
+        (false, SpaceClaim::Import, 1, ""),
+        (true, snapshot(Trigger::Request), 400, "r1 d1 d2 r2"),
+        // It would not help.
+        (true, snapshot(Trigger::Request), 401, ""),
+        (true, snapshot(Trigger::Schedule), 1, "r1 d1 d2"),
+        (true, snapshot(Trigger::DefaultSchedule), 1, "d1 d2"),
+        (true, SpaceClaim::Upload, 1, "r1 d1 d2"),
+        (true, SpaceClaim::Import, 1, "d1 d2"),
+    ] {
+        let catalog = catalog(&backups, DAY_MS)
+            .with(|_, _, policy| policy.is_own_disk = is_default_store);
+        let keep = Keep {
+            last: 3,
+            ..KEEP_ONE
+        };
+        let requests = Requests {
+            delete: Some(DeleteRequest::ForSpace {
+                keep,
+                claim,
+                missing_bytes,
+            }),
+            ..Requests::default()
+        };
+        assert_eq!(
+            deleted(&decide(&catalog, &requests, &pins)),
+            expected,
+            "{claim:?}"
+        );
     }
-}
-
-#[test]
-fn the_point_before_a_key_loss_stays_until_a_day_after_the_warning() {
-    let doubted = Manifest {
-        doubt: Some(Doubt {
-            better: "a".to_owned(),
-            why: String::new(),
-            begins_anew: false,
-        }),
-        intact_revision: Some(18),
-        ..backup("b", 30)
-    };
-    let mut backups = vec![backup("a", 10), doubted];
-    let warned = decide(
-        &catalog(&backups, 100 * DAY_MS),
-        &retention(),
-        &Pins::default(),
-    );
-    assert_eq!(deleted(&warned), "21 26");
-
-    // A scheduler that has not listed the store yet ends no pin.
-    let unlisted = catalog(&[], 200 * DAY_MS)
-        .with(|listing, _, _| listing.has_backups_listed = false);
-    assert_eq!(
-        decide(&unlisted, &retention(), &warned.pins).pins,
-        warned.pins
-    );
-
-    backups.push(backup("c", 40));
-    let recovered = catalog(&backups, 200 * DAY_MS);
-    let ended = decide(&recovered, &retention(), &warned.pins);
-    assert_eq!(deleted(&ended), "21 26");
-    assert_eq!(
-        ended.pins.listed(&recovered)[0].reason,
-        PinReason::BeforeKeyLoss
-    );
-    let later = decide(&catalog(&backups, 201 * DAY_MS), &retention(), &ended.pins);
-    assert_eq!(deleted(&later), "a 11 16 21 26");
 }
 
 #[test]
 fn an_operator_can_delete_a_pinned_backup_but_none_that_is_being_read() {
     let catalog = catalog(&three_backups(), DAY_MS);
-    let mut pins = Pins::default();
-    pins.add_restore_source("a", DAY_MS);
+    let pins = restore_source("a", DAY_MS, DAY_MS);
     let restored = InUse {
         restored: ["a".to_owned()].into(),
         ..InUse::default()
@@ -350,8 +231,7 @@ fn an_operator_can_delete_a_pinned_backup_but_none_that_is_being_read() {
 fn a_pin_that_is_added_during_retention_revokes_its_permits() {
     let catalog = catalog(&three_backups(), DAY_MS);
     let mut decision = decide(&catalog, &retention(), &Pins::default());
-    let (mut pins, in_use) = (Pins::default(), InUse::default());
-    pins.add_restore_source("a_r30", DAY_MS);
+    let (pins, in_use) = (restore_source("a_r30", DAY_MS, DAY_MS), InUse::default());
     assert!(
         decision
             .backups_to_delete
@@ -370,7 +250,7 @@ fn a_pin_that_is_added_during_retention_revokes_its_permits() {
 
 #[test]
 fn a_scheduled_backup_is_taken_when_it_is_due_and_its_backoff_has_passed() {
-    // The last one was at 3 o'clock. The delay is `None` if one is taken now.
+    // The delay is `None` if one is taken now.
     for (seconds_after_due, failures, since_last, delay) in [
         (-5, 0, 0, Some(5)),
         (0, 0, 0, None),
@@ -384,7 +264,7 @@ fn a_scheduled_backup_is_taken_when_it_is_due_and_its_backoff_has_passed() {
     ] {
         let requests = Requests {
             take: Some(TakeRequests {
-                schedule: Schedule::new("3600").ok(),
+                scheduled_at_ms: Some(4 * HOUR_MS),
                 scheduled_failures: Attempts {
                     count: failures,
                     since_last: Duration::from_secs(since_last),

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupState};
-use etcd_backup::catalog::Catalog;
+use etcd_backup::catalog::{Catalog, Trigger};
 use etcd_backup::{Manifest, Store, Writing, order, store};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::FullBackups;
+use super::{BackupRequest, FullBackups};
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind, RegisteredJob};
 use crate::told::events::NewEvent;
@@ -34,6 +34,16 @@ pub(super) struct Attempt {
     committed: Option<Manifest>,
     /// The ID of the last backup that was cancelled, for a client that still follows it.
     cancelled: Option<String>,
+    preemption: Preemption,
+}
+
+/// Whether the backup in progress gives way to one that somebody asks for. Those of the default schedule do.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Preemption {
+    #[default]
+    Never,
+    Allowed,
+    Requested,
 }
 
 /// An ID, and the right to write a backup. Its job is registered, so the backup can be cancelled before it runs.
@@ -62,21 +72,51 @@ impl FullBackups {
         by: &str,
         parent: &Job,
     ) -> Result<Reservation, NoBackup> {
+        self.reserve_for(&BackupRequest {
+            parent: parent.clone(),
+            ..BackupRequest::regular(by)
+        })
+    }
+
+    pub(super) fn reserve_for(
+        &self,
+        request: &BackupRequest,
+    ) -> Result<Reservation, NoBackup> {
         let (catalog, now_ms) = (self.repository.catalog(), self.context.clock.now().0);
         let mut reserved = Err(NoBackup::Crashed);
         // Nobody can read the ID before this closure has returned.
         self.attempt.send_modify(|attempt| {
-            reserved = attempt
-                .enter(by, &catalog, now_ms)
-                .map(|backup| Reservation {
-                    job: self
-                        .context
-                        .jobs
-                        .register(JobKind::Backup(backup.id.clone()), parent),
-                    backup,
-                });
+            reserved =
+                attempt
+                    .enter(request, &catalog, now_ms)
+                    .map(|backup| Reservation {
+                        job: self.context.jobs.register(
+                            JobKind::Backup(backup.id.clone()),
+                            &request.parent,
+                        ),
+                        backup,
+                    });
         });
         reserved
+    }
+
+    /// Cancels a running backup of the default schedule, and waits for its end. That is no failure, and it is taken later.
+    pub(crate) async fn preempt(&self) {
+        let mut preempted = None;
+        self.attempt.send_if_modified(|attempt| {
+            if let Some(backup) = &attempt.backup
+                && backup.state == BackupState::Running
+                && attempt.preemption != Preemption::Never
+            {
+                attempt.preemption = Preemption::Requested;
+                preempted = Some(backup.id.clone());
+            }
+            false
+        });
+        if let Some(id) = preempted {
+            self.context.jobs.cancel(&JobKind::Backup(id.clone()));
+            let _ = timeout(CANCELED_WITHIN, self.copy_ended(&id)).await;
+        }
     }
 
     /// Calls `start` again whenever the backup that it was refused for has ended.
@@ -88,6 +128,7 @@ impl FullBackups {
             match start() {
                 Err(NoBackup::Busy(id)) => {
                     info!(id, "waiting for the end of a backup");
+                    self.preempt().await;
                     self.copy_ended(&id).await;
                 }
                 started => return started,
@@ -126,26 +167,19 @@ impl FullBackups {
                 drop(unfinished);
                 self.repository.add(manifest.clone());
                 self.forget(&id);
-                NewEvent::of_service(What::BackupComplete { id })
+                Some(NewEvent::of_service(What::BackupComplete { id }))
             }
             Err(why) => {
                 if let Some(manifest) = committed {
                     self.discard(manifest).await;
                 }
                 drop(unfinished);
-                let error = self.explain_failure(why);
-                self.attempt.send_modify(|attempt| {
-                    if let Some(backup) = &mut attempt.backup {
-                        backup.state = BackupState::Failed;
-                        backup.error = Some(error);
-                    }
-                });
-                self.failure_event(id, why)
+                self.record_failure(id, why)
             }
         };
         self.context
             .events
-            .add(vec![event], self.context.clock.now());
+            .add(Vec::from_iter(event), self.context.clock.now());
         self.repository.notify();
         self.context.persist().await;
         result
@@ -180,17 +214,25 @@ impl FullBackups {
         let _ = timeout(DISCARDED_WITHIN, discarded).await;
     }
 
-    /// Most pins hold in a full store, so the operator has to know of that way.
-    fn explain_failure(&self, why: &NoBackup) -> String {
-        let catalog = self.repository.catalog();
-        let pins = self.repository.pins().listed(&catalog);
-        let is_full = matches!(why, NoBackup::NoRoom { .. } | NoBackup::DiskLimit { .. });
-        if is_full && !pins.is_empty() {
-            return format!(
-                "{why}. `backup list` shows pinned backups, which only `backup delete` removes"
-            );
+    /// Ends the attempt, and returns its event.
+    fn record_failure(&self, id: String, why: &NoBackup) -> Option<NewEvent> {
+        if self.attempt.borrow().preemption == Preemption::Requested {
+            info!(id, "the scheduled backup gives way to a request");
+            self.forget(&id);
+            return None;
         }
-        why.to_string()
+        let error = if is_lack_of_space(why) {
+            format!("{why}. `backup delete ID` frees space, also that of a pinned backup")
+        } else {
+            why.to_string()
+        };
+        self.attempt.send_modify(|attempt| {
+            if let Some(backup) = &mut attempt.backup {
+                backup.state = BackupState::Failed;
+                backup.error = Some(error);
+            }
+        });
+        Some(self.failure_event(id, why))
     }
 
     fn failure_event(&self, id: String, why: &NoBackup) -> NewEvent {
@@ -275,6 +317,11 @@ impl FullBackups {
     pub(crate) fn export(&self) -> Option<Backup> {
         let attempt = self.attempt.borrow();
         let backup = attempt.backup.as_ref().or(attempt.interrupted.as_ref())?;
+        // The next scheduler takes it again, and nobody needs to hear of that.
+        if backup.state == BackupState::Running && attempt.preemption != Preemption::Never
+        {
+            return None;
+        }
         Some(Backup {
             copied_bytes: 0,
             ..backup.clone()
@@ -331,10 +378,31 @@ impl FullBackups {
     }
 }
 
+/// Only the advice depends on this, since no standard says how an object store reports it.
+fn is_lack_of_space(error: &NoBackup) -> bool {
+    // The codes of MinIO and Ceph, HTTP's status 507, and the errors of a file system.
+    const SIGNS: [&str; 6] = [
+        "storagefull",
+        "quotaexceeded",
+        "insufficientcapacity",
+        "insufficient storage",
+        "no space left",
+        "quota exceeded",
+    ];
+    match error {
+        NoBackup::NoRoom { .. } | NoBackup::DiskLimit { .. } => true,
+        NoBackup::Store(error) => {
+            let text = error.to_string().to_lowercase();
+            SIGNS.iter().any(|sign| text.contains(sign))
+        }
+        _ => false,
+    }
+}
+
 impl Attempt {
     fn enter(
         &mut self,
-        by: &str,
+        request: &BackupRequest,
         catalog: &Catalog,
         now_ms: u64,
     ) -> Result<Backup, NoBackup> {
@@ -353,10 +421,16 @@ impl Attempt {
             begun_at_ms += 1000;
         }
         self.begun_at_ms = begun_at_ms;
+        self.preemption = match request.trigger {
+            Trigger::DefaultSchedule => Preemption::Allowed,
+            Trigger::Request | Trigger::Schedule => Preemption::Never,
+        };
 
         let backup = Backup {
             id: store::id(begun_at_ms),
-            by: by.to_owned(),
+            by: request.by.clone(),
+            label: request.label.clone(),
+            is_scheduled: request.trigger.is_scheduled(),
             begun_at_ms,
             ..Backup::default()
         };

@@ -9,7 +9,7 @@ use etcd_admin::pages;
 use etcd_admin::pages::{Contents, Pages};
 use etcd_admin::snapshot::{SUM_LENGTH, SnapshotSum};
 use etcd_api::backups::Backup;
-use etcd_backup::catalog::BackupKind;
+use etcd_backup::catalog::{BackupKind, Trigger};
 use etcd_backup::manifest::FORMAT;
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{Manifest, Writing};
@@ -19,6 +19,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::{FullBackups, upload_format};
+use crate::controllers::backups::decision::SpaceClaim;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::spawn_parser;
@@ -266,7 +267,9 @@ impl FullBackups {
     pub(crate) async fn inspect(&self, upload: Upload) -> Result<Scanned, NoBackup> {
         let source = Source::open(upload, false).await?;
         let store = self.repository.store().await?;
-        self.retention.check_space(&store, source.length).await?;
+        self.retention
+            .check_can_make_space(&store, source.length, SpaceClaim::Import, None)
+            .await?;
         self.scan(source, Some(Wanted::default()), None, &Job::default())
             .await
     }
@@ -336,12 +339,13 @@ impl FullBackups {
             .interruptible(Source::open(upload, is_plain_copy))
             .await?;
         let length = source.length;
-        if known.kind == Some(BackupKind::Safety) {
-            self.retention.make_space(&store, length, None, job).await?;
-        } else {
-            // Nothing has confirmed the length yet, and the data may turn out to be useless.
-            self.retention.check_space(&store, length).await?;
-        }
+        let claim = match known.kind {
+            Some(BackupKind::Safety) => SpaceClaim::Upload,
+            _ => SpaceClaim::Import,
+        };
+        self.retention
+            .make_space(&store, length, claim, job)
+            .await?;
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         // No key is empty, so this finds only the revision.
         let wanted = (known.revision == 0).then(|| Wanted::of("", Some(""), false));
@@ -364,6 +368,7 @@ impl FullBackups {
                 false => known.etcd_version,
             },
             by: backup.by.clone(),
+            trigger: Some(Trigger::Request),
             begun_at_ms: backup.begun_at_ms,
             ended_at_ms: self.context.clock.now().0,
             revision: database.map_or(known.revision, |database| database.revision),

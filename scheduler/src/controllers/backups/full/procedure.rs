@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use etcd_api::backups::Backup;
-use etcd_backup::catalog::BackupKind;
+use etcd_backup::catalog::{BackupKind, Trigger};
 use etcd_backup::manifest::FORMAT;
-use etcd_backup::{Manifest, Store};
+use etcd_backup::{BackupError, Manifest, Store};
 use tokio::sync::oneshot;
 
 use super::attempt::Reservation;
 use super::{FullBackups, taking};
 use crate::adapters::members::snapshots::{self, Donors};
+use crate::controllers::backups::decision::SpaceClaim;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
 
@@ -21,6 +22,8 @@ pub(crate) struct BackupRequest {
     /// The job that asks, or a root. It tells the breaker whether an operator has asked.
     pub(crate) parent: Job,
     pub(crate) kind: BackupKind,
+    pub(crate) trigger: Trigger,
+    pub(crate) label: Option<String>,
     pub(crate) retention: RetentionMode,
     /// Whether `backup.verify` applies to it.
     pub(crate) verify: bool,
@@ -43,6 +46,8 @@ impl BackupRequest {
             by: by.to_owned(),
             parent: Job::default(),
             kind: BackupKind::Regular,
+            trigger: Trigger::Request,
+            label: None,
             retention: RetentionMode::Always,
             verify: true,
         }
@@ -54,6 +59,8 @@ impl BackupRequest {
             by: format!("{} {restored}", BackupKind::SAFETY_PREFIX),
             parent: parent.clone(),
             kind: BackupKind::Safety,
+            trigger: Trigger::Request,
+            label: None,
             retention: RetentionMode::WhenFull,
             verify: false,
         }
@@ -89,7 +96,7 @@ impl FullBackups {
         self: &Arc<Self>,
         request: BackupRequest,
     ) -> Result<RunningBackup, NoBackup> {
-        let reservation = self.reserve(&request.by, &request.parent)?;
+        let reservation = self.reserve_for(&request)?;
         Ok(RunningBackup {
             backup: reservation.backup.clone(),
             result: self
@@ -153,11 +160,13 @@ impl FullBackups {
                 database_bytes: snapshot.length,
                 auth,
                 kind: Some(request.kind),
+                trigger: Some(request.trigger),
+                label: backup.label,
                 ..Manifest::default()
             };
 
             // 3. Check that the store has space for it.
-            self.ensure_space(&store, snapshot.length, request.retention, &job)
+            self.ensure_space(&store, snapshot.length, &request, &job)
                 .await?;
 
             let mut writing = store.begin(
@@ -194,17 +203,18 @@ impl FullBackups {
         let result = self.supervise(reservation, steps).await;
 
         // 8. Delete the backups that it displaces, or that were in its way.
-        if let Err(error) = &result
-            && request.retention != RetentionMode::Never
-        {
+        // Only a directory shows its free space, so any refusal of another store may mean that it is full.
+        let is_refused = matches!(result, Err(NoBackup::Store(BackupError::Store(_))));
+        if is_refused && request.retention != RetentionMode::Never {
             self.retention
-                .make_space_after(error, &request.parent)
+                .delete_old(request.trigger, &request.parent)
                 .await;
         }
         let manifest = result?;
         if request.retention == RetentionMode::Always {
-            let keep = repository.config().keep;
-            self.retention.delete_old(keep, &request.parent).await;
+            self.retention
+                .delete_displaced_by(&manifest, &request.parent)
+                .await;
         }
 
         // 9. Have it verified.
@@ -230,13 +240,13 @@ impl FullBackups {
         &self,
         store: &Store,
         bytes: u64,
-        retention: RetentionMode,
+        request: &BackupRequest,
         job: &Job,
     ) -> Result<(), NoBackup> {
-        if retention == RetentionMode::Never {
+        if request.retention == RetentionMode::Never {
             return self.retention.check_space(store, bytes).await;
         }
-        let keep = self.repository.catalog().keep_to_make_room();
-        self.retention.make_space(store, bytes, keep, job).await
+        let claim = SpaceClaim::Snapshot(request.trigger);
+        self.retention.make_space(store, bytes, claim, job).await
     }
 }

@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::FullBackups;
 use super::importing::Upload;
-use crate::controllers::backups::pins::RETAINED_VOLUME_PREFIX;
+use crate::controllers::backups::pins::{self, RETAINED_VOLUME_PREFIX};
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::Job;
 use crate::state::clock;
@@ -83,8 +83,13 @@ impl FullBackups {
         let mut slots = record.seats.iter();
         let (pod, seat) =
             slots.find(|(pod, _)| record.reservation_of(*pod) == Some(&upload.from))?;
-        let replaced_by = data.replaced_by.as_deref();
-        let replaced_by = replaced_by.unwrap_or("a member's data (a reseed or rollback)");
+        let replaced_by = match &data.replaced_by {
+            Some(backup) => backup,
+            None if record.adopted.is_some() && record.restore.is_none() => {
+                "unknown data (before the scheduler lost its state)"
+            }
+            None => "a member's data (a reseed or rollback)",
+        };
         let (replaced_by, _) = backup_id::split_saved_users(replaced_by);
         let by = format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX);
         let version = seat
@@ -182,7 +187,7 @@ impl FullBackups {
             revision: manifest.revision,
             by: manifest.by.clone(),
         };
-        let saved = caught(async {
+        let saved = caught(Box::pin(async {
             let reserve = || self.reserve(&manifest.by, &Job::default());
             let reservation = self.when_idle(reserve).await?;
             let mut read_error = None;
@@ -196,6 +201,9 @@ impl FullBackups {
                     // The backup is complete, and may soon be the only copy. The source still has to stay.
                     result => read_error = result.err(),
                 }
+                if read_error.is_none() && matches!(source, Source::Replaced(_)) {
+                    self.repository.pin(pins::safety_backup(&manifest));
+                }
                 Ok(manifest)
             };
             let manifest = self.supervise(reservation, stored).await?;
@@ -206,7 +214,7 @@ impl FullBackups {
                 unread.push((origin, manifest.id.clone()));
             }
             read_error.map_or(Ok(manifest), Err)
-        });
+        }));
         let result = saved.await.map_err(|why| match why {
             NoBackup::NotImported(why) => why,
             why => why.to_string(),

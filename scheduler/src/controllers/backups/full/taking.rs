@@ -26,7 +26,9 @@ pub(super) async fn assess_doubt(
     store: &Store,
     manifest: &mut Manifest,
 ) {
-    manifest.doubt = backups.repository.catalog().doubt(manifest);
+    let catalog = backups.repository.catalog();
+    manifest.doubt = catalog.doubt(manifest);
+    manifest.largest_before = Some(catalog.largest_backup(&manifest.cluster_id));
     let is_explained = Box::pin(is_explained_by_leases(backups, manifest));
     if timeout(SEARCH_TIMEOUT, is_explained).await == Ok(Some(true)) {
         manifest.doubt = None;

@@ -3,6 +3,7 @@ use std::sync::Mutex;
 
 use etcd_api::backup_id::LATEST;
 use etcd_api::backups::BackupState;
+use etcd_backup::catalog::Trigger;
 use etcd_backup::{Keep, Manifest, Store, store};
 use etcd_config::Schedule;
 use etcd_planner::record::TargetId;
@@ -176,11 +177,16 @@ async fn a_refused_delete_does_not_stop_the_others() {
     std::fs::create_dir(&oldest).unwrap();
     // As after an interrupted deletion.
     std::fs::remove_file(store.location(&store.list().await.unwrap()[1])).unwrap();
-    let keep = Keep {
-        last: 1,
-        ..Keep::default()
-    };
-    backups.retention.delete_old(keep, &Job::default()).await;
+    backups.repository.edit_config(|config| {
+        config.keep = Keep {
+            last: 1,
+            ..Keep::default()
+        }
+    });
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
     assert_eq!(store.list().await.unwrap().len(), 2);
     let warnings = backups.warnings();
     assert!(warnings[0].starts_with("Old backups cannot be deleted (1): "));
@@ -189,7 +195,10 @@ async fn a_refused_delete_does_not_stop_the_others() {
     assert_eq!(events.last().unwrap().why.as_ref(), warnings.first());
     // The store takes it now.
     std::fs::remove_dir(&oldest).unwrap();
-    backups.retention.delete_old(keep, &Job::default()).await;
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
     assert_eq!(store.list().await.unwrap().len(), 1);
     assert_eq!(
         (backups.warnings(), troubles(&backups)),
@@ -224,7 +233,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     write(&store, 6 * 86_400, manifest).await;
     backups
         .retention
-        .delete_old(backups.repository.config().keep, &Job::default())
+        .delete_old(Trigger::Request, &Job::default())
         .await;
     let left = store.list().await.unwrap();
     let ids = before.backups.into_iter().map(|it| it.id);
@@ -253,11 +262,16 @@ async fn a_worse_backup_displaces_no_good_one() {
         let doubt = backups.repository.catalog().doubt(&new);
         write(&store, second, Manifest { doubt, ..new }).await;
     }
-    let keep = Keep {
-        last: 1,
-        ..Keep::default()
-    };
-    backups.retention.delete_old(keep, &Job::default()).await;
+    backups.repository.edit_config(|config| {
+        config.keep = Keep {
+            last: 1,
+            ..Keep::default()
+        }
+    });
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
     let left = store.list().await.unwrap();
     assert_eq!(
         left.iter().map(|it| it.revision).collect::<Vec<_>>(),
@@ -456,11 +470,16 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
         "{taken:?}"
     );
 
-    let keep = Keep {
-        last: 1,
-        ..Keep::default()
-    };
-    backups.retention.delete_old(keep, &Job::default()).await;
+    backups.repository.edit_config(|config| {
+        config.keep = Keep {
+            last: 1,
+            ..Keep::default()
+        }
+    });
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
     assert_eq!(ids(&store.list().await.unwrap()), [7, 6]);
     backups.delete(&all[1].id).await.unwrap();
 
@@ -491,11 +510,16 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
         put_backup(&backups, "aa", minutes_ago).await;
     }
     backups.repository.edit_config(|it| it.is_own_disk = false);
-    let keep = Keep {
-        last: 1,
-        ..Keep::default()
-    };
-    backups.retention.delete_old(keep, &Job::default()).await;
+    backups.repository.edit_config(|config| {
+        config.keep = Keep {
+            last: 1,
+            ..Keep::default()
+        }
+    });
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
     assert_eq!(backups.repository.manifests().await.len(), 3);
     let events = backups.context.events.after(None, 10).events;
     assert_eq!(events[1].text, format!("backup {} was deleted", old.id));
@@ -505,7 +529,10 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
     backups
         .repository
         .edit_config(|it| it.taken_over = vec!["aa".into()]);
-    backups.retention.delete_old(keep, &Job::default()).await;
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
     assert_eq!(backups.repository.manifests().await.len(), 2);
 }
 

@@ -318,6 +318,7 @@ impl World {
 fn backups_result(mut files: Files) -> ListingResult {
     files.clear_doubts_without_backup();
     ListingResult::Backups {
+        pins: BTreeSet::new(),
         manifests: files.backups.into_values().collect(),
         unreadable_stores: Vec::new(),
     }

@@ -2,7 +2,7 @@ use std::fs;
 use std::path::Path;
 
 use etcd_api::keys::{KeyChange, KeyLine};
-use etcd_backup::catalog::View;
+use etcd_backup::catalog::{Trigger, View};
 use etcd_backup::store::Segment;
 use etcd_backup::{Keep, Manifest};
 use etcd_keys::Wanted;
@@ -129,11 +129,16 @@ async fn the_retention_keeps_what_the_window_needs() {
             writing.finish(manifest).await.unwrap();
         }
     }
-    let keep = Keep {
-        last: 1,
-        ..Keep::default()
-    };
-    backups.retention.delete_old(keep, &Job::default()).await;
+    backups.repository.edit_config(|config| {
+        config.keep = Keep {
+            last: 1,
+            ..Keep::default()
+        }
+    });
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
     let left = store.list().await.unwrap();
     assert_eq!(
         left.iter().map(|it| it.revision).collect::<Vec<_>>(),

@@ -9,7 +9,7 @@ use etcd_admin::pages::{Contents, Pages};
 use etcd_admin::snapshot::SnapshotSum;
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified, PinReason};
-use etcd_backup::catalog::{BackupKind, Catalog};
+use etcd_backup::catalog::{BackupKind, Catalog, Trigger};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store, manifest};
 use etcd_keys::Wanted;
@@ -31,7 +31,10 @@ use crate::told::events::NewEvent;
 impl Repository {
     /// A backup as the API shows it.
     pub(crate) fn describe(&self, manifest: Manifest, store: &Store) -> Backup {
-        shown(manifest, store, &self.catalog())
+        Backup {
+            pins: self.pins().of(&manifest),
+            ..shown(manifest, store, &self.catalog())
+        }
     }
 
     pub(crate) fn describe_all(catalog: &Catalog, store: &Store) -> Vec<Backup> {
@@ -175,8 +178,10 @@ impl Repository {
                 let edit = Edit::Accepted(manifest.id.clone());
                 self.edit_manifest(manifest, edit).await?;
             }
-            self.pins()
-                .remove(|pin| pin.reason == PinReason::BeforeKeyLoss);
+            let ended = self.remove_pins(|pin| pin.reason == PinReason::BeforeKeyLoss);
+            if let Err(error) = ended.await {
+                warn!(%error, "cannot remove a pin, which ends within two days");
+            }
         }
         Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
     }
@@ -283,7 +288,8 @@ fn shown(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {
         return Backup {
             is_import: BackupKind::of(&manifest) == BackupKind::Import,
             unrestorable: catalog.defect(&manifest).map(|defect| defect.to_string()),
-            state: BackupState::Complete,
+            state: BackupState::Failed,
+            error: manifest.verification_error().map(str::to_owned),
             by: "unknown".to_owned(),
             begun_at_ms: manifest.begun_at_ms,
             earlier_store: manifest.earlier_store,
@@ -295,7 +301,9 @@ fn shown(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {
     Backup {
         is_import: BackupKind::of(&manifest) == BackupKind::Import,
         unrestorable: catalog.defect(&manifest).map(|defect| defect.to_string()),
+        is_scheduled: Trigger::of(&manifest).is_scheduled(),
         id: manifest.id,
+        label: manifest.label,
         state: BackupState::Complete,
         by: manifest.by,
         begun_at_ms: manifest.begun_at_ms,

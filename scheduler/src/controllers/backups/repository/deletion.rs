@@ -1,9 +1,9 @@
 //! Asks [`decide`] with the current pins and readers, and deletes what it permits.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use etcd_api::backup_id;
-use etcd_backup::catalog::Catalog;
+use etcd_backup::catalog::{Catalog, Trigger};
 use etcd_backup::store::ARCHIVE;
 use etcd_backup::{Keep, Store};
 use etcd_config::{BackupOptions, GivenOptions};
@@ -17,7 +17,7 @@ use crate::controllers::backups::decision::{
     BackupPermit, Decision, DeleteRequest, InUse, Requests, SegmentPermit, decide,
 };
 use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
-use crate::controllers::backups::pins::{self, Pins};
+use crate::controllers::backups::pins::{HeldPins, Pins};
 use crate::controllers::backups::settings;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
@@ -27,51 +27,41 @@ const SEGMENTS_DELETED_AT_ONCE: usize = 8;
 /// Protects a backup and its timeline's segments from deletion, also by an operator, until it is dropped.
 pub(crate) type Hold = Arc<str>;
 
-/// The inputs of a retention run that changes nothing.
+/// The inputs of a later retention run, which changes nothing. Today's readers will have ended by then.
 pub(crate) struct DryRun {
-    requests: Requests,
-    pins: Pins,
+    keep: Keep,
+    pins: HeldPins,
 }
 
 impl DryRun {
-    pub(crate) fn decide(&self, catalog: &Catalog) -> Decision {
-        decide(catalog, &self.requests, &self.pins)
+    /// What would be deleted after a backup with this trigger.
+    pub(crate) fn decide(&self, catalog: &Catalog, trigger: Trigger) -> Decision {
+        let requests = Requests {
+            delete: Some(DeleteRequest::Expired {
+                keep: self.keep,
+                trigger,
+            }),
+            ..Requests::default()
+        };
+        let pins = Pins::new(catalog.listing(), &self.pins, catalog.now_ms());
+        decide(catalog, &requests, &pins)
     }
 }
 
 impl Repository {
-    pub(crate) fn pins(&self) -> MutexGuard<'_, Pins> {
-        self.pins.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Decides on the requests, and keeps the pins that follow.
     pub(crate) fn decide(&self, requests: Requests) -> Decision {
-        let catalog = self.catalog();
-        let requests = self.with_reasons_to_pin(requests);
-        let mut pins = self.pins();
-        let decision = decide(&catalog, &requests, &pins);
-        pins.clone_from(&decision.pins);
-        decision
-    }
-
-    /// A later retention run with these counts. Today's readers will have ended by then.
-    pub(crate) fn dry_run(&self, keep: Keep) -> DryRun {
-        DryRun {
-            requests: self.with_reasons_to_pin(Requests {
-                delete: Some(DeleteRequest::Expired(keep)),
-                ..Requests::default()
-            }),
-            pins: self.decide(Requests::default()).pins,
+        if requests.delete.is_none() {
+            return decide(&self.catalog(), &requests, &Pins::default());
         }
+        let catalog = self.update_pins();
+        decide(&catalog, &requests, &self.pins())
     }
 
-    fn with_reasons_to_pin(&self, requests: Requests) -> Requests {
-        let published = self.context.published.borrow().clone();
-        Requests {
-            upgrade: published.record.snapshot.clone(),
-            of_retained_volumes: self.context.volume_backups(),
-            adopted_at_ms: published.record.adopted.map(|at| at.0),
-            ..requests
+    pub(crate) fn dry_run(&self, keep: Keep) -> DryRun {
+        self.update_pins();
+        DryRun {
+            keep,
+            pins: self.held_pins().clone(),
         }
     }
 
@@ -84,15 +74,12 @@ impl Repository {
                 .path
                 .starts_with(url.strip_prefix("file://").unwrap_or(url))
         });
+        // The record has only the location of the archive.
+        let folder = snapshot.path.rsplit('/').nth(1);
         listing.has_backups_listed
             && !is_in_unreadable_store
             && snapshot.path.contains(ARCHIVE)
-            && pins::backup_of(&catalog, snapshot).is_none()
-    }
-
-    pub(crate) fn pin_restore_source(&self, id: &str) {
-        let now_ms = self.context.clock.now().0;
-        self.pins().add_restore_source(id, now_ms);
+            && folder.and_then(|id| catalog.get(id)).is_none()
     }
 
     pub(crate) fn hold(&self, id: &str) -> Hold {
@@ -153,8 +140,13 @@ impl Repository {
         });
         let (before, after) = (self.dry_run(old.keep), self.dry_run(new.keep));
         let cost = move |catalog: &Catalog| {
-            let changed = after.decide(&changed).applied_to(&changed);
-            before.decide(catalog).applied_to(catalog).lost_in(&changed)
+            let changed = after
+                .decide(&changed, Trigger::Request)
+                .applied_to(&changed);
+            before
+                .decide(catalog, Trigger::Request)
+                .applied_to(catalog)
+                .lost_in(&changed)
         };
         let cost = self.query(cost).await.ok()??;
         Some(format!(
@@ -170,9 +162,15 @@ impl Repository {
     ) -> Result<(), NoBackup> {
         let manifest = permit.manifest();
         let _turn = self.backup_locks.lock(&manifest.id).await;
+        self.state().expected.begin_deletion(&manifest.id);
+        // No listing shows the pins of a backup that is gone, so they would stay for ever.
+        let pins = self.state().inventory.listing().pins.clone();
+        for file in pins.iter().filter(|file| file.pin.backup == manifest.id) {
+            store.delete_pin(manifest, file).await?;
+        }
         store.delete(manifest).await?;
         self.apply(Input::Edited(Edit::Deleted(manifest.id.clone())));
-        self.pins().remove(|pin| pin.backup == manifest.id);
+        self.held_pins().remove(|pin| pin.backup == manifest.id);
         self.notify();
         Ok(())
     }

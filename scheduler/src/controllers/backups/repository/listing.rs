@@ -136,12 +136,27 @@ impl Repository {
     fn add_listed(&self, began: Sequence, listed: Listed) {
         let result = ListingResult::Backups {
             manifests: listed.manifests,
+            pins: listed.pins,
             unreadable_stores: listed.unread,
         };
         self.apply(Input::ListingEnded(began, result));
         self.state().halves = listed.halves;
         self.follow_inventory();
         self.record_timeline();
+        self.compare_with_expected();
+    }
+
+    fn compare_with_expected(&self) {
+        let catalog = self.catalog();
+        let mut state = self.state();
+        // A backup that was added in between is not in this catalog. The next listing compares.
+        let is_current = Arc::ptr_eq(
+            &catalog.listing().backups,
+            &state.inventory.listing().backups,
+        );
+        if is_current && catalog.listing().has_backups_listed {
+            state.expected.compare(&catalog);
+        }
     }
 
     /// Notes which stores have backups, and which backups of earlier sandboxes are there after all.

@@ -44,6 +44,7 @@ async fn during_listing<T>(
         .expect("the edit waits for the listing");
     let result = ListingResult::Backups {
         manifests: stale,
+        pins: Default::default(),
         unreadable_stores: Vec::new(),
     };
     repository.apply(Input::ListingEnded(began, result));

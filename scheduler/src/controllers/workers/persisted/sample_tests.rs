@@ -1,10 +1,11 @@
+use etcd_api::backups::{BackupPin, PinReason};
 use etcd_backup::catalog::{Origin, TimelineId};
 use etcd_planner::model::retained::VolumeState;
 
 use super::*;
 use crate::release_1_7_0::{
-    BACKUP, BACKUP_OF_VOLUME, FIRST_CLUSTER, FIRST_STORE, NEXT_STORE, RESTORED_CLUSTER,
-    State,
+    BACKUP, BACKUP_OF_VOLUME, FIRST_CLUSTER, FIRST_STORE, NEXT_STORE, RESTORE_SOURCE,
+    RESTORED_CLUSTER, State,
 };
 
 fn model(state: &State) -> Model {
@@ -42,6 +43,25 @@ fn the_backup_state_of_1_7_0() {
     assert_eq!(restored.id, TimelineId::new(RESTORED_CLUSTER));
     assert_eq!(restored.origin, Origin::Restored(Some(first.id.clone())));
     assert_eq!(restored.installation, first.id);
+}
+
+#[test]
+fn what_1_7_0_has_pinned_stays_pinned() {
+    let state = State::with("entries/backup-pins.json");
+    let store = state.open();
+    store.upgrade_backup_state(0).unwrap();
+    let held = Entry::<Persisted>::read(&store, KEY).unwrap().pins;
+    let mut expected = [
+        BackupPin::new(
+            RESTORE_SOURCE,
+            PinReason::RestoreSource,
+            Some(1_799_248_276_890),
+        ),
+        BackupPin::new(BACKUP, PinReason::RestoreSource, Some(1_799_248_302_878)),
+        BackupPin::new(BACKUP_OF_VOLUME, PinReason::RetainedVolume, None),
+    ];
+    expected.sort();
+    assert!(held.unwritten().eq(&expected), "{held:?}");
 }
 
 #[test]

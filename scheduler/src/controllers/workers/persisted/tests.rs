@@ -116,17 +116,25 @@ fn the_time_of_the_last_id_is_read() {
 }
 
 #[test]
-fn pins_of_format_1_are_read_whole() {
+fn the_entry_with_pins_is_converted_once() {
     let site = Site::new();
     let sample = r#"{"format": 1, "value": [
         {"backup": "20261229-070000", "reason": "restore_source", "ends_at_ms": 9, "revision": 7},
         {"backup": "20261229-080000", "reason": "before_upgrade", "ends_at_ms": 9,
             "etcd_version": "3.5.36", "target_id": "t1"},
         {"backup": "20261229-090000", "reason": "before_key_loss"}]}"#;
-    site.state.put_sample(PINS_KEY, sample);
-    let pins = site.scheduler("a").repository.pins().clone();
-    let sample: serde_json::Value = serde_json::from_str(sample).unwrap();
-    assert_eq!(serde_json::to_value(pins).unwrap(), sample["value"]);
+    site.state.put_sample("backup-pins", sample);
+    site.state.upgrade_backup_state(1000).unwrap();
+    site.state.upgrade_backup_state(2000).unwrap();
+    let held = site.scheduler("a").repository.held_pins().clone();
+    assert_eq!(
+        serde_json::to_value(held).unwrap()["unwritten"],
+        serde_json::json!([
+            {"backup": "20261229-070000", "reason": "restore_source", "ends_at_ms": 9, "revision": 7},
+            {"backup": "20261229-080000", "reason": "before_upgrade", "ends_at_ms": 9, "target_id": "t1"},
+            {"backup": "20261229-090000", "reason": "before_key_loss", "ends_at_ms": 86_401_000}
+        ])
+    );
 }
 
 #[tokio::test]
@@ -274,8 +282,8 @@ async fn a_save_is_awaited_also_after_a_restart_of_its_task() {
         backups.repository.pin_restore_source(source);
         backups.context.persist().await;
         assert_eq!(
-            Entry::<Pins>::read(&site.state, PINS_KEY).unwrap(),
-            *backups.repository.pins()
+            Entry::<Persisted>::read(&site.state, KEY).unwrap().pins,
+            *backups.repository.held_pins()
         );
         task.abort();
         task.await.unwrap_err();

@@ -1,14 +1,16 @@
-//! Backups in a directory that the pins after an adoption have filled.
+//! Backups in a directory that is full.
 
 use etcd_admin::pages::sample::database;
 use etcd_backup::Manifest;
+use etcd_backup::catalog::Trigger;
 use futures_util::{StreamExt, stream};
 
 use super::*;
+use crate::controllers::backups::decision::SpaceClaim;
 use crate::controllers::backups::full::RetentionMode;
 
-/// Writes five backups of 1 MB, and adopts the service after them. Returns their IDs.
-pub(super) async fn adopt_with_backups(service: &Service) -> Vec<String> {
+/// Writes five backups of 1 MB. Returns their IDs.
+pub(super) async fn fill(service: &Service) -> Vec<String> {
     let context = &service.backups.context;
     let store = service.backups.repository.store().await.unwrap();
     let mut data = vec![0; 1 << 20];
@@ -28,13 +30,6 @@ pub(super) async fn adopt_with_backups(service: &Service) -> Vec<String> {
         writing.put(&data).await.unwrap();
         ids.push(writing.finish(manifest).await.unwrap().id);
     }
-    let Service {
-        _published: published,
-        ..
-    } = service;
-    published.send_modify(|published| {
-        Arc::make_mut(published).record.adopted = Some(samples::NOW.plus(MINUTE));
-    });
     ids
 }
 
@@ -70,73 +65,82 @@ async fn service_with_space(
 }
 
 #[tokio::test]
-async fn the_oldest_pins_of_a_state_loss_yield_until_the_backup_fits() {
+async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
     let etcd = Etcd::start("ours").await;
-    // The own disk keeps three, and makes room with two. So its third backup had not expired at the adoption.
-    for (is_own_disk, order, left) in [(false, [0, 1], 2), (true, [2, 0], 1)] {
+    for is_own_disk in [false, true] {
         let state = tempfile::tempdir().unwrap();
         let service = service_with_space(&etcd, &state, 4, is_own_disk).await;
-        let (backups, old) = (&service.backups, adopt_with_backups(&service).await);
-        let back_up = async |retention| {
-            let request = BackupRequest {
-                retention,
-                ..BackupRequest::regular("alice")
-            };
-            backups.full.submit(request).unwrap().result().await
-        };
-
-        // Neither a check, nor a backup that may delete nothing, nor one that would never fit costs a pin.
-        backups.repository.ensure_listed().await.unwrap();
-        let store = backups.repository.store().await.unwrap();
-        backups
-            .retention
-            .check_can_make_space(&store, 0, None)
-            .await
+        let (backups, old) = (&service.backups, fill(&service).await);
+        for id in &old {
+            backups.repository.pin_restore_source(id);
+        }
+        let running = backups
+            .full
+            .submit(BackupRequest::regular("alice"))
             .unwrap();
-        let refused = back_up(RetentionMode::Never).await;
-        assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
-        let refused = backups
-            .retention
-            .make_space(&store, 20 << 20, None, &Job::default())
-            .await;
-        assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
+        assert!(matches!(
+            running.result().await,
+            Err(NoBackup::DiskLimit { .. })
+        ));
         assert_eq!(service.ids(), old);
-
-        let new = back_up(RetentionMode::Always).await.unwrap().manifest.id;
-        assert_eq!(
-            service.ids(),
-            [&old[left..=left], &old[3..], &[new]].concat()
-        );
-        let events = backups.context.events.after(None, 100).events;
-        let yielded: Vec<String> = events
-            .into_iter()
-            .filter(|event| {
-                event
-                    .why
-                    .as_ref()
-                    .is_some_and(|why| why.starts_with("the store is full, so its pin"))
-            })
-            .map(|event| event.text.clone())
-            .collect();
-        assert_eq!(
-            yielded,
-            order.map(|index| format!("backup {} was deleted", old[index]))
-        );
+        assert!(backups.warnings()[0].contains("`backup delete ID`"));
     }
+}
+
+#[tokio::test]
+async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_schedule() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, true).await;
+    let (backups, old) = (&service.backups, fill(&service).await);
+    backups.repository.pin_restore_source(&old[0]);
+    let back_up = async |trigger, retention| {
+        let request = BackupRequest {
+            trigger,
+            retention,
+            ..BackupRequest::regular("alice")
+        };
+        backups.full.submit(request).unwrap().result().await
+    };
+
+    // Neither a check, nor the default schedule, nor a backup that may delete nothing costs one.
+    let store = backups.repository.store().await.unwrap();
+    let claim = SpaceClaim::Snapshot(Trigger::Request);
+    backups
+        .retention
+        .check_can_make_space(&store, 0, claim, None)
+        .await
+        .unwrap();
+    for (trigger, retention) in [
+        (Trigger::DefaultSchedule, RetentionMode::Always),
+        (Trigger::Request, RetentionMode::Never),
+    ] {
+        assert!(matches!(
+            back_up(trigger, retention).await,
+            Err(NoBackup::DiskLimit { .. })
+        ));
+    }
+    assert_eq!(service.ids(), old);
+
+    let new = back_up(Trigger::Request, RetentionMode::WhenFull)
+        .await
+        .unwrap()
+        .manifest
+        .id;
+    assert_eq!(service.ids(), [&old[..1], &old[3..], &[new]].concat());
 }
 
 #[tokio::test]
 async fn a_restore_does_not_count_on_the_space_of_its_source() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let (backups, old) = (&service.backups, adopt_with_backups(&service).await);
+    let (backups, old) = (&service.backups, fill(&service).await);
     let Service {
         _published: published,
         ..
     } = &service;
     // The safety backup itself needs no space then.
     published.send_modify(|published| Arc::make_mut(published).probes.clear());
-    // Only the third one can yield.
+    // Only the third one has expired and is not pinned.
     for id in &old[..2] {
         backups.repository.pin_restore_source(id);
     }
@@ -153,10 +157,10 @@ async fn a_restore_does_not_count_on_the_space_of_its_source() {
 }
 
 #[tokio::test]
-async fn pins_yield_to_a_safety_upload_but_not_to_an_import() {
+async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let (backups, old) = (&service.backups, adopt_with_backups(&service).await);
+    let (backups, old) = (&service.backups, fill(&service).await);
     backups.repository.ensure_listed().await.unwrap();
     let whole = database(30, 10, false);
     let upload = |data: &[u8]| Upload {
@@ -181,12 +185,7 @@ async fn pins_yield_to_a_safety_upload_but_not_to_an_import() {
 async fn a_full_store_deletes_what_has_expired() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
-    let old = adopt_with_backups(&service).await;
-    let Service {
-        _published: published,
-        ..
-    } = &service;
-    published.send_modify(|published| Arc::make_mut(published).record.adopted = None);
+    let old = fill(&service).await;
     let request = BackupRequest {
         retention: RetentionMode::WhenFull,
         ..BackupRequest::regular("alice")

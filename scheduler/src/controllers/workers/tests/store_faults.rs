@@ -399,50 +399,125 @@ async fn a_client_that_follows_a_cancelled_backup_learns_why_it_is_gone() {
 }
 
 #[tokio::test]
-async fn one_pin_of_a_state_loss_yields_when_the_store_says_that_it_is_full() {
+async fn a_store_that_refuses_a_backup_loses_only_what_has_expired_and_is_not_pinned() {
     let etcd = Etcd::start("ours").await;
-    // `ENOSPC` and `EDQUOT` come from a directory, where a pin yields only if enough can be freed.
-    for (fault, yielded) in [
-        (Fault::Refused, 0),
-        (Fault::Full, 1),
-        (Fault::FileSystem(28), 0),
-        (Fault::FileSystem(122), 0),
+    for (fault, is_full) in [
+        (Fault::Refused, false),
+        (Fault::Full, true),
+        (Fault::FileSystem(28), true),
     ] {
         let store = tempfile::tempdir().unwrap();
         let injection = Injection::new(fault, 1000);
         let service = service_with(&etcd, &store, &injection).await;
-        let old = super::full_store::adopt_with_backups(&service).await;
+        let old = super::full_store::fill(&service).await;
+        service.backups.repository.pin_restore_source(&old[0]);
         service.backups.repository.ensure_listed().await.unwrap();
         // The next request writes the archive.
         injection.requests.store(1000, Ordering::Relaxed);
         let running = service.backups.full.submit(BackupRequest::regular("alice"));
         assert!(running.unwrap().result().await.is_err());
-        assert_eq!(service.ids(), old[yielded..], "{fault:?}");
+        assert_eq!(service.ids(), [&old[..1], &old[3..]].concat(), "{fault:?}");
+        assert_eq!(
+            service.backups.warnings()[0].contains("`backup delete ID`"),
+            is_full,
+            "{fault:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn no_pin_yields_on_an_earlier_listing() {
+async fn a_pin_that_the_store_refuses_is_held_until_its_file_is_written() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    let injection = Injection::new(Fault::Refused, 1000);
+    let injection = Injection::new(Fault::Full, 1000);
     let service = service_with(&etcd, &store, &injection).await;
-    let old = super::full_store::adopt_with_backups(&service).await;
-    service.backups.repository.ensure_listed().await.unwrap();
-    let full = NoBackup::from(BackupError::Store("XMinioStorageFull".to_owned()));
-    let (retention, job) = (&service.backups.retention, Job::default());
-
-    // The next listing fails.
+    let (repository, old) = (
+        &service.backups.repository,
+        super::full_store::fill(&service).await,
+    );
+    repository.ensure_listed().await.unwrap();
+    repository.pin_restore_source(&old[0]);
     injection.requests.store(1000, Ordering::Relaxed);
-    Box::pin(retention.make_space_after(&full, &job)).await;
-    assert_eq!(service.ids(), old);
+    repository.sync_pin_files(Job::default()).await.unwrap_err();
+    assert!(repository.pins().has_backup(&old[0]));
+    assert_eq!(files_of(&service, &store, &old[0]).len(), 2);
 
-    for id in &old[1..] {
-        for file in files_of(&service, &store, id) {
-            std::fs::remove_file(file).unwrap();
-        }
+    repository.sync_pin_files(Job::default()).await.unwrap();
+    let without_state = Service::new(&etcd, &store, 2 * 60 * MINUTE).await.backups;
+    without_state.repository.look().await.unwrap();
+    assert!(without_state.repository.pins().has_backup(&old[0]));
+    without_state.delete(&old[0]).await.unwrap();
+    assert_eq!(files_of(&service, &store, &old[0]), [PathBuf::new(); 0]);
+}
+
+#[tokio::test]
+async fn a_listing_needs_no_request_for_each_backup_or_pin() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let injection = Injection::new(Fault::Refused, usize::MAX);
+    let service = service_with(&etcd, &store, &injection).await;
+    let first = back_up(&service).await;
+    let cluster = files_of(&service, &store, &first.id)[0]
+        .ancestors()
+        .nth(2)
+        .unwrap()
+        .to_owned();
+    let mut folders = Vec::new();
+    for minute in 1..10_000 {
+        let begun_at_ms = first.begun_at_ms - minute * 60_000;
+        let manifest = Manifest {
+            id: etcd_backup::store::id(begun_at_ms),
+            begun_at_ms,
+            archive_bytes: 0,
+            ..first.clone()
+        };
+        let folder = cluster.join(&manifest.id);
+        std::fs::create_dir(&folder).unwrap();
+        std::fs::write(
+            folder.join("manifest.json"),
+            serde_json::to_vec(&manifest).unwrap(),
+        )
+        .unwrap();
+        std::fs::write(folder.join(etcd_backup::store::ARCHIVE), "").unwrap();
+        folders.push(folder);
     }
-    Box::pin(retention.make_space_after(&full, &job)).await;
-    assert_eq!(service.ids(), old[..1]);
+    // This one fills the cache of manifests.
+    let repository = &service.backups.repository;
+    repository.look().await.unwrap();
+    for folder in folders {
+        std::fs::write(folder.join("pin.operator.c0.never"), "").unwrap();
+    }
+
+    injection.requests.store(0, Ordering::Relaxed);
+    repository.look().await.unwrap();
+    assert_eq!(repository.pins().listed(&repository.catalog()).len(), 9_999);
+    assert!(injection.requests.load(Ordering::Relaxed) <= 2);
+}
+
+#[tokio::test]
+async fn a_backup_of_the_default_schedule_gives_way_without_a_failure() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let injection = Injection::new(Fault::Slow, 0);
+    let service = service_with(&etcd, &store, &injection).await;
+    let full = &service.backups.full;
+    let scheduled = BackupRequest {
+        trigger: etcd_backup::catalog::Trigger::DefaultSchedule,
+        ..request()
+    };
+    let scheduled = full.submit(scheduled).unwrap();
+    timeout(MINUTE, injection.is_reached.cancelled())
+        .await
+        .unwrap();
+
+    let mut requested = Box::pin(full.submit_when_idle(request()));
+    assert!((&mut requested).now_or_never().is_none());
+    injection.is_released.cancel();
+    let requested = requested.await.unwrap().result().await.unwrap();
+    assert!(matches!(scheduled.result().await, Err(NoBackup::Canceled)));
+    assert_eq!(service.ids(), [requested.manifest.id]);
+    let events = service.backups.context.events.after(None, 10).events;
+    assert!(
+        events.iter().all(|event| !event.text.contains("failed")),
+        "{events:?}"
+    );
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use etcd_api::keys::PartialState;
 use etcd_backup::catalog::Warning;
 use etcd_planner::effect::CompactionScope;
 use etcd_planner::{Effect, EffectId, Outcome};
+use futures_util::FutureExt;
 
 use self::world::{DAY, HOUR, World};
 use super::*;
@@ -40,9 +41,12 @@ enum Episode {
     RestoreCluster,
     RestoreClusterAfterLoss,
     LoseState,
+    OlderState,
+    DamagedUploads,
+    StoreLooksEmpty,
 }
 
-const EPISODES: [Episode; 15] = [
+const EPISODES: [Episode; 18] = [
     Episode::Upgrade,
     Episode::RestoreEachPrefixAfterLoss,
     Episode::RestoreAllKeysAfterLoss,
@@ -58,6 +62,9 @@ const EPISODES: [Episode; 15] = [
     Episode::RestoreCluster,
     Episode::RestoreClusterAfterLoss,
     Episode::LoseState,
+    Episode::OlderState,
+    Episode::DamagedUploads,
+    Episode::StoreLooksEmpty,
 ];
 
 #[test]
@@ -106,14 +113,17 @@ async fn live_for_weeks(seed: u64) {
         .listed(&backups.repository.catalog());
     assert_ne!(pins, []);
     for pin in pins {
-        assert_eq!((pin.reason, pin.ends_at_ms), (PinReason::StateLoss, None));
+        assert_eq!(
+            (pin.reason, pin.ends_at_ms),
+            (PinReason::RetainedVolume, None)
+        );
         world.run(backups.delete(&pin.backup)).await.unwrap();
     }
     let catalog = world.backups().repository.catalog();
     let segments: usize = catalog.listing().segments.values().map(Vec::len).sum();
     assert_eq!(world.backups().repository.pins().listed(&catalog), []);
     assert!(
-        catalog.listing().backups.len() <= 5,
+        catalog.listing().backups.len() <= 8,
         "{:#?}",
         catalog.listing().backups
     );
@@ -208,7 +218,48 @@ impl World {
                 self.pass(5 * HOUR).await;
                 self.restore(&source, billing).await;
             }
+            Episode::OlderState => {
+                let older = self.copy_state().await;
+                Box::pin(self.save_retained_volume()).await;
+                let source = self.newest_backup();
+                self.restore(&source, shop).await;
+                Box::pin(self.return_to_state(older)).await;
+                // Its safety backup would displace that of the volume.
+                self.restore(&self.newest_backup(), billing).await;
+                self.pass(5 * HOUR).await;
+            }
+            Episode::DamagedUploads => {
+                let good = self.newest_backup();
+                self.are_uploads_damaged = true;
+                self.expect_kept(&good, 11 * HOUR, "no later backup is good");
+                for _ in 0..2 {
+                    self.pass(5 * HOUR).await;
+                }
+                self.are_uploads_damaged = false;
+                self.forget_promise("no later backup is good");
+            }
+            Episode::StoreLooksEmpty => {
+                Box::pin(self.lose_keys_while_store_looks_empty()).await
+            }
         }
+    }
+
+    async fn lose_keys_while_store_looks_empty(&mut self) {
+        self.settle().await;
+        let (backups, good) = (self.backups(), self.newest_backup());
+        self.store.hide_until(Some(good.clone()));
+        self.retry("a listing", async || backups.repository.look().await)
+            .await;
+        assert!(backups.repository.missing_warning().is_some());
+        self.delete_prefix("/app/").await;
+        for _ in 0..2 {
+            advance(5 * HOUR).await;
+            self.settle().await;
+        }
+        self.store.hide_until(None);
+        self.expect_kept(&good, 9 * HOUR, "no later backup has its keys");
+        let advised = self.lose_keys().await;
+        self.restore(&advised, "").await;
     }
 
     async fn write_all_keys(&mut self) {
@@ -324,7 +375,7 @@ impl World {
         for _ in 0..5 {
             self.line.set_slow(true);
             self.run_until("a snapshot", || {
-                let _ = backups.begin("alice");
+                let _ = backups.begin("alice", None).now_or_never();
                 is_copying()
             })
             .await;

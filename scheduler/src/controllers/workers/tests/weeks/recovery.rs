@@ -140,7 +140,8 @@ impl World {
         })
         .await;
         set_stage(self, RestoreStage::Complete);
-        self.upload(replaced_data, replaced, None).await;
+        let safety = self.upload(replaced_data, replaced, None).await;
+        self.expect_kept(&safety, 13 * DAY, "a restore has replaced its data");
 
         for (prefix, count) in PREFIXES {
             assert_eq!(self.count(prefix).await, count, "{prefix} from {source}");

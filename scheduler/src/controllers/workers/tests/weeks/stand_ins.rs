@@ -1,13 +1,13 @@
 //! Stand-ins for a slow line to a member, and for the faults of a backup store.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
@@ -106,6 +106,8 @@ pub(super) struct FaultyStore {
     is_slow: AtomicBool,
     is_full: AtomicBool,
     delayed_requests: AtomicUsize,
+    /// Listings show no backup up to this ID.
+    hidden_until: Mutex<Option<String>>,
 }
 
 impl FaultyStore {
@@ -127,6 +129,10 @@ impl FaultyStore {
 
     pub(super) fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    pub(super) fn hide_until(&self, id: Option<String>) {
+        *self.hidden_until.lock().unwrap() = id;
     }
 
     pub(super) fn is_delaying(&self) -> bool {
@@ -220,7 +226,15 @@ impl ObjectStore for Layer {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.delayed(self.inner.list(prefix))
+        let hidden_until = self.faults.hidden_until.lock().unwrap().clone();
+        let files = self.inner.list(prefix).try_filter(move |file| {
+            // Only the paths of backups have four parts: service, cluster, ID and file.
+            let parts: Vec<&str> = file.location.as_ref().split('/').collect();
+            let is_hidden =
+                matches!(parts[..], [_, _, id, _] if Some(id) <= hidden_until.as_deref());
+            std::future::ready(!is_hidden)
+        });
+        self.delayed(files.boxed())
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {

@@ -8,7 +8,6 @@ use std::fmt::Debug;
 use std::pin::pin;
 
 use etcd_api::backup_id::{self, Point};
-use etcd_api::backups::PinReason;
 use etcd_backup::catalog::View;
 use etcd_client::{DeleteOptions, GetOptions, KvClient};
 use etcd_planner::Timestamp;
@@ -18,7 +17,7 @@ use super::stand_ins::{FaultyStore, Line};
 use super::*;
 use crate::adapters::members::breaker::Breaker;
 use crate::adapters::members::memory_bytes;
-use crate::adapters::store::Fence;
+use crate::adapters::store::{Entry, Fence};
 use crate::start::supervisor::Supervisor;
 use crate::start::tasks;
 use crate::state::observer::Observer;
@@ -32,14 +31,15 @@ const TICK: Duration = Duration::from_millis(4);
 const PIECE_TIME: Duration = Duration::from_secs(20);
 /// Real time.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Retention keeps one backup of each kind and one base for the window. The others are pinned. What a lost state has
-/// left behind does not count.
-const MOST_BACKUPS: usize = 12;
+/// Retention keeps one backup of each kind, trigger and quality, the newest verified one, and one base for the window.
+const MOST_UNPINNED_BACKUPS: usize = 12;
 
 pub(super) struct World {
     pub(super) random: fastrand::Rng,
     pub(super) line: Line,
     pub(super) store: Arc<FaultyStore>,
+    /// The verifying agent finds each new backup damaged.
+    pub(super) are_uploads_damaged: bool,
     /// Taken out while it restarts.
     etcd: Option<Etcd>,
     site: Site,
@@ -59,6 +59,11 @@ struct Site {
     /// As the planner knows them.
     volumes: Vec<RetainedVolume>,
     directories: Vec<TempDir>,
+}
+
+pub(super) struct StateCopy {
+    backup_state: serde_json::Value,
+    volumes: Vec<RetainedVolume>,
 }
 
 struct Scheduler {
@@ -173,6 +178,7 @@ impl World {
             line,
             scheduler: site.start_scheduler(&store).await,
             store,
+            are_uploads_damaged: false,
             etcd: Some(etcd),
             site,
             promises: Vec::new(),
@@ -214,6 +220,27 @@ impl World {
         self.site.state = Arc::new(Store::open(directory.path()).unwrap());
         self.site.options.scheduler.state_dir = directory.path().to_owned();
         self.site.directories.push(directory);
+    }
+
+    /// What a backup of the state store would have now.
+    pub(super) async fn copy_state(&mut self) -> StateCopy {
+        self.settle().await;
+        self.run(self.backups().persist()).await;
+        StateCopy {
+            backup_state: Entry::read(&self.site.state, "backup-state").unwrap(),
+            volumes: self.site.volumes.clone(),
+        }
+    }
+
+    pub(super) async fn return_to_state(&mut self, copy: StateCopy) {
+        self.settle().await;
+        self.kill_scheduler().await;
+        let entry = serde_json::json!({"format": 1, "value": copy.backup_state});
+        self.site
+            .state
+            .put_sample("backup-state", &entry.to_string());
+        self.site.volumes = copy.volumes;
+        self.restart_scheduler().await;
     }
 
     pub(super) fn age(&self) -> Duration {
@@ -403,10 +430,16 @@ impl World {
                 advance(self.random.u32(0..50) * MINUTE).await;
                 self.check_jobs();
             }
-            let restored = Verified::Restored(DataSeen {
-                revision: i64::MAX,
-                content: None,
-            });
+            let restored = if self.are_uploads_damaged {
+                Verified::Damaged {
+                    why: "bad page".to_owned(),
+                }
+            } else {
+                Verified::Restored(DataSeen {
+                    revision: i64::MAX,
+                    content: None,
+                })
+            };
             status.state = v1::TaskState::TaskFinished.into();
             status.data = Some(serde_json::to_vec(&restored).unwrap().into());
             backups.note_status(&status);
@@ -430,6 +463,10 @@ impl World {
     pub(super) fn forget(&mut self, backup: &str) {
         self.promises
             .retain(|promise| backup_id::split(&promise.id).0 != backup);
+    }
+
+    pub(super) fn forget_promise(&mut self, why: &str) {
+        self.promises.retain(|promise| promise.why != why);
     }
 
     /// Compares the store's files with what was promised, and notes what is promised now.
@@ -486,22 +523,13 @@ impl World {
                 "`status` names it while it exists"
             );
         }
-        let adopted = self.site.published.borrow().record.adopted;
-        let mut left_behind = 0;
-        for pin in &overview.pins {
-            if pin.reason == PinReason::StateLoss {
-                let backup = catalog.get(&pin.backup).unwrap();
-                assert!(
-                    Some(Timestamp(backup.manifest.begun_at_ms)) <= adopted,
-                    "{pin:?}"
-                );
-                left_behind += 1;
-            }
-        }
-        assert!(
-            catalog.listing().backups.len() - left_behind <= MOST_BACKUPS,
-            "{overview:#?}"
-        );
+        let pins = backups.repository.pins();
+        let unpinned = overview
+            .list
+            .backups
+            .iter()
+            .filter(|backup| !pins.has_backup(&backup.id));
+        assert!(unpinned.count() <= MOST_UNPINNED_BACKUPS, "{overview:#?}");
     }
 }
 

@@ -1,0 +1,3 @@
+//! Converts what earlier releases have stored.
+
+mod backup_state;
