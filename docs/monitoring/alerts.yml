@@ -56,7 +56,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.service }} has no backup of the last two days."
-          description: Run `dcos-etcd status` for the reason. Without backup.schedule, no backups are taken.
+          description: Run `dcos-etcd status` for the reason. With an empty backup.schedule, no backups are taken.
 
       - alert: EtcdBackupFailing
         expr: |

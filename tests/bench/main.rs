@@ -16,6 +16,7 @@
 //! | memory at rest, sizes of programs | `footprint.rs` |
 //! | the DC/OS package and the command line | `package.rs` |
 //! | what backups cost, and by hand | `backups.rs` |
+//! | the fetch of an earlier sandbox's backups | `fetch.rs` |
 //! | a restore, and by hand | `restore.rs` |
 //! | a lost cluster and its backup, with the shipped limits and without | `recovery.rs`, `data.rs` |
 //! | a migration, and by hand | `migration.rs` |
@@ -36,6 +37,7 @@ mod birth;
 mod by_hand;
 mod continuous;
 mod data;
+mod fetch;
 mod footprint;
 mod fresh_clone;
 mod gaps;
@@ -82,7 +84,7 @@ pub(crate) struct Build {
 }
 
 /// The groups that an error message lists.
-const GROUPS: [&str; 21] = [
+const GROUPS: [&str; 22] = [
     "start",
     "handover",
     "memory",
@@ -95,6 +97,7 @@ const GROUPS: [&str; 21] = [
     "gaps",
     "rolling-update",
     "backups",
+    "fetch",
     "restore",
     "migration",
     "recovery",
@@ -174,6 +177,7 @@ async fn sample(group: &str, builds: &[Build]) -> Result<Option<Vec<Measurement>
         "in-place-large" => replacement::large(Way::InPlace).await,
         "rolling-update" => Box::pin(rolling_update::rows(rounds(pairs::SHORT)?)).await,
         "backups" => backups::rows(build).await,
+        "fetch" => Box::pin(fetch::rows(build)).await,
         "recovery" => recovery::rows(build, rounds(pairs::LONG)?).await,
         "restore" => restore::rows(build, rounds(pairs::LONG)?).await,
         "migration" => migration::rows(build).await,

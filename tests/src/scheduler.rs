@@ -122,6 +122,23 @@ impl Scheduler {
         self.variables.push((name.to_owned(), value));
     }
 
+    /// Kills the scheduler, and starts it as Marathon would in a sandbox on this host. In place of a ZooKeeper, the state's
+    /// file is copied.
+    pub fn restart_in_sandbox(&mut self, host: &str, sandbox: &Path) -> Result<()> {
+        const STATE_FILE: &str = "scheduler.redb";
+        self.kill_scheduler()?;
+        let earlier = self.options["scheduler"]["state_dir"]
+            .as_str()
+            .unwrap_or_default();
+        let state = sandbox.join("state");
+        fs::create_dir_all(&state)?;
+        fs::copy(Path::new(earlier).join(STATE_FILE), state.join(STATE_FILE))?;
+        self.set_option("scheduler", "state_dir", json!(state));
+        self.set_variable("MESOS_SANDBOX", sandbox.display().to_string());
+        self.set_variable("HOST", host.to_owned());
+        self.start_scheduler(None)
+    }
+
     /// Takes scheduler and executor from another directory for the next start,
     /// for example from that of the release build.
     pub fn use_programs_in(&mut self, directory: &Path) {

@@ -89,6 +89,21 @@ impl Service {
         status.pods.iter().filter_map(host_of).collect()
     }
 
+    /// Moves the scheduler of a service with one member into that member's sandbox, whose files a real agent serves. Returns
+    /// the agent's host name.
+    pub async fn move_scheduler_to_agent(&mut self) -> Result<String> {
+        let status = self.wait_until_healthy().await?;
+        let host = status.pods.first().and_then(|pod| pod.host.clone());
+        let host = host.context("the member has no host")?;
+        let (_, sandbox) = self
+            .processes("etcd-executor")?
+            .pop()
+            .context("no executor runs")?;
+        self.restart_in_sandbox(&host, &sandbox)?;
+        self.wait_until_healthy().await?;
+        Ok(host)
+    }
+
     /// Processes below the service's root whose command begins so, for example
     /// `etcd` or `etcd-executor`, with the working directory of each.
     pub fn processes(&self, program: &str) -> Result<Vec<(Pid, PathBuf)>> {

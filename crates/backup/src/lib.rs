@@ -14,6 +14,8 @@
 //! | which servers are trusted? | `ca_bundle.rs` |
 //! | what does a store say when it fails? | `place.rs` |
 //! | how are WebDAV and others reached? | `rclone.rs` |
+//! | how is an earlier scheduler's sandbox read and copied? | `sandbox.rs`, `store/copying.rs` |
+//! | where are pins? | `store/pins.rs` |
 //! | how is it encrypted? | `encryption.rs` |
 //! | is it worse than the one before? | `doubt.rs` |
 //! | which backups are deleted? | `retention.rs` |
@@ -38,6 +40,7 @@ mod place;
 mod rclone;
 pub mod retention;
 mod s3_checksum;
+pub mod sandbox;
 mod sending;
 pub mod settings;
 pub mod store;

@@ -117,6 +117,14 @@ impl Manifest {
         self.revision == UNKNOWN_REVISION
     }
 
+    /// Whether it has yet to be fetched from an earlier scheduler's sandbox.
+    #[must_use]
+    pub fn is_in_sandbox(&self) -> bool {
+        self.earlier_store
+            .as_ref()
+            .is_some_and(|url| url.starts_with(crate::sandbox::SANDBOX_SCHEME))
+    }
+
     /// Why the newest verification failed, if it did.
     #[must_use]
     pub fn verification_error(&self) -> Option<&str> {

@@ -22,10 +22,12 @@ use crate::catalog::KeyId;
 use crate::encryption::{self, Encrypting, Key};
 use crate::manifest::Manifest;
 use crate::place::Place;
+use crate::sandbox::SandboxFiles;
 use crate::settings::Settings;
 use crate::writing::Destination;
 use crate::{Writing, connecting, rclone};
 
+mod copying;
 mod folders;
 mod forwarding;
 mod halves;
@@ -121,10 +123,36 @@ impl Store {
         settings: impl IntoIterator<Item = (String, String)>,
         service: &str,
     ) -> Result<Self, BackupError> {
+        let connect = |settings| connecting::connect(url, settings);
+        Self::open_with(url, settings, service, connect)
+    }
+
+    /// Opens the default store of an earlier scheduler. Of the settings, only the keys count.
+    ///
+    /// # Errors
+    ///
+    /// If a key is wrong.
+    pub fn open_sandbox(
+        url: &str,
+        files: SandboxFiles,
+        settings: impl IntoIterator<Item = (String, String)>,
+        service: &str,
+    ) -> Result<Self, BackupError> {
+        Self::open_with(url, settings, service, |_| {
+            Ok((Arc::new(files), Folders::None))
+        })
+    }
+
+    fn open_with(
+        url: &str,
+        settings: impl IntoIterator<Item = (String, String)>,
+        service: &str,
+        connect: impl FnOnce(Settings) -> Result<(Arc<dyn ObjectStore>, Folders), BackupError>,
+    ) -> Result<Self, BackupError> {
         let settings: Settings = settings.into_iter().collect();
         let keys = encryption::keys(&settings)?;
         let place = Arc::new(Place::new(url, &settings));
-        let (store, folders) = connecting::connect(url, settings)?;
+        let (store, folders) = connect(settings)?;
         let service = service.trim_matches('/').replace('/', "__");
         Ok(Store {
             store,
@@ -280,11 +308,8 @@ impl Store {
         begun_at_ms: u64,
         length: u64,
     ) -> Result<Writing, BackupError> {
-        self.begin_in(
-            self.folder(cluster_id, &id(begun_at_ms)),
-            begun_at_ms,
-            length,
-        )
+        let packer = Packer::new(length, begun_at_ms / 1000)?;
+        self.begin_in(self.folder(cluster_id, &id(begun_at_ms)), Some(packer))
     }
 
     /// Begins the archive that a manifest describes, in the store that it names.
@@ -293,18 +318,16 @@ impl Store {
     ///
     /// If the key for it is wrong.
     pub fn begin_for(&self, manifest: &Manifest) -> Result<Writing, BackupError> {
-        self.of(manifest).begin_in(
-            self.folder_of(manifest),
-            manifest.begun_at_ms,
-            manifest.database_bytes,
-        )
+        let packer = Packer::new(manifest.database_bytes, manifest.begun_at_ms / 1000)?;
+        self.of(manifest)
+            .begin_in(self.folder_of(manifest), Some(packer))
     }
 
+    /// Without a packer, the data is an archive already.
     fn begin_in(
         &self,
         folder: Path,
-        begun_at_ms: u64,
-        length: u64,
+        packer: Option<Packer>,
     ) -> Result<Writing, BackupError> {
         (self.fence)()?;
         let directory = self.directory.clone().map(|mut directory| {
@@ -321,7 +344,7 @@ impl Store {
                 fence: Arc::clone(&self.fence),
             },
             directory,
-            Packer::new(length, begun_at_ms / 1000)?,
+            packer,
             self.keys.last().map(Encrypting::new).transpose()?,
         ))
     }

@@ -35,9 +35,13 @@ const PARTS_AT_ONCE: usize = 2;
 /// What a stage takes at once: enough to outweigh the switch of threads, and little enough to stay in the CPU's cache.
 const CHUNK_BYTES: usize = 256 << 10;
 
-impl Transform for Packer {
+/// `None` passes on an archive that is being copied.
+impl Transform for Option<Packer> {
     fn transform(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
-        self.pack_in_place(chunk)
+        match self {
+            Some(packer) => packer.pack_in_place(chunk),
+            None => Ok(()),
+        }
     }
 }
 
@@ -64,7 +68,7 @@ pub struct Writing {
     destination: Destination,
     /// The end of the snapshot so far, which does not fill a chunk yet.
     pending: Vec<u8>,
-    packer: Stage<Packer>,
+    packer: Stage<Option<Packer>>,
     sealer: Stage<Sealer>,
     buffers: Buffers,
     archive: BufWriter,
@@ -80,7 +84,7 @@ impl Writing {
     pub(crate) fn new(
         destination: Destination,
         directory: Option<PathBuf>,
-        packer: Packer,
+        packer: Option<Packer>,
         encrypting: Option<Encrypting>,
     ) -> Self {
         let Destination { store, folder, .. } = &destination;
@@ -185,8 +189,10 @@ impl Writing {
     async fn drain(&mut self, manifest: Manifest) -> Result<Manifest, BackupError> {
         self.ensure_intact()?;
         self.advance().await?;
-        let (mut packer, mut packed) = self.packer.finish().await?;
-        packed.extend(packer.finish()?);
+        let (packer, mut packed) = self.packer.finish().await?;
+        if let Some(mut packer) = *packer {
+            packed.extend(packer.finish()?);
+        }
         let before_last = self.sealer.push(packed).await?;
         self.store(&before_last).await?;
 

@@ -11,6 +11,7 @@
 //! It listens on a loopback address and requires the token of `make up`. Only files and hosts
 //! that a package names can be reached through it. Tests make it as strict as DC/OS: see `strict.rs`.
 
+mod agent_files;
 mod cosmos;
 mod launch;
 mod limits;
@@ -109,6 +110,10 @@ pub fn run(arguments: &GatewayArguments) -> Result<()> {
         };
         if services.strict.is_some() {
             tokio::spawn(routes::refresh(gateway.clone()));
+            let agent =
+                TcpListener::bind(gateway.layout.schedulers_agent_address()).await?;
+            let files = agent_files::router(Arc::clone(&gateway.layout));
+            tokio::spawn(axum::serve(agent, files).into_future());
         }
         tokio::select! {
             ended = axum::serve(listener, router(gateway)) => ended?,

@@ -207,6 +207,11 @@ impl Layout {
         SocketAddrV4::new(self.network.host(1), API_PORT)
     }
 
+    /// Where a strict gateway shows the schedulers' sandboxes, as their agent would.
+    pub(crate) fn schedulers_agent_address(&self) -> SocketAddrV4 {
+        SocketAddrV4::new(*self.api_address().ip(), AGENT_PORT)
+    }
+
     pub(crate) fn master_address(&self) -> SocketAddrV4 {
         SocketAddrV4::new(self.network.host(1), MASTER_PORT)
     }

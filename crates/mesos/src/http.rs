@@ -178,6 +178,13 @@ impl HttpClient {
         })
     }
 
+    pub(crate) fn without_credential(self) -> Self {
+        HttpClient {
+            credential: None,
+            ..self
+        }
+    }
+
     /// A request that posts one Protobuf message.
     pub(crate) fn post(&self, url: &str, message: &impl prost::Message) -> Request {
         let request = self
@@ -221,6 +228,11 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) fn header(mut self, name: &'static str, value: impl AsRef<str>) -> Self {
         self.builder = self.builder.header(name, value.as_ref());
+        self
+    }
+
+    pub(crate) fn timeout(mut self, timeout: Duration) -> Self {
+        self.builder = self.builder.timeout(timeout);
         self
     }
 

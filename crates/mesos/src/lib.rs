@@ -52,6 +52,7 @@ mod generated {
     include!(concat!(env!("OUT_DIR"), "/mesos.rs"));
 }
 
+mod agent_files;
 mod backoff;
 pub mod calls;
 mod endpoint;
@@ -69,6 +70,7 @@ mod tls;
 pub use generated::mesos::v1;
 pub use v1::{executor, maintenance, master, scheduler};
 
+pub use agent_files::AgentFiles;
 pub use endpoint::{AddressError, Endpoint, Masters, Scheme};
 pub use executor_environment::{EnvironmentError, ExecutorEnvironment};
 pub use executor_session::{ExecutorHandle, ExecutorSession, SessionOver};

@@ -7,6 +7,7 @@ use prost::Message;
 use reqwest::header::LOCATION;
 use thiserror::Error;
 
+use crate::AgentFiles;
 use crate::endpoint::{Endpoint, Masters};
 use crate::http::{
     Access, CALL_TIMEOUT, ClientSetupError, HttpClient, error_body, explain, header,
@@ -112,6 +113,14 @@ impl OperatorClient {
     pub fn set_agent_hostname(&self, agent: &str, hostname: &str) {
         if let Ok(agent) = agent.parse::<Endpoint>() {
             self.masters.tls().add_alias(agent.host(), hostname);
+        }
+    }
+
+    /// A client for the files of the agent at `host:port`.
+    pub fn agent_files(&self, agent: &str) -> AgentFiles {
+        AgentFiles {
+            http: self.http.clone(),
+            agent: format!("{}://{agent}", self.masters.scheme()),
         }
     }
 

@@ -78,10 +78,7 @@ async fn create(
     if let Some(label) = &label {
         validate_label(label).map_err(Refused::bad_request)?;
     }
-    let mut backup = state.backups.begin(&by.to_string(), label).await?;
-    backup
-        .notes
-        .extend(state.backups.repository.sandbox_note(&backup.id));
+    let backup = state.backups.begin(&by.to_string(), label).await?;
     state.backups.persist().await;
     Ok(answer::json(StatusCode::ACCEPTED, &backup))
 }
@@ -243,10 +240,7 @@ async fn import(
 ) -> Answer {
     let by = by.to_string();
     let import = |upload| Box::pin(state.backups.import(upload, &by, known.plain_copy));
-    let mut backup = upload::receive(body, known.bytes, import).await?;
-    backup
-        .notes
-        .extend(state.backups.repository.sandbox_note(&backup.id));
+    let backup = upload::receive(body, known.bytes, import).await?;
     Ok(answer::ok(&backup))
 }
 

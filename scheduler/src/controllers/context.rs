@@ -25,6 +25,7 @@ use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::credential::MesosCredentialFile;
 use crate::adapters::mesos::fetch_errors::FetchErrors;
 use crate::adapters::mesos::role::RoleFacts;
+use crate::adapters::mesos::sandbox_files::{self, SandboxOpener};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
@@ -83,6 +84,8 @@ pub(crate) struct Context {
     pub(crate) scratch: Scratch,
     /// The Mesos sandbox that has the state directory, if Marathon runs the scheduler.
     pub(crate) sandbox: Option<Sandbox>,
+    /// Lists a directory on an agent, from its host name and the path.
+    pub(crate) sandbox_opener: SandboxOpener,
     /// `scheduler.disk` in bytes.
     disk_limit: Option<u64>,
     /// To the task that saves the workers' state. Each of its starts puts a new channel here, which is closed while it does not run.
@@ -135,6 +138,7 @@ impl Context {
             store_layer: Arc::new(|store| store),
             mesos_credential: None,
             sandbox: None,
+            sandbox_opener: sandbox_files::opener(Arc::default()),
             scratch: Scratch {
                 directory,
                 stays_free: STAYS_FREE_BYTES,

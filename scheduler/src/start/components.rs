@@ -15,6 +15,7 @@ use crate::adapters::members::breaker::Breaker;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::members::tls::MemberTls;
+use crate::adapters::mesos::sandbox_files;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Store;
 use crate::api::state_copies::StateOwners;
@@ -148,6 +149,8 @@ pub(super) async fn build(
     context.task_faults = task_faults;
     context.mesos_credential.clone_from(&credentials.mesos);
     context.sandbox = marathon.sandbox_with_state(options);
+    let master = Arc::default();
+    context.sandbox_opener = sandbox_files::opener(Arc::clone(&master));
     let backups = Backups::open(options, context, &store)?;
     backups.resume_saves(&mut beginning.model);
     let api = ApiState {
@@ -159,7 +162,7 @@ pub(super) async fn build(
         metrics,
         store,
         artifacts,
-        master: Arc::default(),
+        master,
         agent_list: Default::default(),
         access: Arc::clone(&credentials.access),
         options: Arc::new(options.clone()),

@@ -56,6 +56,11 @@ pub(crate) fn register_backups(
         &backups.repository,
         Repository::keep_pin_files,
     );
+    supervisor.spawn(
+        "backup-fetch",
+        &backups.repository,
+        Repository::fetch_sandboxes,
+    );
     supervisor.spawn("backup-schedule", &backups.schedule, BackupSchedule::run);
     supervisor.spawn("backup-monitor", backups, |backups| async move {
         backups.monitor.run().await

@@ -7,6 +7,7 @@ mod a_while;
 mod addresses;
 mod adoption;
 mod aged;
+mod agent_files;
 mod api_conformance;
 mod applications;
 mod backup_trouble;

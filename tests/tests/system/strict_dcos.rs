@@ -2,6 +2,7 @@
 //! with a real Mesos, ZooKeeper and `dcos` client.
 
 mod faults;
+mod sandboxes;
 
 use std::fs;
 use std::process::Command;

@@ -220,7 +220,8 @@ const WORK: [(&str, &str, &str); 20] = [
 ];
 
 /// Their work needs more than a shell, or another scheduler. The login to DC/OS has a unit test.
-const CHECKED_APART: [&str; 9] = [
+const CHECKED_APART: [&str; 10] = [
+    "backup-fetch",
     "backup-state",
     "master-discovery",
     "newest-backup",

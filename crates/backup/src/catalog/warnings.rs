@@ -9,6 +9,7 @@ use super::{
     BackupId, BackupKind, Catalog, Defect, Entry, Location, RecoveryPoint, View,
 };
 use crate::order::is_ahead;
+use crate::sandbox::SANDBOX_SCHEME;
 use crate::store::Segment;
 use crate::{Doubt, Manifest, doubt};
 
@@ -435,10 +436,13 @@ impl Catalog {
         })
     }
 
+    /// Sandboxes are left out: nobody has changed `backup.store` for them, and their backups are being fetched.
     fn earlier_stores(&self) -> impl Iterator<Item = Warning> {
         let mut times: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
         for entry in self.listing.backups.iter() {
-            if let Location::Earlier(url) = &entry.location {
+            if let Location::Earlier(url) = &entry.location
+                && !url.starts_with(SANDBOX_SCHEME)
+            {
                 times
                     .entry(url)
                     .or_default()
@@ -458,6 +462,7 @@ impl Catalog {
             self.listing
                 .unreadable_stores
                 .iter()
+                .filter(|(url, _)| !url.starts_with(SANDBOX_SCHEME))
                 .cloned()
                 .map(|(url, why)| Warning::EarlierUnreadable { url, why }),
         )

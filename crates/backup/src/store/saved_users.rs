@@ -10,8 +10,8 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use futures_util::TryStreamExt;
-use object_store::ObjectStoreExt;
 use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStoreExt};
 
 use super::{BackupError, ENCRYPTED, SILENT_FOR, Store, pieces};
 use crate::encryption::{self, Encrypting};
@@ -65,6 +65,32 @@ impl Store {
         let mut content = Vec::new();
         GzDecoder::new(&file[..]).read_to_end(&mut content)?;
         Ok(content)
+    }
+
+    /// Copies the users that another store has, so that a restore can go on with this one.
+    ///
+    /// # Errors
+    ///
+    /// If a store refuses it or does not answer.
+    pub async fn copy_users(&self, source: &Store) -> Result<(), BackupError> {
+        let files = source
+            .store
+            .list(Some(&source.state_folder()))
+            .try_collect();
+        let files: Vec<ObjectMeta> = source.answer(SILENT_FOR, files).await?;
+        for file in files {
+            let time = file
+                .location
+                .filename()
+                .and_then(|name| name.split('.').nth(1)?.parse().ok());
+            if let Some(saved_at_ms) =
+                time.filter(|time| source.users_path(*time) == file.location)
+            {
+                self.put_users(saved_at_ms, &source.read_users(saved_at_ms).await?)
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     /// Deletes what [`Self::put_users`] has stored.

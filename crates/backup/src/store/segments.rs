@@ -104,7 +104,7 @@ impl Store {
         Path::parse(&service).unwrap_or_else(|_| service.into())
     }
 
-    fn segment_path(&self, cluster_id: &str, segment: &Segment) -> Path {
+    pub(super) fn segment_path(&self, cluster_id: &str, segment: &Segment) -> Path {
         self.segment_folder().join(cluster_id).join(segment.name())
     }
 

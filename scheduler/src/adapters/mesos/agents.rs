@@ -194,7 +194,7 @@ pub(crate) async fn watch_agents(
 
 /// All agents. If only the operator API demands a credential, the master's page has them,
 /// too.
-async fn list(master: &OperatorClient) -> Result<GetAgents, OperatorError> {
+pub(super) async fn list(master: &OperatorClient) -> Result<GetAgents, OperatorError> {
     let refusal = match master.get_agents().await {
         Ok(answer) => return Ok(answer),
         Err(refusal) if refusal.is_forbidden() => refusal,

@@ -11,6 +11,7 @@ pub mod framework;
 pub mod log_lines;
 pub mod logs;
 pub(crate) mod role;
+pub(crate) mod sandbox_files;
 pub(crate) mod task_list;
 pub mod translate;
 pub mod unused;

@@ -19,7 +19,7 @@ pub(super) fn setup(facts: &Facts<'_>) -> Vec<Condition> {
     match &backup.store {
         None => {
             let cause = if facts.scheduler.has_temporary_sandbox {
-                "Backups are in the scheduler's sandbox, and each update leaves them behind. Keep those that you need with `backup download` first"
+                "Backups are in the scheduler's sandbox, and are lost with its agent"
             } else {
                 "Backups are on the scheduler's disk, and are lost with it"
             };

@@ -171,7 +171,6 @@ async fn backup_warnings(
             .change_cost(&options.backup, &given, target.program.version)
             .await,
     );
-    warnings.extend(repository.restart_cost());
     let store = &options.backup.store;
     if state.started.marathon.app.is_none()
         && *store != repository.config().options.store

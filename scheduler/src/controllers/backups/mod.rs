@@ -3,7 +3,7 @@
 //!
 //! | worker | job |
 //! |---|---|
-//! | `repository` | opens and lists the stores, keeps the `inventory` of them, and builds the catalog |
+//! | `repository` | opens and lists the stores, keeps the `inventory` of them, builds the catalog, writes pins, and fetches earlier `sandboxes` |
 //! | `recorder` | turns a watch into segments |
 //! | `snapshots` | resolves an ID, and builds the snapshot of a recovery point |
 //! | `verification` | restores backups into a temporary etcd |
@@ -30,6 +30,7 @@ pub(crate) mod repository;
 pub(crate) mod restored_users;
 pub(crate) mod restoring;
 pub(crate) mod retention;
+pub(crate) mod sandboxes;
 pub(crate) mod schedule;
 pub(crate) mod settings;
 pub(crate) mod snapshots;

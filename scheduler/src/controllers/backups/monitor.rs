@@ -101,9 +101,10 @@ impl Monitor {
         let retention = self.repository.dry_run(config.keep);
         let pins = self.repository.pins().listed(&catalog);
         let in_use = self.retention.in_use();
-        let mut sandbox_notes = self.repository.left_behind_notes("");
-        sandbox_notes.extend(self.repository.restart_cost());
-        sandbox_notes.extend(self.repository.unwritten_pins_note());
+        let sandbox_warnings = self.repository.sandbox_warnings(&catalog);
+        let mut notes =
+            Vec::from_iter(sandbox_warnings.iter().map(|warning| format!("{warning}.")));
+        notes.extend(self.repository.unwritten_pins_note());
         let list = move |catalog: &Catalog| {
             let mut backups = Repository::describe_all(catalog, &store);
             backups.extend(attempt.filter(|attempt| catalog.get(&attempt.id).is_none()));
@@ -126,7 +127,7 @@ impl Monitor {
                 later_at_ms,
                 kept: Some(config.kept.to_string()),
                 recoverable: catalog.ranges(),
-                notes: [catalog.caveats(), sandbox_notes].concat(),
+                notes: [catalog.caveats(), notes].concat(),
                 deleted_next: deleted_next.into_iter().collect(),
                 backups,
             };
@@ -241,6 +242,7 @@ impl Monitor {
         );
         warnings.extend(self.retention.warning());
         warnings.extend(self.repository.missing_warning());
+        warnings.extend(self.repository.sandbox_warnings(&catalog));
         warnings
     }
 

@@ -4,10 +4,10 @@ mod archives;
 mod deletion;
 mod editing;
 mod encryption;
+mod fetching;
 mod forwarding;
 mod listing;
 mod pinning;
-mod sandbox;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +34,7 @@ use super::inventory::{Edit, Input, Inventory, Sequence};
 use super::keyed_lock::KeyedLock;
 use super::missing::ExpectedBackups;
 use super::pins::HeldPins;
+use super::sandboxes::{SandboxStore, Sandboxes};
 use super::settings;
 use super::stores::{Found, Stores};
 use crate::adapters::credential_file::Changes;
@@ -41,7 +42,6 @@ use crate::controllers::context::Context;
 use crate::controllers::errors::NoBackup;
 use crate::state::published::Published;
 pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
-pub(crate) use sandbox::SandboxBackup;
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
 const MANIFEST_CACHE_FILE: &str = "backup-manifests.json";
@@ -65,6 +65,7 @@ pub(crate) struct Repository {
     /// By backup ID. Held while its manifest is written or deleted, so that an earlier write cannot overtake a later one.
     backup_locks: KeyedLock,
     changed: Notify,
+    sandboxes: watch::Sender<Sandboxes>,
     /// Locked before `state`, if both are needed.
     held_pins: Mutex<HeldPins>,
     pin_added: Notify,
@@ -91,13 +92,11 @@ struct State {
     /// The former stores in which this scheduler has left a note.
     forwarded: BTreeSet<String>,
     moved: Option<Moved>,
-    left_behind: sandbox::LeftBehind,
 }
 
 /// What a scheduler on another host cannot find out from the stores.
 pub(crate) struct RepositoryState {
     pub(crate) stores: BTreeMap<String, u64>,
-    pub(crate) sandbox_backups: Vec<SandboxBackup>,
     pub(crate) history: Vec<TimelineInfo>,
     pub(crate) not_verified: Option<(String, String)>,
     pub(crate) damaged: BTreeSet<String>,
@@ -129,6 +128,7 @@ impl Repository {
             listing_segments: tokio::sync::Mutex::default(),
             backup_locks: KeyedLock::default(),
             changed: Notify::new(),
+            sandboxes: watch::Sender::default(),
             held_pins: Mutex::default(),
             pin_added: Notify::new(),
             changing_pins: tokio::sync::Mutex::default(),
@@ -297,6 +297,7 @@ impl Repository {
         for url in earlier {
             store = store.beside(&url, open(&url));
         }
+        store = self.with_sandboxes(store, &settings);
         // Its directory exists only while a snapshot is in it.
         Ok(
             Store::open(&self.cache_url(), settings, &self.context.service)
@@ -413,6 +414,10 @@ impl Repository {
     /// Records a backup that has just been written.
     pub(crate) fn add(&self, manifest: Manifest) {
         self.state().last_written = Some(manifest.archive_sha256.clone());
+        self.add_to_inventory(manifest);
+    }
+
+    fn add_to_inventory(&self, manifest: Manifest) {
         let id = manifest.id.clone();
         self.apply(Input::Edited(Edit::Added(Box::new(manifest))));
         self.state().expected.add(&id);
@@ -435,14 +440,12 @@ impl Repository {
         let mut stores = self.stores().known.clone();
         // No other host has this disk.
         stores.remove(&own_url(&self.context.scratch.directory));
-        let sandbox_backups = self.export_sandbox_backups();
         let pins = self.held_pins().clone();
         let state = self.state();
         RepositoryState {
             pins,
             newest_backup: state.expected.newest(),
             stores,
-            sandbox_backups,
             history: state.history.clone(),
             not_verified: state.not_verified.clone(),
             damaged: state.inventory.damaged_segments().clone(),
@@ -450,15 +453,12 @@ impl Repository {
     }
 
     /// To be called before the first listing.
-    pub(crate) fn resume(&self, saved: RepositoryState) {
+    pub(crate) fn resume(&self, saved: RepositoryState, sandboxes: Vec<SandboxStore>) {
+        self.resume_sandboxes(sandboxes);
         self.stores().known.extend(saved.stores);
         *self.held_pins() = saved.pins;
         let mut state = self.state();
         state.expected = ExpectedBackups::resume(saved.newest_backup);
-        state.left_behind = sandbox::LeftBehind::resume(
-            saved.sandbox_backups,
-            self.context.clock.now().0,
-        );
         state.history = saved.history;
         state.not_verified = saved.not_verified;
         state.inventory = Inventory::new(self.config().url.clone(), saved.damaged);
@@ -481,7 +481,6 @@ impl State {
             expected: ExpectedBackups::default(),
             forwarded: BTreeSet::new(),
             moved: None,
-            left_behind: sandbox::LeftBehind::default(),
         }
     }
 }

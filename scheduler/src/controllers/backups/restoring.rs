@@ -97,6 +97,7 @@ impl RestoreChecker {
             Some(UserChoice::Current) => self.users.keep_current(id, &job).await?,
             _ => id.to_owned(),
         };
+        job.wait_for(self.repository.fetch_first(id)).await;
         let current = current_revision(&self.context).await;
         let announce = |manifest: &Manifest| self.announce(manifest, current);
         let unread = self.for_one_pass(id, &job).await;

@@ -85,11 +85,14 @@ impl BackupSchedule {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// When `backup.schedule` wants its next backup. `None` until the cluster has formed and the store is listed.
+    /// When `backup.schedule` wants its next backup. `None` until the cluster has formed and the store has all backups.
     pub(crate) fn next_ms(&self, catalog: &Catalog) -> Option<u64> {
         let config = self.repository.config();
         let is_formed = self.context.published.borrow().record.cluster.is_formed();
-        let schedule = config.schedule.as_ref().filter(|_| is_formed)?;
+        let schedule = config
+            .schedule
+            .as_ref()
+            .filter(|_| is_formed && !self.repository.is_fetching())?;
         let due_ms =
             catalog.next_scheduled_ms(|after_ms| schedule.next_after(after_ms))?;
         if config.schedule_trigger() != Trigger::DefaultSchedule {
@@ -103,7 +106,11 @@ impl BackupSchedule {
 
     /// When to start the next scheduled backup. One that nobody has asked for does not start where it would fail.
     fn next_start_ms(&self, has_source: bool) -> Option<u64> {
-        let due_ms = self.next_ms(&self.repository.catalog())?;
+        let catalog = self.repository.catalog();
+        if has_source && self.repository.needs_backup_after_sandbox(&catalog) {
+            return Some(catalog.now_ms());
+        }
+        let due_ms = self.next_ms(&catalog)?;
         if self.repository.config().schedule_trigger() != Trigger::DefaultSchedule {
             return Some(due_ms);
         }
@@ -189,6 +196,18 @@ impl BackupSchedule {
     }
 
     async fn take_scheduled(&self) -> Result<(), NoBackup> {
+        if self
+            .repository
+            .needs_backup_after_sandbox(&self.repository.catalog())
+        {
+            let request = BackupRequest {
+                trigger: Trigger::DefaultSchedule,
+                ..BackupRequest::regular("an unreadable sandbox")
+            };
+            self.full.submit(request)?.result().await?;
+            self.repository.forget_backup_after_sandbox();
+            return Ok(());
+        }
         let trigger = self.repository.config().schedule_trigger();
         if trigger == Trigger::DefaultSchedule
             && current_revision(&self.context).await == Some(EMPTY_REVISION)
@@ -254,10 +273,11 @@ impl BackupSchedule {
             repository.forward_earlier_stores().await;
         }
         // The previous scheduler may not have got to its verification.
-        if age.is_none()
-            && let Some(newest) = repository.catalog().newest_backup()
-        {
-            self.verifier.add_new_backup(newest);
+        if age.is_none() {
+            repository.wait_for_fetch().await;
+            if let Some(newest) = repository.catalog().newest_backup() {
+                self.verifier.add_new_backup(newest);
+            }
         }
         jobs.run(JobKind::Listing, &Job::default(), |_| {
             repository.know_segments()

@@ -94,6 +94,7 @@ impl Snapshots {
         id: &str,
         job: &Job,
     ) -> Result<Manifest, NoBackup> {
+        job.wait_for(self.repository.fetch_first(id)).await;
         let mut attempts = 1..ATTEMPTS;
         loop {
             let resolved = self.resolve(id).await?;

@@ -40,6 +40,11 @@ pub enum NoBackup {
         "the scheduler still reads the list of backups in {0}. Try again in a minute"
     )]
     StillReading(String),
+    /// The segments of an earlier sandbox have not arrived yet.
+    #[error(
+        "the scheduler still fetches the continuous backup from its previous sandbox. Try again in a minute"
+    )]
+    StillFetching,
     /// The disk is nearly full.
     #[error(
         "{} has {free} MB free, but a backup needs {needed} MB: {database} MB for the database, \

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_api::backups::{Backup, VerifiedMoment};
+use etcd_api::backups::{Backup, BackupState, VerifiedMoment};
 use etcd_backup::catalog::TimelineInfo;
 use etcd_config::Options;
 use etcd_planner::Model;
@@ -17,7 +17,8 @@ use super::Backups;
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::controllers::backups::pins::HeldPins;
 use crate::controllers::backups::recorder::Progress;
-use crate::controllers::backups::repository::{RepositoryState, SandboxBackup};
+use crate::controllers::backups::repository::RepositoryState;
+use crate::controllers::backups::sandboxes::SandboxStore;
 use crate::controllers::context::Context;
 
 const KEY: &str = "backup-state";
@@ -35,9 +36,9 @@ const PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
 pub(crate) struct Persisted {
     /// The URLs of all stores with backups, and when one was last seen there.
     stores: BTreeMap<String, u64>,
-    /// The backups in this scheduler's Mesos sandbox, and in those of earlier ones.
+    /// The Mesos sandboxes with backups that the next scheduler has to fetch, the newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    sandbox_backups: Vec<SandboxBackup>,
+    sandboxes: Vec<SandboxStore>,
     /// The backup in progress, or the last one if it failed.
     attempt: Option<Backup>,
     /// The time in the last backup's ID. The next ID may be needed before the store is listed.
@@ -106,7 +107,7 @@ impl Backups {
         }
         let Persisted {
             stores,
-            sandbox_backups,
+            sandboxes,
             attempt,
             last_begun_at_ms,
             not_verified,
@@ -116,15 +117,17 @@ impl Backups {
             pins,
             ..
         } = saved;
-        backups.repository.resume(RepositoryState {
-            stores,
-            sandbox_backups,
-            history,
-            not_verified,
-            damaged: continuous.damaged,
-            newest_backup,
-            pins,
-        });
+        backups.repository.resume(
+            RepositoryState {
+                stores,
+                history,
+                not_verified,
+                damaged: continuous.damaged,
+                newest_backup,
+                pins,
+            },
+            sandboxes,
+        );
         backups.recorder.reset(continuous.progress);
         backups.verifier.set_comparison(continuous.verified);
         backups.full.set_last_begun_at_ms(last_begun_at_ms);
@@ -170,18 +173,23 @@ impl Backups {
     fn to_persisted(&self) -> Persisted {
         let RepositoryState {
             stores,
-            sandbox_backups,
             history,
             not_verified,
             damaged,
             newest_backup,
             pins,
         } = self.repository.export();
+        let running = self
+            .full
+            .attempt()
+            .filter(|attempt| attempt.state == BackupState::Running);
         Persisted {
+            sandboxes: self
+                .repository
+                .export_sandboxes(running.map(|attempt| attempt.id)),
             pins,
             newest_backup,
             stores,
-            sandbox_backups,
             history,
             not_verified,
             is_migration_incomplete: self
@@ -208,5 +216,7 @@ impl Backups {
 
 #[cfg(test)]
 mod sample_tests;
+#[cfg(test)]
+mod sandbox_tests;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use etcd_api::ServiceStatus;
-use etcd_api::backups::{Backup, BackupList, BackupState};
+use etcd_api::backups::{Backup, BackupState};
 use etcd_config::load::{Origin, read_document};
 use etcd_config::merged;
 use etcd_tests::mission::Operator;
@@ -193,7 +193,7 @@ impl Installation {
         })
     }
 
-    /// The store is the scheduler's sandbox, so the update in between leaves the backup behind.
+    /// The store is the scheduler's sandbox, so the next scheduler has to fetch the backup after the update.
     fn back_up_and_restore(&self, steps: &mut Steps, members: usize) -> Result<()> {
         let (saved, file) = (
             steps.keys.acknowledged.clone(),
@@ -217,16 +217,12 @@ impl Installation {
                 "the backup has failed: {:?}",
                 backup.error
             );
+            self.cli
+                .operate("update start --set backup.keep_last=9 --wait")?;
             fs::write(
                 &file,
                 self.dcos.request(Method::GET, &format!("{path}/archive"))?,
             )?;
-            self.cli
-                .operate("update start --set backup.keep_last=9 --wait")?;
-            let list: BackupList = self.cli.json("backup list")?;
-            let is_listed = list.backups.iter().any(|listed| listed.id == backup.id);
-            let is_named = list.notes.iter().any(|note| note.contains(&backup.id));
-            ensure!(is_listed || is_named, "backup {} has vanished", backup.id);
             Ok(())
         })?;
         steps.keys.delete()?;

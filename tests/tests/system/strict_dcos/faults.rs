@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use etcd_api::backups::Backup;
 use etcd_config::merged;
 use etcd_tests::service::task_ids;
 use serde_json::{Value, json};
@@ -14,7 +13,7 @@ fn one_member(options: &Value) -> Value {
     merged(json!({"node": {"count": 1}}), options)
 }
 
-fn deployed(name: &str, options: &Value) -> (StrictDcos, Shell) {
+pub(super) fn deployed(name: &str, options: &Value) -> (StrictDcos, Shell) {
     let cluster = StrictDcos::start(name, 1);
     let shell = Shell::new(&cluster.machine);
     shell.install(&one_member(options));
@@ -23,7 +22,7 @@ fn deployed(name: &str, options: &Value) -> (StrictDcos, Shell) {
 }
 
 #[track_caller]
-fn assert_contains(text: &str, parts: &[&str]) {
+pub(super) fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is not in: {text}");
     }
@@ -72,7 +71,7 @@ impl Shell {
         app(&self.wait_for(line, |text| is_wanted(&app(text))))
     }
 
-    fn wait_until_replaceable(&self) -> Value {
+    pub(super) fn wait_until_replaceable(&self) -> Value {
         self.wait_for_app(|app| app["deployments"] == json!([]))
     }
 
@@ -98,44 +97,6 @@ fn plan_watch_waits_for_the_route_also_in_a_folder() {
     shell.run("dcos-etcd --name=team/etcd plan watch deploy");
     let page = r#"curl -fsSL -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/team/etcd"#;
     assert_contains(&shell.run(page), &["etcd-0"]);
-}
-
-#[test]
-fn backups_in_the_sandbox_are_named_and_can_be_restored() {
-    let (_cluster, shell) = deployed(
-        "etcd-strict-backups",
-        &json!({"service": {"user": "nobody"}}),
-    );
-    shell.run("etcdctl put key saved");
-    let backup: Backup =
-        serde_json::from_str(&shell.run("dcos-etcd backup create --json")).unwrap();
-    assert_contains(&backup.notes.join(" "), &["next update", "backup download"]);
-
-    let before = shell.wait_until_replaceable();
-    assert_contains(
-        &shell.run("dcos-etcd update start --set etcd.heartbeat_interval=100"),
-        &["Nothing changes"],
-    );
-    assert_eq!(shell.wait_until_replaceable()["version"], before["version"]);
-
-    let preview =
-        shell.run("dcos-etcd update start --set service.log_level=debug --wait");
-    assert_contains(
-        &preview,
-        &[&backup.id, "backup download", "restarts the scheduler"],
-    );
-    let (archive, agent) = (
-        backup.content.unwrap().location,
-        before["tasks"][0]["host"].as_str().unwrap(),
-    );
-    for text in [
-        shell.run("dcos-etcd backup list"),
-        shell.refused("dcos-etcd restore latest --yes"),
-    ] {
-        assert_contains(&text, &[&backup.id, agent, &archive, "`restore FILE`"]);
-    }
-    shell.run(&format!("etcdctl del key; cp {archive} copy.tar.gz; dcos-etcd restore copy.tar.gz --yes --wait"));
-    shell.wait_for("etcdctl get key", |value| value.contains("saved"));
 }
 
 #[test]

@@ -1,6 +1,10 @@
-//! Converts the entry `backup-state` of releases before 2.0.0, which kept their pins in the entry `backup-pins`.
+//! Converts the entry `backup-state` of releases before 2.0.0, which kept their pins in the entry `backup-pins`, and
+//! named each archive that they had left in a sandbox.
+
+use std::path::Path;
 
 use etcd_api::backups::{BackupPin, PinReason};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::adapters::store::{Entry, Store, StoreError};
@@ -23,6 +27,13 @@ impl Store {
             return Ok(());
         }
         state.insert("pins".to_owned(), held_pins(pins, now_ms));
+        let archives = state
+            .get("sandbox_backups")
+            .and_then(|list| Vec::deserialize(list).ok());
+        state.insert(
+            "sandboxes".to_owned(),
+            sandboxes(archives.unwrap_or_default()),
+        );
         Entry::write(self, KEY, &state)
     }
 }
@@ -40,4 +51,58 @@ fn held_pins(mut pins: Vec<BackupPin>, now_ms: u64) -> Value {
         }
     }
     json!({"unwritten": pins, "volume_backups": volume_backups})
+}
+
+/// An item of `sandbox_backups`.
+#[derive(Deserialize)]
+struct SandboxArchive {
+    id: String,
+    host: String,
+    /// `STORE/SERVICE/CLUSTER/ID/FILE`.
+    archive: String,
+    left_at_ms: Option<u64>,
+}
+
+/// `archives` has the oldest first, and the result the newest.
+fn sandboxes(archives: Vec<SandboxArchive>) -> Value {
+    let store_of = |archive: &SandboxArchive| {
+        let directory = Path::new(&archive.archive).ancestors().nth(4);
+        (
+            archive.host.clone(),
+            directory.map(|path| path.display().to_string()),
+        )
+    };
+    let mut stores = Vec::new();
+    for group in archives
+        .chunk_by(|one, next| store_of(one) == store_of(next))
+        .rev()
+    {
+        if let (host, Some(directory)) = store_of(&group[0]) {
+            let ids: Vec<&String> = group.iter().map(|archive| &archive.id).collect();
+            stores.push(json!({"host": host, "directory": directory, "backups": ids, "left_at_ms": group[0].left_at_ms}));
+        }
+    }
+    Value::Array(stores)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archives_are_grouped_by_their_sandbox() {
+        let archives = json!([
+            {"id": "1", "host": "a", "archive": "/s1/state/backups/etcd/c1/1/etcd_snapshot.tar.gz", "left_at_ms": 5},
+            {"id": "2", "host": "b", "archive": "/s2/state/backups/etcd/c1/2/etcd_snapshot.tar.gz"},
+            {"id": "3", "host": "b", "archive": "/s2/state/backups/etcd/import/3/etcd_snapshot.tar.gz"}
+        ]);
+        let expected = json!([
+            {"host": "b", "directory": "/s2/state/backups", "backups": ["2", "3"], "left_at_ms": null},
+            {"host": "a", "directory": "/s1/state/backups", "backups": ["1"], "left_at_ms": 5}
+        ]);
+        assert_eq!(
+            sandboxes(serde_json::from_value(archives).unwrap()),
+            expected
+        );
+    }
 }

@@ -187,7 +187,7 @@ impl FullBackups {
             revision: manifest.revision,
             by: manifest.by.clone(),
         };
-        let saved = caught(Box::pin(async {
+        let saved = caught(async {
             let reserve = || self.reserve(&manifest.by, &Job::default());
             let reservation = self.when_idle(reserve).await?;
             let mut read_error = None;
@@ -214,8 +214,8 @@ impl FullBackups {
                 unread.push((origin, manifest.id.clone()));
             }
             read_error.map_or(Ok(manifest), Err)
-        }));
-        let result = saved.await.map_err(|why| match why {
+        });
+        let result = Box::pin(saved).await.map_err(|why| match why {
             NoBackup::NotImported(why) => why,
             why => why.to_string(),
         });

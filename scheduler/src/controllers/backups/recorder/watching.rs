@@ -123,6 +123,8 @@ impl Recorder {
         last_pod: &mut Option<PodIndex>,
     ) -> Result<Infallible, NoBackup> {
         let config = self.repository.config();
+        // The watch continues where the segments end.
+        self.repository.wait_for_fetch().await;
         self.repository.ensure_listed().await?;
         let sources = snapshots::watchable(&self.context.published.borrow());
         let source = sources

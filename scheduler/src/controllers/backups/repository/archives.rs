@@ -52,6 +52,7 @@ impl Repository {
         manifest: &Manifest,
         job: &Job,
     ) -> Result<Option<Contents>, NoBackup> {
+        let manifest = &self.fetched_copy(manifest);
         let is_proven = manifest
             .verified
             .as_ref()
@@ -71,6 +72,7 @@ impl Repository {
         manifest: &Manifest,
         from: u64,
     ) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, NoBackup> {
+        let manifest = &self.fetched_copy(manifest);
         let (repository, marked) = (Arc::clone(self), manifest.clone());
         let opened = self.store().await?.read(manifest, from).await;
         let mut pieces = stream::iter([opened])
@@ -192,6 +194,7 @@ impl Repository {
         backup: &Manifest,
         job: &Job,
     ) -> Result<File, NoBackup> {
+        let backup = &self.fetched_copy(backup);
         self.context
             .check_space(&self.context.scratch.directory, backup.database_bytes)?;
         let mut file = self.context.scratch.file().map_err(BackupError::from)?;

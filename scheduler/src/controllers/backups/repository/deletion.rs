@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use etcd_api::backup_id;
 use etcd_backup::catalog::{Catalog, Trigger};
+use etcd_backup::sandbox::SANDBOX_SCHEME;
 use etcd_backup::store::ARCHIVE;
 use etcd_backup::{Keep, Store};
 use etcd_config::{BackupOptions, GivenOptions};
@@ -49,7 +50,16 @@ impl DryRun {
 }
 
 impl Repository {
-    pub(crate) fn decide(&self, requests: Requests) -> Decision {
+    pub(crate) fn decide(&self, mut requests: Requests) -> Decision {
+        // What has expired can be told only from all backups.
+        if self.is_fetching() {
+            requests.delete.take_if(|request| {
+                matches!(
+                    request,
+                    DeleteRequest::Expired { .. } | DeleteRequest::ForSpace { .. }
+                )
+            });
+        }
         if requests.delete.is_none() {
             return decide(&self.catalog(), &requests, &Pins::default());
         }
@@ -70,9 +80,8 @@ impl Repository {
         let catalog = self.catalog();
         let listing = catalog.listing();
         let is_in_unreadable_store = listing.unreadable_stores.iter().any(|(url, _)| {
-            snapshot
-                .path
-                .starts_with(url.strip_prefix("file://").unwrap_or(url))
+            let path = url.strip_prefix("file://").unwrap_or(url);
+            url.starts_with(SANDBOX_SCHEME) || snapshot.path.starts_with(path)
         });
         // The record has only the location of the archive.
         let folder = snapshot.path.rsplit('/').nth(1);
@@ -160,15 +169,19 @@ impl Repository {
         store: &Store,
         permit: BackupPermit,
     ) -> Result<(), NoBackup> {
-        let manifest = permit.manifest();
-        let _turn = self.backup_locks.lock(&manifest.id).await;
-        self.state().expected.begin_deletion(&manifest.id);
-        // No listing shows the pins of a backup that is gone, so they would stay for ever.
-        let pins = self.state().inventory.listing().pins.clone();
-        for file in pins.iter().filter(|file| file.pin.backup == manifest.id) {
-            store.delete_pin(manifest, file).await?;
+        let _turn = self.backup_locks.lock(&permit.manifest().id).await;
+        let manifest = &self.fetched_copy(permit.manifest());
+        if !manifest.is_in_sandbox() {
+            self.state().expected.begin_deletion(&manifest.id);
+            // No listing shows the pins of a backup that is gone, so they would stay for ever.
+            let pins = self.state().inventory.listing().pins.clone();
+            for file in pins.iter().filter(|file| file.pin.backup == manifest.id) {
+                store.delete_pin(manifest, file).await?;
+            }
+            store.delete(manifest).await?;
         }
-        store.delete(manifest).await?;
+        self.sandboxes
+            .send_modify(|sandboxes| sandboxes.exclude(&manifest.id));
         self.apply(Input::Edited(Edit::Deleted(manifest.id.clone())));
         self.held_pins().remove(|pin| pin.backup == manifest.id);
         self.notify();

@@ -73,6 +73,7 @@ impl Repository {
     /// Lists the full backups, for as long as the stores keep answering. Callers that arrive during a listing
     /// share the next one.
     pub(crate) async fn look(&self) -> Result<(), NoBackup> {
+        self.wait_for_sandbox_listings().await;
         let asked_at = Instant::now();
         let _turn = self.listing_backups.lock().await;
         if let Some(last) = &self.state().last_listing
@@ -159,17 +160,13 @@ impl Repository {
         }
     }
 
-    /// Notes which stores have backups, and which backups of earlier sandboxes are there after all.
+    /// Notes which stores have backups.
     fn follow_inventory(&self) {
         let now_ms = self.context.clock.now().0;
-        let mut state = self.state();
-        let listing = state.inventory.listing().clone();
+        let listing = self.state().inventory.listing().clone();
         if !listing.has_backups_listed {
             return;
         }
-        let is_listed = |id: &str| listing.backups.iter().any(|entry| *entry.id == *id);
-        state.left_behind.prune(is_listed, now_ms);
-
         let found_in = |earlier_store: Option<&String>| {
             let mut manifests = listing.backups.iter().map(|entry| &entry.manifest);
             if manifests.any(|manifest| manifest.earlier_store.as_ref() == earlier_store)

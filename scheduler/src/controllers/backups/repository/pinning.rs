@@ -108,7 +108,10 @@ impl Repository {
         let written = self.change_pin_files(unwritten, Change::Write, &job).await;
 
         let catalog = self.catalog();
-        let obsolete = self.held_pins().obsolete_files(&catalog, &self.pin_facts());
+        let mut obsolete = self.held_pins().obsolete_files(&catalog, &self.pin_facts());
+        if self.is_fetching() {
+            obsolete.clear();
+        }
         let removed = self.change_pin_files(obsolete, Change::Remove, &job).await;
         written.and(removed)
     }
@@ -135,7 +138,9 @@ impl Repository {
             let Some(backup) = backups.get(file.pin.backup.as_str()) else {
                 continue;
             };
-            if failed_stores.contains(&backup.earlier_store) {
+            // Its turn comes once the backup has been fetched.
+            let is_waiting = backup.is_in_sandbox() && matches!(change, Change::Write);
+            if is_waiting || failed_stores.contains(&backup.earlier_store) {
                 continue;
             }
             let store = match &opened {

@@ -15,7 +15,12 @@ use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
 use crate::controllers::errors::NoBackup;
 
 impl Repository {
-    fn note_segment(&self, url: &str, cluster_id: &str, change: SegmentChange) {
+    pub(super) fn note_segment(
+        &self,
+        url: &str,
+        cluster_id: &str,
+        change: SegmentChange,
+    ) {
         self.apply(Input::Edited(Edit::Segments {
             store: url.to_owned(),
             timeline: TimelineId::new(cluster_id),

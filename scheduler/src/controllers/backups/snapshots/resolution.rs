@@ -110,6 +110,7 @@ impl Snapshots {
                 notes: Vec::new(),
             });
         }
+        self.repository.wait_for_segments().await?;
         if self.repository.catalog().is_new() {
             self.repository.list_segments(FOREIGN_FRESH_FOR).await?;
         }
@@ -141,11 +142,6 @@ impl Snapshots {
         chosen
             .notes
             .extend(self.repository.query(Catalog::caveats).await?);
-        if target.point.is_none() {
-            chosen
-                .notes
-                .extend(self.repository.left_behind_notes(&chosen.point.base.id));
-        }
         Ok(chosen)
     }
 

@@ -1,0 +1,159 @@
+//! The default store of an earlier scheduler, as a read-only store. The scheduler supplies the way to its files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult,
+    MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions,
+    PutPayload, PutResult, Result,
+};
+
+/// How the URL of such a store starts. The agent's host name and the directory follow.
+pub const SANDBOX_SCHEME: &str = "sandbox://";
+
+/// Gives the content of a file, from its path below the store's directory.
+pub type Download =
+    Arc<dyn Fn(&str) -> BoxStream<'static, io::Result<Bytes>> + Send + Sync>;
+
+/// The files of a sandbox. They do not change, since their scheduler has ended.
+#[derive(Clone)]
+pub struct SandboxFiles {
+    sizes: Arc<BTreeMap<Path, u64>>,
+    download: Download,
+}
+
+impl SandboxFiles {
+    /// `sizes` has the length of each file by its path below the store's directory.
+    pub fn new(
+        sizes: impl IntoIterator<Item = (String, u64)>,
+        download: Download,
+    ) -> Self {
+        // `object_store` gives unfinished files a suffix with this character, and does not list them on a disk.
+        let finished = sizes.into_iter().filter(|(path, _)| !path.contains('#'));
+        let sizes =
+            finished.filter_map(|(path, size)| Some((Path::parse(path).ok()?, size)));
+        SandboxFiles {
+            sizes: Arc::new(sizes.collect()),
+            download,
+        }
+    }
+
+    /// Hides the files of a backup.
+    pub fn remove_backup(&mut self, id: &str) {
+        Arc::make_mut(&mut self.sizes)
+            .retain(|path, _| path.as_ref().rsplit('/').nth(1) != Some(id));
+    }
+}
+
+fn metadata(path: &Path, size: u64) -> ObjectMeta {
+    ObjectMeta {
+        location: path.clone(),
+        last_modified: chrono::DateTime::default(),
+        size,
+        e_tag: None,
+        version: None,
+    }
+}
+
+/// Never `NotFound`, which would prove a backup damaged. Mesos may have collected a sandbox whose backup was fetched.
+fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::Generic {
+        store: "sandbox",
+        source: source.into(),
+    }
+}
+
+fn read_only() -> Error {
+    failure(
+        "the backup is still in an earlier scheduler's sandbox, which cannot be changed",
+    )
+}
+
+impl fmt::Debug for SandboxFiles {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+impl fmt::Display for SandboxFiles {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "a sandbox with {} files", self.sizes.len())
+    }
+}
+
+#[async_trait]
+impl ObjectStore for SandboxFiles {
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        let Some(&size) = self.sizes.get(path) else {
+            return Err(Error::NotFound {
+                path: path.to_string(),
+                source: "it is not listed".into(),
+            });
+        };
+        if options.range.is_some() {
+            return Err(failure("agents send only whole files"));
+        }
+        let content = if options.head {
+            stream::empty().boxed()
+        } else {
+            (self.download)(path.as_ref()).map_err(failure).boxed()
+        };
+        Ok(GetResult {
+            payload: GetResultPayload::Stream(content),
+            meta: metadata(path, size),
+            range: 0..size,
+            attributes: Default::default(),
+            extensions: Default::default(),
+        })
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let below = self
+            .sizes
+            .iter()
+            .filter(|(path, _)| prefix.is_none_or(|prefix| path.prefix_matches(prefix)));
+        let files: Vec<_> = below
+            .map(|(path, size)| Ok(metadata(path, *size)))
+            .collect();
+        stream::iter(files).boxed()
+    }
+
+    async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {
+        Err(failure("only whole listings are supported"))
+    }
+
+    async fn put_opts(
+        &self,
+        _: &Path,
+        _: PutPayload,
+        _: PutOptions,
+    ) -> Result<PutResult> {
+        Err(read_only())
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        _: &Path,
+        _: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        Err(read_only())
+    }
+
+    fn delete_stream(
+        &self,
+        paths: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
+        paths.map(|_| Err(read_only())).boxed()
+    }
+
+    async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
+        Err(read_only())
+    }
+}

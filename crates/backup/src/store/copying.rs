@@ -1,0 +1,111 @@
+//! Copies backups and segments from another store of the same service, which was opened with the same keys.
+//!
+//! Each copy is checked, and encrypted if this store has a key. A file whose key is missing cannot be checked. It is copied
+//! as it is, since the key may come back after the other store has gone.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::ObjectStoreExt;
+use object_store::buffered::BufWriter;
+use object_store::path::Path;
+use tokio::io::AsyncWriteExt;
+
+use super::{BackupError, SILENT_FOR, Segment, Store, pieces};
+use crate::Manifest;
+use crate::catalog::KeyId;
+
+impl Store {
+    fn lacks_key(&self, is_encrypted: bool, key_id: Option<KeyId>) -> bool {
+        let fits = |key: &KeyId| key_id.is_none_or(|needed| needed == *key);
+        is_encrypted && !self.key_ids().iter().any(fits)
+    }
+
+    /// Copies a backup that `source` has listed, and returns its new manifest. `progress` is called for each piece.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError::Damaged`] if the archive differs from its manifest, and whatever either store says.
+    pub async fn copy_backup(
+        &self,
+        source: &Store,
+        backup: &Manifest,
+        progress: impl Fn(),
+    ) -> Result<Manifest, BackupError> {
+        if self.lacks_key(backup.is_encrypted, backup.key_id) {
+            self.copy_file(source, self.archive_of(backup), progress)
+                .await?;
+            self.update(backup).await?;
+            return Ok(backup.clone());
+        }
+        let mut archive = source.read(backup, 0).await?;
+        let mut writing = self.begin_in(self.folder_of(backup), None)?;
+        let copied = async {
+            while let Some(piece) = archive.try_next().await? {
+                writing.put(&piece).await?;
+                progress();
+            }
+            Ok(())
+        };
+        if let Err(error) = copied.await {
+            writing.abort().await;
+            return Err(error);
+        }
+        writing.finish(backup.clone()).await
+    }
+
+    /// Copies a segment that `source` has listed, and returns what its new name says.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError::Damaged`] if its checksum is wrong, and whatever either store says.
+    pub async fn copy_segment(
+        &self,
+        source: &Store,
+        cluster_id: &str,
+        segment: Segment,
+    ) -> Result<Segment, BackupError> {
+        if self.lacks_key(segment.is_encrypted, segment.key_id) {
+            self.copy_file(source, self.segment_path(cluster_id, &segment), || {})
+                .await?;
+            return Ok(segment);
+        }
+        let mut read = source.read_segments(cluster_id, vec![segment]).boxed();
+        let Some((_, content)) = read.next().await else {
+            return Err(BackupError::Damaged("it cannot be read".to_owned()));
+        };
+        let packed = self.pack_segment(segment, &[&content?]).await?;
+        self.put_segment(cluster_id, &packed).await?;
+        Ok(packed.segment)
+    }
+
+    async fn copy_file(
+        &self,
+        source: &Store,
+        path: Path,
+        progress: impl Fn(),
+    ) -> Result<(), BackupError> {
+        (self.fence)()?;
+        let found = source.answer(SILENT_FOR, source.store.get(&path)).await?;
+        let mut content = pieces(found, Arc::clone(&source.place))?;
+        let mut file =
+            BufWriter::new(Arc::clone(&self.store), path).with_max_concurrency(2);
+        let copied = async {
+            while let Some(piece) = content.try_next().await? {
+                file.put(piece)
+                    .await
+                    .map_err(|why| self.place.explain(why))?;
+                progress();
+            }
+            Ok(())
+        };
+        if let Err(error) = copied.await {
+            // What is left is deleted later.
+            let _ = file.abort().await;
+            return Err(error);
+        }
+        file.shutdown()
+            .await
+            .map_err(|why| self.place.explain_writing(why))
+    }
+}

@@ -1,0 +1,358 @@
+//! Schedulers in one sandbox after the other. A stand-in for the agent reads the earlier sandboxes from this disk.
+
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::{fs, io};
+
+use etcd_api::backups::PinReason;
+use etcd_backup::Manifest;
+use etcd_backup::catalog::{Trigger, View, Warning};
+use etcd_backup::sandbox::SandboxFiles;
+use etcd_backup::store::Segment;
+use etcd_planner::Timestamp;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tempfile::TempDir;
+
+use super::*;
+use crate::adapters::mesos::sandbox_files::SandboxError;
+use crate::controllers::jobs::Job;
+use crate::controllers::options::marathon::Marathon;
+use crate::samples;
+use crate::state::clock::Clock;
+
+#[derive(Clone, Default)]
+struct AgentFaults {
+    refusal: Option<SandboxError>,
+    /// Downloads whose paths have this text break off.
+    broken_download: Option<String>,
+}
+
+struct Site {
+    root: TempDir,
+    state: Arc<Store>,
+    options: Options,
+    faults: Arc<Mutex<AgentFaults>>,
+    now: Timestamp,
+}
+
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().path());
+    entries
+        .flat_map(|path| {
+            if path.is_dir() {
+                files_below(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
+}
+
+fn open(directory: PathBuf, faults: AgentFaults) -> Result<SandboxFiles, SandboxError> {
+    if let Some(refusal) = faults.refusal {
+        return Err(refusal);
+    }
+    let size_of = |file: PathBuf| {
+        let path = file.strip_prefix(&directory).unwrap().display().to_string();
+        (path, file.metadata().unwrap().len())
+    };
+    let sizes: Vec<_> = files_below(&directory).into_iter().map(size_of).collect();
+    let download = move |file: &str| {
+        let content = match &faults.broken_download {
+            Some(part) if file.contains(part) => {
+                Err(io::ErrorKind::ConnectionReset.into())
+            }
+            _ => fs::read(directory.join(file)).map(Into::into),
+        };
+        stream::iter([content]).boxed()
+    };
+    Ok(SandboxFiles::new(sizes, Arc::new(download)))
+}
+
+impl Site {
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let state = Arc::new(Store::open(&root.path().join("state")).unwrap());
+        Site {
+            root,
+            state,
+            options: samples::options(),
+            faults: Arc::default(),
+            now: samples::NOW,
+        }
+    }
+
+    fn set_faults(&self, faults: AgentFaults) {
+        *self.faults.lock().unwrap() = faults;
+    }
+
+    fn scheduler(&self) -> Arc<Backups> {
+        let sandbox = tempfile::tempdir_in(&self.root).unwrap().keep();
+        let sample =
+            samples::backups(&sandbox, samples::published(&samples::healthy_model()));
+        let mut context = Context::clone(&sample.context);
+        let marathon = Marathon::new(|name| match name {
+            "MESOS_SANDBOX" => Some(sandbox.display().to_string()),
+            "HOST" => Some("agent-1".to_owned()),
+            _ => None,
+        });
+        context.sandbox = marathon.sandbox_with_state(&samples::options_in(&sandbox));
+        context.clock = Clock::simulated(self.now);
+        let faults = Arc::clone(&self.faults);
+        context.sandbox_opener = Arc::new(move |_, directory| {
+            Box::pin(std::future::ready(open(
+                directory.into(),
+                faults.lock().unwrap().clone(),
+            )))
+        });
+        Arc::new(Backups::open(&self.options, context, &self.state).unwrap())
+    }
+
+    /// A scheduler that has tried each earlier sandbox once.
+    async fn next_scheduler(&self) -> Arc<Backups> {
+        let backups = self.scheduler();
+        Box::pin(backups.repository.fetch_once()).await;
+        backups.persist().await;
+        backups
+    }
+
+    /// The first scheduler, with a pin on the first of its backups, and a segment. Returns the backups.
+    async fn fill(&self, count: u64) -> Vec<Manifest> {
+        let backups = self.scheduler();
+        let (repository, cluster_id) =
+            (&backups.repository, backups.context.cluster_id());
+        let store = repository.store().await.unwrap();
+        let mut manifests = Vec::new();
+        for age in (1..=count).rev() {
+            let begun_at_ms = self.now.0 - age * 1000;
+            let manifest = Manifest {
+                id: etcd_backup::store::id(begun_at_ms),
+                cluster_id: cluster_id.clone(),
+                begun_at_ms,
+                database_bytes: 4,
+                ..Manifest::default()
+            };
+            let mut writing = store.begin_for(&manifest).unwrap();
+            writing.put(b"data").await.unwrap();
+            manifests.push(writing.finish(manifest).await.unwrap());
+        }
+        let segment = Segment {
+            first: 1,
+            last: 2,
+            ..Segment::default()
+        };
+        let packed = store.pack_segment(segment, &[b"changes"]).await.unwrap();
+        store.put_segment(&cluster_id, &packed).await.unwrap();
+        store.put_users(7, b"users").await.unwrap();
+        repository.look().await.unwrap();
+        repository.pin_restore_source(&manifests[0].id);
+        repository.sync_pin_files(Job::default()).await.unwrap();
+        repository.update_pins();
+        backups.persist().await;
+        manifests
+    }
+}
+
+/// The backups that can be read whole, each with whether it is still in a sandbox.
+async fn readable(backups: &Arc<Backups>) -> Vec<(String, bool)> {
+    let mut readable = Vec::new();
+    for manifest in backups.repository.manifests().await {
+        if let Ok(archive) = backups.repository.read(&manifest, 0).await
+            && archive.try_collect::<Vec<_>>().await.is_ok()
+        {
+            readable.push((manifest.id.clone(), manifest.is_in_sandbox()));
+        }
+    }
+    readable
+}
+
+fn fetched(manifests: &[Manifest]) -> Vec<(String, bool)> {
+    manifests
+        .iter()
+        .map(|manifest| (manifest.id.clone(), false))
+        .collect()
+}
+
+fn losses(backups: &Backups) -> Vec<String> {
+    let events = backups.context.events.after(None, 100).events;
+    events
+        .iter()
+        .map(|event| event.text.clone())
+        .filter(|text| text.contains("lost"))
+        .collect()
+}
+
+#[tokio::test]
+async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store() {
+    let mut site = Site::new();
+    let manifests = site.fill(2).await;
+    assert_eq!(
+        readable(&site.next_scheduler().await).await,
+        fetched(&manifests)
+    );
+
+    let (store, credentials) = (
+        site.root.path().join("store"),
+        site.root.path().join("credentials"),
+    );
+    fs::create_dir(&store).unwrap();
+    let (name, key) = etcd_backup::generate_key();
+    fs::write(&credentials, format!("{name}={key}")).unwrap();
+    site.options.backup.store = Some(format!("file://{}", store.display()));
+    site.options.backup.credentials = Some(credentials.display().to_string());
+    let backups = site.next_scheduler().await;
+    assert_eq!(readable(&backups).await, fetched(&manifests));
+    assert_eq!(backups.to_persisted().sandboxes, []);
+    let pins = backups.repository.pins().of(&manifests[0]);
+    assert_eq!(pins[0].reason, PinReason::RestoreSource);
+    let users = backups
+        .repository
+        .store()
+        .await
+        .unwrap()
+        .read_users(7)
+        .await;
+    assert_eq!(users.unwrap(), b"users");
+    backups.repository.know_segments().await.unwrap();
+    let catalog = backups.repository.catalog();
+    assert_eq!(
+        catalog
+            .timeline(&manifests[0].cluster_id, View::Restorable)
+            .segments
+            .len(),
+        1
+    );
+    let mut files = files_below(&store);
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "gz"));
+    assert_eq!(files, [PathBuf::new(); 0]);
+}
+
+#[tokio::test]
+async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_deleted_backup_back()
+ {
+    let site = Site::new();
+    let manifests = site.fill(3).await;
+    let broken_download = Some(format!("{}/etcd_snapshot", manifests[1].id));
+    site.set_faults(AgentFaults {
+        broken_download,
+        ..AgentFaults::default()
+    });
+    let second = site.next_scheduler().await;
+    let expected = [
+        (manifests[0].id.clone(), true),
+        (manifests[2].id.clone(), false),
+    ];
+    assert_eq!(readable(&second).await, expected);
+    assert!(second.repository.pins().has_backup(&manifests[0].id));
+    for manifest in [&manifests[0], &manifests[2]] {
+        second.delete(&manifest.id).await.unwrap();
+    }
+    second.persist().await;
+
+    site.set_faults(AgentFaults::default());
+    let third = site.next_scheduler().await;
+    assert_eq!(readable(&third).await, fetched(&manifests[1..2]));
+    assert_eq!(third.warnings(), [""; 0]);
+}
+
+#[tokio::test]
+async fn retention_waits_for_the_fetch() {
+    let mut site = Site::new();
+    let store = site.root.path().join("store");
+    site.fill(1).await;
+    fs::create_dir(&store).unwrap();
+    site.options.backup.store = Some(format!("file://{}", store.display()));
+    let backups = site.scheduler();
+    backups.repository.edit_config(|config| {
+        config.keep = etcd_backup::Keep {
+            last: 1,
+            ..Default::default()
+        }
+    });
+    let ids = ["20200101-000000", "20200101-000001"];
+    for (id, begun_at_ms) in ids.into_iter().zip(1..) {
+        let manifest = Manifest {
+            id: id.to_owned(),
+            cluster_id: backups.cluster_id(),
+            begun_at_ms,
+            ..Manifest::default()
+        };
+        let writing = backups
+            .repository
+            .store()
+            .await
+            .unwrap()
+            .begin_for(&manifest)
+            .unwrap();
+        writing.finish(manifest).await.unwrap();
+    }
+    tokio::time::pause();
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
+    tokio::time::resume();
+    assert_eq!(backups.repository.catalog().listing().backups.len(), 2);
+    Box::pin(backups.repository.fetch_once()).await;
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
+    assert_eq!(backups.repository.catalog().listing().backups.len(), 1);
+}
+
+#[tokio::test]
+async fn a_damaged_backup_is_named_and_does_not_hold_up_the_others() {
+    let site = Site::new();
+    let manifests = site.fill(2).await;
+    let is_archive = |file: &PathBuf| {
+        file.ends_with(format!("{}/etcd_snapshot.tar.gz", manifests[1].id))
+    };
+    let archive = files_below(site.root.path())
+        .into_iter()
+        .find(is_archive)
+        .unwrap();
+    fs::write(archive, vec![0; manifests[1].archive_bytes as usize]).unwrap();
+    let backups = site.next_scheduler().await;
+    assert_eq!(readable(&backups).await, fetched(&manifests[..1]));
+    assert_eq!(
+        losses(&backups),
+        [format!("these backups are lost: {}", manifests[1].id)]
+    );
+}
+
+#[tokio::test]
+async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_two_days() {
+    let mut site = Site::new();
+    let manifests = site.fill(1).await;
+    site.set_faults(AgentFaults {
+        refusal: Some(SandboxError::Away),
+        ..AgentFaults::default()
+    });
+    let second = site.next_scheduler().await;
+    let [Warning::NotFetched(warning)] = &second.monitor.warnings()[..] else {
+        panic!("{:?}", second.warnings());
+    };
+    assert!(
+        warning.contains(&manifests[0].id)
+            && warning.contains("Agent agent-1 is not connected"),
+        "{warning}"
+    );
+    assert!(
+        second
+            .repository
+            .needs_backup_after_sandbox(&second.repository.catalog())
+    );
+    assert_eq!(losses(&second), [""; 0]);
+
+    site.now = site.now.plus(Duration::from_secs(49 * 3600));
+    let third = site.next_scheduler().await;
+    assert_eq!(
+        losses(&third),
+        [format!("these backups are lost: {}", manifests[0].id)]
+    );
+    assert_eq!(third.to_persisted().sandboxes, []);
+}

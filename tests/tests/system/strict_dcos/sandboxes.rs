@@ -1,0 +1,155 @@
+//! The default backup store follows the scheduler from sandbox to sandbox.
+
+use std::fs;
+
+use etcd_api::backups::{Backup, BackupOverview, BackupState, PinReason};
+use serde_json::json;
+
+use super::faults::{assert_contains, deployed};
+use crate::shell::Shell;
+
+/// Kills the scheduler in the newest sandbox, as the kernel would.
+const KILL_SCHEDULER: &str = r#"for pid in $(grep -lxF etcd-scheduler /proc/[0-9]*/comm | cut -d / -f 3); do
+    if readlink /proc/$pid/cwd | grep -q "^$(realpath .local)/"; then kill -KILL $pid; fi
+done"#;
+
+impl Shell {
+    fn create_backup(&self) -> String {
+        let backup: Backup =
+            serde_json::from_str(&self.run("dcos-etcd backup create --json")).unwrap();
+        backup.id
+    }
+
+    fn wait_for_backups(
+        &self,
+        holds: impl Fn(&BackupOverview) -> bool,
+    ) -> BackupOverview {
+        let parse = |text: &str| serde_json::from_str::<BackupOverview>(text).ok();
+        let listed = self.wait_for("dcos-etcd backup list --json", |text| {
+            parse(text).is_some_and(|overview| holds(&overview))
+        });
+        parse(&listed).unwrap()
+    }
+
+    fn restart_by_update(&self, option: &str) {
+        self.wait_until_replaceable();
+        self.run(&format!("dcos-etcd update start --set {option} --wait"));
+    }
+}
+
+fn has_arrived(overview: &BackupOverview, id: &str) -> bool {
+    let mut backups = overview.list.backups.iter();
+    backups.any(|backup| backup.id == id && backup.earlier_store.is_none())
+}
+
+#[test]
+fn backups_outlast_a_restore_updates_and_kills() {
+    let (_cluster, shell) = deployed(
+        "etcd-strict-backups",
+        &json!({"service": {"user": "nobody"}}),
+    );
+    shell.run("etcdctl put key old");
+    let first = shell.create_backup();
+    shell.run(&format!(
+        "etcdctl put key new; dcos-etcd restore {first} --yes --wait"
+    ));
+    let safety_pin = |overview: &BackupOverview| {
+        let mut pins = overview.pins.iter();
+        pins.find(|pin| pin.reason == PinReason::SafetyBackup)
+            .map(|pin| pin.backup.clone())
+    };
+    let safety =
+        safety_pin(&shell.wait_for_backups(|overview| safety_pin(overview).is_some()))
+            .unwrap();
+
+    let before = shell.wait_until_replaceable();
+    assert_contains(
+        &shell.run("dcos-etcd update start --set etcd.heartbeat_interval=100"),
+        &["Nothing changes"],
+    );
+    assert_eq!(shell.wait_until_replaceable()["version"], before["version"]);
+    for option in [
+        "service.log_level=debug",
+        "backup.keep_last=4",
+        "service.log_level=info",
+    ] {
+        shell.restart_by_update(option);
+    }
+    let last = shell.create_backup();
+    shell.run(KILL_SCHEDULER);
+
+    let overview = shell.wait_for_backups(|overview| {
+        [&first, &safety, &last]
+            .iter()
+            .all(|id| has_arrived(overview, id))
+    });
+    assert_eq!(safety_pin(&overview).as_ref(), Some(&safety));
+    assert_eq!(
+        shell
+            .run(&format!("dcos-etcd backup get {first} key"))
+            .trim(),
+        "old"
+    );
+    shell.run(&format!("dcos-etcd restore {safety} --yes --wait"));
+    assert_contains(&shell.run("etcdctl get key"), &["new"]);
+    let doctor = shell.output("dcos-etcd doctor --json").stdout;
+    let doctor = String::from_utf8_lossy(&doctor);
+    assert!(
+        doctor.contains("local_backups")
+            && !doctor.contains("no_backup_schedule")
+            && !doctor.contains("no_compaction"),
+        "{doctor}"
+    );
+}
+
+#[test]
+fn a_kill_during_the_fetch_loses_nothing() {
+    let (_cluster, shell) =
+        deployed("etcd-strict-fetch", &json!({"backup": {"verify": false}}));
+    shell.run("for key in $(seq 60); do head -c 750000 /dev/urandom | base64 -w 0 | etcdctl put /large/$key; done");
+    let ids = [(); 3].map(|()| shell.create_backup());
+    // A large archive is written under a name with `#` until it is complete.
+    let wait_for_copy = "timeout 60 sh -c 'until ls .local/services/etcd/runs/*/state/backups/*/*/*/*#* 2>/dev/null; do :; done'";
+    shell.run(&format!(
+        "{KILL_SCHEDULER}; {wait_for_copy}; {KILL_SCHEDULER}"
+    ));
+    shell.wait_for_backups(|overview| ids.iter().all(|id| has_arrived(overview, id)));
+    for id in ids {
+        shell.run(&format!("dcos-etcd restore {id} --dry-run"));
+    }
+}
+
+#[test]
+fn an_agent_that_refuses_or_has_lost_the_sandbox_causes_a_backup() {
+    let (cluster, shell) = deployed(
+        "etcd-strict-lost",
+        &json!({"backup": {"schedule": "", "verify": false}}),
+    );
+    shell.run("etcdctl put key saved");
+    let lost = shell.create_backup();
+    let denial = cluster.machine.root().join("deny-sandbox-access");
+    fs::write(&denial, "").unwrap();
+    shell.restart_by_update("service.log_level=debug");
+    let status = shell.wait_for("dcos-etcd status", |status| {
+        status.contains("access_sandboxes")
+    });
+    assert_contains(&status, &[&lost, "dcos:mesos:agent:sandbox:app_id"]);
+    let overview = shell.wait_for_backups(|overview| {
+        overview
+            .list
+            .backups
+            .iter()
+            .any(|backup| backup.state == BackupState::Complete)
+    });
+    assert_eq!(
+        overview.list.next_at_ms, None,
+        "an empty schedule means never"
+    );
+
+    shell.run(&format!("rm -r $(ls -d .local/services/etcd/runs/*/state/backups/*/*/{lost} | sed 's,/state/.*,,')"));
+    shell.wait_for("dcos-etcd events", |events| {
+        events.contains(&format!("these backups are lost: {lost}"))
+    });
+    shell.wait_for("dcos-etcd status", |status| !status.contains("sandbox"));
+    assert_eq!(shell.run("dcos-etcd backup get latest key").trim(), "saved");
+}
