@@ -73,8 +73,8 @@ fn with(options: &Options, file: &str) -> Options {
 
 #[test]
 fn each_command_is_accepted_and_removes_its_finding() {
-    let file =
-        r#"{"node": {"count": 1}, "etcd": {"tls_enabled": true, "use_auto_tls": true}}"#;
+    let file = r#"{"node": {"count": 1}, "etcd": {"tls_enabled": true, "use_auto_tls": true},
+        "backup": {"schedule": ""}}"#;
     let mut options = with(&samples::options(), file);
     let (mut fixed, sum) = (Vec::new(), "0".repeat(64));
     while let Some(finding) = findings(&options)

@@ -5,7 +5,6 @@ use etcd_api::backup_id::LATEST;
 use etcd_api::backups::BackupState;
 use etcd_backup::catalog::Trigger;
 use etcd_backup::{Keep, Manifest, Store, store};
-use etcd_config::Schedule;
 use etcd_planner::record::TargetId;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -94,12 +93,11 @@ async fn a_backup_that_was_missed_is_taken_at_once() {
     let mut published = samples::published(&samples::healthy_model());
     published.healthy.clear();
     let backups = backups(state.path(), published);
+    backups.repository.set_schedule("");
     assert!(!backups.schedule.take_if_due().await.is_zero());
     assert!(backups.full.attempt().is_none(), "it has no schedule");
     // The cluster has formed long ago.
-    backups
-        .repository
-        .edit_config(|it| it.schedule = Schedule::new("3600").ok());
+    backups.repository.set_schedule("3600");
     assert!(!backups.schedule.take_if_due().await.is_zero());
     assert_eq!(backups.full.attempt().unwrap().by, "the schedule");
     let failed = backups.full.attempt();
@@ -110,9 +108,7 @@ async fn a_backup_that_was_missed_is_taken_at_once() {
     put_backup(&backups, "c1", 0).await;
     let backups =
         samples::backups(state.path(), samples::published(&samples::healthy_model()));
-    backups
-        .repository
-        .edit_config(|config| config.schedule = Schedule::new("3600").ok());
+    backups.repository.set_schedule("3600");
     backups.schedule.take_if_due().await;
     assert!(backups.full.attempt().is_none());
 }
@@ -404,9 +400,7 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     let mut published = samples::published(&samples::healthy_model());
     published.healthy.clear();
     let backups = backups(state.path(), published);
-    backups
-        .repository
-        .edit_config(|it| it.schedule = Schedule::new("60").ok());
+    backups.repository.set_schedule("60");
     let store = backups.repository.store().await.unwrap();
     let now = (clock::now().0 - samples::NOW.0) / 1000;
     let ten_years = now + 10 * 365 * 24 * 60 * MINUTE;

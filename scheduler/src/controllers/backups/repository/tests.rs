@@ -19,6 +19,13 @@ impl Repository {
         }
     }
 
+    pub(crate) fn set_schedule(&self, schedule: &str) {
+        self.edit_config(|config| {
+            config.options.schedule = schedule.to_owned();
+            config.schedule = etcd_config::Schedule::new(schedule).ok();
+        });
+    }
+
     pub(crate) async fn manifests(&self) -> Vec<Manifest> {
         Repository::look(self).await.unwrap();
         self.state()

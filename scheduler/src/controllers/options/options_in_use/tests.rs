@@ -635,7 +635,7 @@ fn backups_and_etcd_from_a_request_hold_until_the_file_changes_them() {
 fn backup_options_of_release_1_0_0_count_as_given() {
     for (file, schedule) in [
         (json!({"backup": {"schedule": "60"}}), "60"),
-        (json!({}), ""),
+        (json!({}), "@every 12h"),
     ] {
         let service = Service::new();
         let old = Started {
@@ -646,7 +646,7 @@ fn backup_options_of_release_1_0_0_count_as_given() {
         let target = service.start(&file).model.target_id;
         assert_eq!(
             service.store.options_before(&target).unwrap().is_some(),
-            schedule.is_empty()
+            schedule != "60"
         );
         service
             .put(&file, &json!({"node": {"count": 5}}), false)

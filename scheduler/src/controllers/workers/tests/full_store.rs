@@ -178,7 +178,7 @@ async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
     let expected = backups.full.expect_upload(ClusterId(1), None);
     Box::pin(Arc::clone(&backups.full).receive(expected, upload(&whole))).await;
     let ids = service.ids();
-    assert_eq!((ids.len(), &ids[..3]), (4, &old[2..]));
+    assert_eq!((ids.len(), &ids[..2]), (3, &old[3..]));
 }
 
 #[tokio::test]

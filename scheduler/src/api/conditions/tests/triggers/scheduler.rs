@@ -47,6 +47,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::OneMember, |scheduler| {
         scheduler.configure(r#"{"node": {"count": 1}}"#)
     }),
+    (Code::NoBackupSchedule, |scheduler| {
+        scheduler.configure(r#"{"backup": {"schedule": ""}}"#)
+    }),
     (Code::DebugRequests, |scheduler| {
         scheduler.configure(r#"{"etcd": {"extra_flags": ["--log-level", "debug"]}}"#);
     }),
