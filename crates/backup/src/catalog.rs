@@ -222,6 +222,12 @@ impl Catalog {
         self.policy.is_own_disk
     }
 
+    /// `backup.continuous`.
+    #[must_use]
+    pub fn has_continuous_backup(&self) -> bool {
+        self.policy.is_continuous
+    }
+
     /// The full backup with an ID.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Entry> {

@@ -445,9 +445,26 @@ impl Store {
     ///
     /// If the store refuses it or does not answer.
     pub async fn delete(&self, manifest: &Manifest) -> Result<(), BackupError> {
+        self.delete_with_pins(manifest, &[]).await
+    }
+
+    /// Deletes a backup and its pin files. Those go after the archive, so that a failure leaves no backup unpinned, and
+    /// before the manifest, without which no listing shows them.
+    ///
+    /// # Errors
+    ///
+    /// If the store refuses it or does not answer.
+    pub async fn delete_with_pins(
+        &self,
+        manifest: &Manifest,
+        pins: &[PinFile],
+    ) -> Result<(), BackupError> {
         let store = self.of(manifest);
         let manifest_file = self.folder_of(manifest).join(MANIFEST);
         store.remove(self.archive_of(manifest)).await?;
+        for file in pins {
+            self.delete_pin(manifest, file).await?;
+        }
         store.remove(manifest_file.clone()).await?;
         store.note(&manifest_file, None);
         store.folders.remove(&self.folder_of(manifest)).await;

@@ -110,7 +110,7 @@ const COUNTERS: [(&str, &str); 5] = [
 ];
 
 /// A task, what gives it work, and a command that succeeds once that is done. The rows run in this order.
-const WORK: [(&str, &str, &str); 20] = [
+const WORK: [(&str, &str, &str); 21] = [
     (
         "fault-events",
         "",

@@ -164,15 +164,18 @@ impl BackupPermit {
         &self.manifest
     }
 
+    /// Whether a pin overrules this permit.
+    pub(crate) fn is_pinned(&self, pins: &Pins) -> bool {
+        match self.ground {
+            Ground::Expired => pins.has_backup(&self.manifest.id),
+            Ground::Operator | Ground::Failed => false,
+        }
+    }
+
     /// The permit, if it holds with these pins and readers. A slow store takes minutes for the permits of one decision,
     /// and a restore may begin meanwhile.
     pub(crate) fn revalidate(self, pins: &Pins, in_use: &InUse) -> Option<Self> {
-        let id = &self.manifest.id;
-        let is_pinned = match self.ground {
-            Ground::Expired => pins.has_backup(id),
-            Ground::Operator | Ground::Failed => false,
-        };
-        if is_pinned || in_use.contains(id) {
+        if self.is_pinned(pins) || in_use.contains(&self.manifest.id) {
             return None;
         }
         Some(self)
@@ -258,7 +261,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
             decision.backups_to_delete =
                 permits(expired(&catalog, *trigger), pins, &requests.in_use);
-            if *trigger != Trigger::DefaultSchedule {
+            if !displaces_only_its_kind(&catalog, *trigger) {
                 decision.segments_to_delete =
                     segment_permits(&catalog, pins, &requests.in_use);
             }
@@ -344,12 +347,17 @@ fn backup_to_verify<'a>(
     Some(&catalog.get(id)?.manifest)
 }
 
-/// The expired backups that may go for one with this trigger. Nobody has asked for the default schedule, so all others stay
-/// as they would without it.
+/// Nobody has asked for the default schedule, so all other files stay as they would without it. But its backups take the
+/// place of the daily ones of the continuous backup, after which retention has to run in full.
+fn displaces_only_its_kind(catalog: &Catalog, trigger: Trigger) -> bool {
+    trigger == Trigger::DefaultSchedule && !catalog.has_continuous_backup()
+}
+
+/// The expired backups that may go for one with this trigger.
 fn expired(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
+    let is_limited = displaces_only_its_kind(catalog, trigger);
     let may_go = |entry: &&Entry| {
-        trigger != Trigger::DefaultSchedule
-            || Trigger::of(&entry.manifest) == Trigger::DefaultSchedule
+        !is_limited || Trigger::of(&entry.manifest) == Trigger::DefaultSchedule
     };
     let expired = catalog.expired_backups().into_iter().filter(may_go);
     expired.map(|entry| entry.manifest.clone()).collect()
@@ -363,13 +371,13 @@ fn displaceable(catalog: &Catalog, keep: Keep, claim: SpaceClaim) -> Vec<Manifes
     };
     let mut backups = expired_with(keep, claim.trigger());
     if catalog.is_default_store() {
-        backups.extend(expired_with(
-            Keep {
-                last: 1,
-                ..Keep::default()
-            },
-            Trigger::DefaultSchedule,
-        ));
+        let only_newest = Keep {
+            last: 1,
+            ..Keep::default()
+        };
+        let mut older = expired_with(only_newest, Trigger::DefaultSchedule);
+        older.retain(|backup| Trigger::of(backup) == Trigger::DefaultSchedule);
+        backups.extend(older);
         if let SpaceClaim::Snapshot(trigger) = claim {
             let one_fewer = Keep {
                 last: keep.last.saturating_sub(1),

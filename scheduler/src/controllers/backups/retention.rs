@@ -280,8 +280,9 @@ impl Retention {
     ) -> Result<(), NoBackup> {
         let id = permit.manifest().id.clone();
         info!(id, reason, "deleting a backup");
-        self.repository.delete_backup(store, permit).await?;
-        self.report(&id, reason);
+        if self.repository.delete_backup(store, permit).await? {
+            self.report(&id, reason);
+        }
         Ok(())
     }
 

@@ -105,6 +105,8 @@ pub(crate) struct Sandboxes {
     pub(super) sources: Vec<Source>,
     /// The restores that wait for these backups, which are fetched first.
     pub(super) wanted: BTreeSet<String>,
+    /// The backups that this scheduler has deleted while it had sandboxes to fetch.
+    excluded: BTreeSet<String>,
     /// Set once an agent has failed to show a sandbox: the store needs a backup from after this time.
     pub(super) backup_needed_after_ms: Option<u64>,
 }
@@ -176,6 +178,7 @@ impl Sandboxes {
     /// Keeps a backup from being fetched.
     pub(super) fn exclude(&mut self, id: &str) {
         for source in &mut self.sources {
+            self.excluded.insert(id.to_owned());
             if source
                 .store
                 .backups
@@ -188,6 +191,10 @@ impl Sandboxes {
                 files.remove_backup(id);
             }
         }
+    }
+
+    pub(super) fn is_excluded(&self, id: &str) -> bool {
+        self.excluded.contains(id)
     }
 
     /// The backups of a sandbox that are in no other place, as far as their IDs are known.

@@ -168,6 +168,23 @@ fn the_schedule_never_displaces_a_requested_backup() {
 }
 
 #[test]
+fn segments_expire_although_the_default_schedule_takes_all_full_backups() {
+    let catalog = catalog(&by_trigger("d1 d2 d3"), DAY_MS)
+        .with(|_, _, policy| policy.is_continuous = true);
+    let requests = Requests {
+        delete: Some(DeleteRequest::Expired {
+            keep: KEEP_ONE,
+            trigger: Trigger::DefaultSchedule,
+        }),
+        ..Requests::default()
+    };
+    assert_eq!(
+        deleted(&decide(&catalog, &requests, &Pins::default())),
+        "d1 d2 11 16 21 26"
+    );
+}
+
+#[test]
 fn what_gives_way_in_a_full_store() {
     let snapshot = SpaceClaim::Snapshot;
     let backups = by_trigger("r0 r1 r2 r3 r4 d1 d2 d3");

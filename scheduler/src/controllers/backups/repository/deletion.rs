@@ -163,29 +163,34 @@ impl Repository {
         ))
     }
 
+    /// Returns false if the backup stays, because it was pinned while this waited for its turn.
     #[expect(clippy::disallowed_methods, reason = "it has the permit")]
     pub(crate) async fn delete_backup(
         &self,
         store: &Store,
         permit: BackupPermit,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<bool, NoBackup> {
         let _turn = self.backup_locks.lock(&permit.manifest().id).await;
+        if permit.is_pinned(&self.pins()) {
+            return Ok(false);
+        }
         let manifest = &self.fetched_copy(permit.manifest());
         if !manifest.is_in_sandbox() {
             self.state().expected.begin_deletion(&manifest.id);
-            // No listing shows the pins of a backup that is gone, so they would stay for ever.
-            let pins = self.state().inventory.listing().pins.clone();
-            for file in pins.iter().filter(|file| file.pin.backup == manifest.id) {
-                store.delete_pin(manifest, file).await?;
+            let mut pins = Vec::new();
+            for file in self.state().inventory.listing().pins.iter() {
+                if file.pin.backup == manifest.id {
+                    pins.push(file.clone());
+                }
             }
-            store.delete(manifest).await?;
+            store.delete_with_pins(manifest, &pins).await?;
         }
         self.sandboxes
             .send_modify(|sandboxes| sandboxes.exclude(&manifest.id));
         self.apply(Input::Edited(Edit::Deleted(manifest.id.clone())));
         self.held_pins().remove(|pin| pin.backup == manifest.id);
         self.notify();
-        Ok(())
+        Ok(true)
     }
 
     /// Deletes segments, unless `backup.store` is no longer the `url` for which they were permitted.

@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use super::Repository;
 use crate::adapters::mesos::sandbox_files::SandboxError;
 use crate::controllers::backups::config::{OWN_DIRECTORY, own_url};
-use crate::controllers::backups::inventory::SegmentChange;
+use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
 use crate::controllers::backups::sandboxes::{SandboxStore, Sandboxes};
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind};
@@ -347,8 +347,9 @@ impl Fetch<'_> {
             pins,
             ..
         } = self.from.look().await?;
-        // An archive without a manifest was never reported as complete.
-        manifests.retain(|manifest| !manifest.is_placeholder());
+        let unreadable = manifests.extract_if(.., |manifest| manifest.is_placeholder());
+        let mut unreadable: Vec<String> =
+            unreadable.map(|manifest| manifest.id).collect();
         while !manifests.is_empty() {
             let wanted = self.repository.sandboxes.borrow().wanted.clone();
             let first = manifests
@@ -359,6 +360,15 @@ impl Fetch<'_> {
             // Restores may wait for it.
             self.repository.sandboxes.send_modify(|_| {});
         }
+        let catalog = self.repository.catalog();
+        unreadable.retain(|id| !is_stored(&catalog, id));
+        let SandboxStore {
+            host, directory, ..
+        } = self.sandbox;
+        let why = format!(
+            "their manifests are missing or damaged. Until Mesos deletes it, {directory} on agent {host} has the rest"
+        );
+        self.repository.announce_loss(unreadable, &why);
         Ok(())
     }
 
@@ -369,9 +379,15 @@ impl Fetch<'_> {
     ) -> Result<(), NoBackup> {
         let repository = self.repository;
         let _turn = repository.backup_locks.lock(&backup.id).await;
-        // If it is not listed, an operator has deleted it.
-        let catalog = repository.catalog();
-        if catalog.get(&backup.id).is_none() || is_stored(&catalog, &backup.id) {
+        if repository.sandboxes.borrow().is_excluded(&backup.id) {
+            return Ok(());
+        }
+        // They come first, so that retention never sees the backup without them.
+        for file in pins.iter().filter(|file| file.pin.backup == backup.id) {
+            self.to.put_pin(backup, file).await?;
+            repository.apply(Input::Edited(Edit::Pinned(file.clone())));
+        }
+        if is_stored(&repository.catalog(), &backup.id) {
             return Ok(());
         }
         if let Some(directory) = self.to.directory() {
@@ -379,10 +395,6 @@ impl Fetch<'_> {
                 .context
                 .check_store_space(directory, backup.archive_bytes)
                 .await?;
-        }
-        // They come first, since the next scheduler skips a backup that has arrived.
-        for file in pins.iter().filter(|file| file.pin.backup == backup.id) {
-            self.to.put_pin(backup, file).await?;
         }
         let copy = || {
             self.to
@@ -409,23 +421,22 @@ impl Fetch<'_> {
         let (url, stored) = (repository.config().url.clone(), self.to.segments().await?);
         // The rest of a name changes with the key.
         let revisions = |segment: &Segment| (segment.first, segment.last);
-        for (cluster_id, segments) in timelines {
+        for (cluster_id, mut segments) in timelines {
             let intact = stored
                 .get(&cluster_id)
                 .into_iter()
                 .flatten()
                 .filter(|segment| !segment.is_damaged);
             let stored: BTreeSet<_> = intact.map(revisions).collect();
-            for segment in segments
-                .into_iter()
-                .filter(|segment| !stored.contains(&revisions(segment)))
-            {
-                if let Some(directory) = self.to.segment_directory() {
-                    repository
-                        .context
-                        .check_store_space(&directory, segment.bytes)
-                        .await?;
-                }
+            segments.retain(|segment| !stored.contains(&revisions(segment)));
+            if let Some(directory) = self.to.segment_directory() {
+                let bytes = segments.iter().map(|segment| segment.bytes).sum();
+                repository
+                    .context
+                    .check_store_space(&directory, bytes)
+                    .await?;
+            }
+            for segment in segments {
                 match retry_if_damaged(|| {
                     self.to.copy_segment(&self.from, &cluster_id, segment)
                 })

@@ -8,7 +8,7 @@ use etcd_api::backups::{Backup, BackupPin, PinReason};
 use etcd_backup::catalog::Catalog;
 use etcd_backup::store::PinFile;
 use etcd_backup::{Manifest, Store};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::Repository;
@@ -21,6 +21,9 @@ use crate::controllers::jobs::{Job, JobKind};
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// After the store has refused a file. A read-only store always does.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An adoption may pin thousands of backups, and operators' commands wait for their turn.
+const TIME_PER_ROUND: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
 enum Change {
@@ -96,7 +99,7 @@ impl Repository {
         }
     }
 
-    /// Writes the held pins, and then removes the files that are obsolete.
+    /// Writes held pins, and then removes obsolete files. What takes too long is left to the next call.
     pub(crate) async fn sync_pin_files(&self, job: Job) -> Result<(), NoBackup> {
         let _turn = self.changing_pins.lock().await;
         let catalog = self.update_pins();
@@ -105,14 +108,18 @@ impl Repository {
         };
         let file_of = |pin: &BackupPin| PinFile::new(pin.clone(), installation.clone());
         let unwritten = self.held_pins().unwritten().map(file_of).collect();
-        let written = self.change_pin_files(unwritten, Change::Write, &job).await;
+        let written = self
+            .change_pin_files(unwritten, Change::Write, TIME_PER_ROUND, &job)
+            .await;
 
         let catalog = self.catalog();
         let mut obsolete = self.held_pins().obsolete_files(&catalog, &self.pin_facts());
         if self.is_fetching() {
             obsolete.clear();
         }
-        let removed = self.change_pin_files(obsolete, Change::Remove, &job).await;
+        let removed = self
+            .change_pin_files(obsolete, Change::Remove, TIME_PER_ROUND, &job)
+            .await;
         written.and(removed)
     }
 
@@ -121,6 +128,7 @@ impl Repository {
         &self,
         files: Vec<PinFile>,
         change: Change,
+        within: Duration,
         job: &Job,
     ) -> Result<(), NoBackup> {
         if files.is_empty() {
@@ -134,7 +142,11 @@ impl Repository {
         let mut opened = None;
         let mut failed_stores = BTreeSet::new();
         let mut result = Ok(());
+        let started = Instant::now();
         for file in files {
+            if started.elapsed() > within {
+                break;
+            }
             let Some(backup) = backups.get(file.pin.backup.as_str()) else {
                 continue;
             };
@@ -191,8 +203,13 @@ impl Repository {
         self.held_pins().remove(&is_meant);
         let catalog = self.catalog();
         let files = pins::own_files(&catalog).filter(|file| is_meant(&file.pin));
-        self.change_pin_files(files.cloned().collect(), Change::Remove, &Job::default())
-            .await
+        self.change_pin_files(
+            files.cloned().collect(),
+            Change::Remove,
+            Duration::MAX,
+            &Job::default(),
+        )
+        .await
     }
 
     /// `backup pin`. It replaces an earlier pin of that command.
@@ -212,7 +229,9 @@ impl Repository {
         self.context.persist().await;
 
         let written = self.sync_pin_files(Job::default()).await;
-        self.update_pins();
+        if self.update_pins().get(&manifest.id).is_none() {
+            return Err(NoBackup::Unknown(manifest.id));
+        }
         let mut notes = Vec::new();
         if self.held_pins().is_unwritten(&new) {
             self.held_pins().remove(is_earlier);

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, io};
 
 use etcd_api::backups::PinReason;
@@ -25,6 +26,8 @@ struct AgentFaults {
     refusal: Option<SandboxError>,
     /// Downloads whose paths have this text break off.
     broken_download: Option<String>,
+    /// So many of the first downloads break off.
+    hiccups: Arc<AtomicUsize>,
 }
 
 struct Site {
@@ -61,7 +64,14 @@ fn open(directory: PathBuf, faults: AgentFaults) -> Result<SandboxFiles, Sandbox
     };
     let sizes: Vec<_> = files_below(&directory).into_iter().map(size_of).collect();
     let download = move |file: &str| {
+        let hiccup =
+            faults
+                .hiccups
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                    left.checked_sub(1)
+                });
         let content = match &faults.broken_download {
+            _ if hiccup.is_ok() => Err(io::ErrorKind::ConnectionReset.into()),
             Some(part) if file.contains(part) => {
                 Err(io::ErrorKind::ConnectionReset.into())
             }
@@ -248,6 +258,20 @@ async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_de
     let third = site.next_scheduler().await;
     assert_eq!(readable(&third).await, fetched(&manifests[1..2]));
     assert_eq!(third.warnings(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_failed_listing_of_the_sandbox_does_not_make_it_count_as_empty() {
+    let site = Site::new();
+    let manifests = site.fill(1).await;
+    site.set_faults(AgentFaults {
+        hiccups: Arc::new(1.into()),
+        ..AgentFaults::default()
+    });
+    assert_eq!(
+        readable(&site.next_scheduler().await).await,
+        fetched(&manifests)
+    );
 }
 
 #[tokio::test]
