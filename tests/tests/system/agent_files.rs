@@ -11,6 +11,8 @@ use crate::shell::Shell;
 async fn backups_arrive_once_the_agent_is_back() {
     let cluster = ClusterOptions::with_agents(1).secured(MesosTls::Off);
     let mut service = Service::on(cluster).await.unwrap();
+    let credential = service.cluster.security().unwrap().file("credential");
+    service.set_option("scheduler", "mesos_credential", json!(credential));
     service.set_option("node", "count", json!(1));
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();

@@ -13,10 +13,28 @@ fn it_passes_through_the_gateway_and_leaves_nothing() {
     println!("{table}");
     assert_eq!(table.matches("| passed |").count(), 6, "{table}");
     shell.healthy(3);
-    // It refuses any key, backup or retained volume before it asks.
+    // It refuses any key, requested backup or retained volume before it asks.
     shell.wait_for("etcd-test-cluster 2>&1", |error| {
         error.contains("CONFIRM=etcd")
     });
+}
+
+/// The default schedule takes a backup after the first run's restore.
+#[test]
+fn it_passes_twice_on_a_default_installation() {
+    let machine = Machine::new("etcd-test-cluster-twice").unwrap();
+    machine.up(&[]).unwrap();
+    let shell = Shell::new(&machine);
+    for _ in 0..2 {
+        shell.wait_for("etcd-test-cluster 2>&1", |error| {
+            error.contains("CONFIRM=etcd")
+        });
+        shell.run("etcd-test-cluster etcd");
+        shell.wait_for("dcos-etcd backup list", |list| {
+            list.contains("the schedule")
+        });
+        shell.healthy(3);
+    }
 }
 
 #[test]

@@ -48,7 +48,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scheduler.configure(r#"{"node": {"count": 1}}"#)
     }),
     (Code::NoBackupSchedule, |scheduler| {
-        scheduler.configure(r#"{"backup": {"schedule": ""}}"#)
+        scheduler.state.backups.repository.set_schedule("")
     }),
     (Code::DebugRequests, |scheduler| {
         scheduler.configure(r#"{"etcd": {"extra_flags": ["--log-level", "debug"]}}"#);
