@@ -6,18 +6,16 @@ use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, STREAM_KEY_HEADER, SnapshotRequest};
+use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, STREAM_KEY_HEADER};
 use etcd_planner::record::{Membership, RestoreSource, RestoreStage};
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
 use super::ApiState;
-use super::backups::unpacked;
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
-use crate::adapters::artifacts::broadcast::seal;
 use crate::controllers::workers::Upload;
 use crate::state::task::spawn_detached;
 
@@ -46,23 +44,12 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     (wanted == path && (!has_formed || is_needed)).then_some(id)
 }
 
-/// The backup that is being restored or verified. Executors before 1.3.0 cannot unpack its archive.
-async fn backup(
-    state: &ApiState,
-    path: &str,
-    file: &str,
-    accepts_archive: bool,
-) -> Option<Response> {
-    let request = state.artifacts.key.read(path, file);
-    let path = match &request {
-        Some(request) => format!("{ARTIFACT_PATH}{}", request.path),
-        None => format!("{ARTIFACT_PATH}{path}/{file}"),
-    };
-    if request.is_some() {
-        let find =
-            || restored_at(state, &path).or_else(|| state.backups.served_at(&path));
-        state.backups.context.find_once_published(find).await?;
-    }
+/// The archive of the backup that is being restored or verified, encrypted for the executor that asks.
+async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
+    let request = state.artifacts.key.read(path, file)?;
+    let path = format!("{ARTIFACT_PATH}{}", request.path);
+    let find = || restored_at(state, &path).or_else(|| state.backups.served_at(&path));
+    state.backups.context.find_once_published(find).await?;
     let (id, tasks) = match restored_at(state, &path) {
         Some(id) => {
             let published = state.published();
@@ -78,8 +65,8 @@ async fn backup(
             vec![state.backups.verifier.verifying_task()?],
         ),
     };
-    let key = request.as_ref().map(SnapshotRequest::recipient);
-    if !state.artifacts.recipients.admit(&tasks, key).await {
+    let key = request.recipient();
+    if !state.artifacts.recipients.admit(&tasks, &key).await {
         tracing::warn!(
             id,
             "refused to send a backup: no task has announced the key of the request"
@@ -90,39 +77,21 @@ async fn backup(
         Ok(found) => found,
         Err(why) => return Some(Refusal::Backup(why).into_response()),
     };
-    let id = manifest.id;
-    let Some(request) = request else {
-        tracing::warn!(
-            id,
-            "sending a backup to an agent without encryption, since its executor is of an earlier \
-             release"
-        );
-        let length = (header::CONTENT_LENGTH, manifest.database_bytes.to_string());
-        return Some(([length], Body::from_stream(unpacked(pieces))).into_response());
-    };
-    tracing::info!(id, "sending a backup to an agent");
-    if accepts_archive {
-        let broadcaster = &state.artifacts.broadcaster;
-        let (key, pieces) = broadcaster.subscribe(&request, tasks.len(), pieces).ok()?;
-        let headers = [
-            (header::CONTENT_TYPE.as_str(), ARCHIVE_TYPE),
-            (STREAM_KEY_HEADER, &key),
-        ];
-        return Some((headers, Body::from_stream(pieces)).into_response());
-    }
-    let (begin, sealing) = request.answer().ok()?;
-    Some(Body::from_stream(seal(unpacked(pieces), begin, sealing)).into_response())
+    tracing::info!(id = manifest.id, "sending a backup to an agent");
+    let broadcaster = &state.artifacts.broadcaster;
+    let (key, pieces) = broadcaster.subscribe(&request, tasks.len(), pieces).ok()?;
+    let headers = [
+        (header::CONTENT_TYPE.as_str(), ARCHIVE_TYPE),
+        (STREAM_KEY_HEADER, &key),
+    ];
+    Some((headers, Body::from_stream(pieces)).into_response())
 }
 
 pub(crate) async fn fetch(
     State(state): State<ApiState>,
     Path((path, file)): Path<(String, String)>,
-    headers: HeaderMap,
 ) -> Response {
-    let accepts_archive = headers
-        .get(header::ACCEPT)
-        .is_some_and(|types| types.as_bytes().starts_with(ARCHIVE_TYPE.as_bytes()));
-    if let Some(response) = backup(&state, &path, &file, accepts_archive).await {
+    if let Some(response) = backup(&state, &path, &file).await {
         return response;
     }
     let Some(program) = state.artifacts.find(&path, &file, Instant::now()) else {

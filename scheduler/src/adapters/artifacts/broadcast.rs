@@ -125,7 +125,7 @@ async fn forward(
 }
 
 /// Encrypts data. `begin` and `sealing` belong together.
-pub(crate) fn seal<Piece: AsRef<[u8]>>(
+fn seal<Piece: AsRef<[u8]>>(
     data: BoxStream<'static, Result<Piece, BackupError>>,
     begin: Vec<u8>,
     sealing: Sealing,

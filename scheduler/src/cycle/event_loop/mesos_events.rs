@@ -184,7 +184,7 @@ impl EventLoop {
             .filter_map(|it| it.running());
         if let Some(launch) = launches.find(|it| it.executor_id.0 == executor.value) {
             let recipients = &self.wiring.files.artifacts.recipients;
-            recipients.note(&launch.task_id.0, Some(key));
+            recipients.note(&launch.task_id.0, key);
         }
     }
 
@@ -275,8 +275,9 @@ impl EventLoop {
         if let Ok(state) = v1::TaskState::try_from(status.state) {
             self.wiring.metrics.note_task_status(state.as_str_name());
         }
-        if status.source == Some(v1::task_status::Source::Executor.into()) {
-            let key = statuses::label(status, SNAPSHOT_KEY);
+        if status.source == Some(v1::task_status::Source::Executor.into())
+            && let Some(key) = statuses::label(status, SNAPSHOT_KEY)
+        {
             self.wiring
                 .files
                 .artifacts
