@@ -29,10 +29,6 @@ pub struct CertificateRequest {
     /// A certificate signing request in PEM format, for the name of the pod's task. The
     /// scheduler knows the other names of the pod.
     pub signing_request: String,
-    /// Whether the executor reads `server_authority`. Earlier ones check their member with
-    /// `client_authority`.
-    #[serde(default)]
-    pub reads_server_authority: bool,
 }
 
 /// The scheduler signs no certificate for an agent whose clock differs from its own by more.

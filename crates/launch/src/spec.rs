@@ -50,9 +50,6 @@ pub struct LaunchSpec {
     /// The size of the database that is restored, if it is known.
     #[serde(default)]
     pub restored_bytes: u64,
-    /// Replaced clusters whose data is in no backup yet, and must stay on the volume. 0 stands for all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub kept_clusters: Vec<ClusterId>,
     /// What is known about the volume's history.
     pub history: DataHistory,
     /// Members by name and peer URL, including this one, in the order of their pods. This
@@ -439,7 +436,6 @@ pub(crate) mod tests {
             reseed_from: None,
             new_revisions: 0,
             first_raft_index: None,
-            kept_clusters: Vec::new(),
             restored_bytes: 0,
             history: DataHistory {
                 was_started: false,

@@ -151,7 +151,6 @@ impl Keeper {
             generation: spec.generation,
             now_ms: 0,
             signing_request: names.serialize_request(&key)?.pem()?,
-            reads_server_authority: true,
         };
         Ok(Keeper {
             request,

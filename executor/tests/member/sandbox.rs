@@ -114,7 +114,6 @@ impl Sandbox {
             reseed_from: None,
             new_revisions: 0,
             first_raft_index: None,
-            kept_clusters: Vec::new(),
             restored_bytes: 0,
             history: DataHistory {
                 was_started: false,

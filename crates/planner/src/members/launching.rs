@@ -332,8 +332,6 @@ fn launch_spec(
         new_revisions,
         first_raft_index,
         restored_bytes,
-        // Executors before 1.4.0 keep only the listed clusters, and read 0 as all.
-        kept_clusters: vec![ClusterId(0)],
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.
             was_started: was_started && reseed_from.is_none(),

@@ -116,8 +116,6 @@ pub(super) struct Hosts {
     pub(super) exported: BTreeSet<(u16, u64)>,
     /// How many tasks were launched in a pod's second member slot.
     pub(super) second_slot_launches: usize,
-    /// Whether the executor is that of 1.5.0, which knows no readers.
-    pub(super) has_old_executor: bool,
     pub(super) makes_offers: bool,
     /// The agents whose volumes were destroyed.
     pub(super) destroyed: BTreeSet<u16>,
@@ -181,7 +179,6 @@ impl Hosts {
             started: BTreeSet::new(),
             exported: BTreeSet::new(),
             second_slot_launches: 0,
-            has_old_executor: false,
             makes_offers: true,
             destroyed: BTreeSet::new(),
             store_error: None,
@@ -364,7 +361,7 @@ impl Hosts {
         // Only a reader lists the data that is in place.
         let kept = self.hosts[&agent]
             .data(agent)
-            .filter(|_| spec.generation.is_reader() && !self.has_old_executor);
+            .filter(|_| spec.generation.is_reader());
         self.apply(Event::VolumeTold(Box::new(VolumeReport {
             format: FORMAT,
             pod: spec.pod,

@@ -310,16 +310,6 @@ fn the_request_ends_when_the_host_is_lost() {
     assert!(unread.contains("bring back agent 10.0.0.5"), "{unread}");
 }
 
-#[test]
-fn the_silence_of_an_earlier_executor_does_not_make_a_volume_empty() {
-    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
-    hosts.has_old_executor = true;
-    retained::save(&mut hosts.run.model, POD).unwrap();
-    hosts.pass(60);
-    let unread = hosts.condition(Code::VolumeUnread).to_string();
-    assert!(unread.contains("release before 1.6.0"), "{unread}");
-}
-
 /// The CLI of 1.6.0 takes a status without either condition for a success.
 #[test]
 fn a_failed_upload_is_reported_as_soon_as_the_save_ends() {

@@ -524,14 +524,8 @@ impl Certificates {
         let mut server_authority = None;
         let given = self.given.as_ref().map(Given::trusted).transpose()?;
         if let Some(given) = given.filter(|it| !it.is_empty()) {
-            let all = client_authority.clone() + &given.concat();
-            match wanted.request.reads_server_authority {
-                true => {
-                    server_authority = Some(all);
-                    client_authority += &reading::last_in_chain(&given);
-                }
-                false => client_authority = all,
-            }
+            server_authority = Some(client_authority.clone() + &given.concat());
+            client_authority += &reading::last_in_chain(&given);
         }
         let mut server = Leaf::member(
             &wanted.request.pod.task_name(),

@@ -217,19 +217,10 @@ async fn members_trust_only_the_authority_of_a_finished_certificate() {
     let certificates = certificates.unwrap();
     let ours = certificates.pair(0).unwrap().clients.certificate.clone();
     let all = ours.clone() + &root + &team;
-    for (reads_server_authority, expected) in [
-        (true, (ours + &team, Some(all.clone()))),
-        (false, (all.clone(), None)),
-    ] {
-        let request = CertificateRequest {
-            reads_server_authority,
-            ..request()
-        };
-        let wanted = ask("agent-1", "etcd__etcd__1", request).unwrap();
-        let signed = certificates.sign(&wanted).await.unwrap().unwrap();
-        let found = (signed.client_authority, signed.server_authority);
-        assert_eq!(found, expected);
-    }
+    let wanted = ask("agent-1", "etcd__etcd__1", request()).unwrap();
+    let signed = certificates.sign(&wanted).await.unwrap().unwrap();
+    assert_eq!(signed.client_authority, ours + &team);
+    assert_eq!(signed.server_authority.as_ref(), Some(&all));
     let for_clients = certificates.for_clients(&Numbers::default()).unwrap();
     assert_eq!(for_clients, all);
 }
@@ -269,7 +260,6 @@ fn request() -> CertificateRequest {
         generation: PodGeneration(2),
         now_ms: clock::now().0,
         signing_request: key_request(),
-        reads_server_authority: true,
     }
 }
 
@@ -678,7 +668,6 @@ async fn only_the_peer_certificate_of_a_member_has_a_common_name() {
             generation: PodGeneration(0),
             now_ms: 0,
             signing_request: key_request(),
-            reads_server_authority: true,
         },
     };
     let certificates = open(directory.path(), |_| {}).unwrap();

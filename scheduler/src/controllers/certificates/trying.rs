@@ -70,7 +70,6 @@ impl Certificates {
             generation: PodGeneration(0),
             now_ms: 0,
             signing_request: authorities::request(&KeyPair::generate()?)?,
-            reads_server_authority: true,
         };
         let wanted = Wanted {
             numbers: record.authority.clone(),

@@ -150,7 +150,6 @@ fn launch_order(
         new_revisions: 0,
         first_raft_index: None,
         restored_bytes: 0,
-        kept_clusters: vec![ClusterId(0)],
         history: DataHistory {
             was_started: false,
             superseded: Vec::new(),
@@ -283,21 +282,6 @@ pub(crate) fn record_report(model: &mut Model, mut report: VolumeReport) {
     let Some(kept) = &mut report.kept else {
         return;
     };
-    // An executor before 1.6.0 lists only what is set aside, and the volume would look empty.
-    if reader
-        .in_place
-        .is_some_and(|(member, _)| kept.iter().all(|copy| copy.owner.member_id != member))
-    {
-        reader
-            .failures
-            .note("its executor is of a release before 1.6.0", now);
-        let task = reader.task.take();
-        model
-            .observed
-            .stray_tasks
-            .extend(task.map(|task| (task.task_id, task.agent_id)));
-        return;
-    }
     kept.retain(|copy| copy.lacks_wal || copy.log_end != LogPosition::default());
     let kept = kept.clone();
     if let Some(task) = &mut reader.task {

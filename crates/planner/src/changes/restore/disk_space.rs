@@ -86,8 +86,7 @@ fn validate_disk(
     };
     let after_deletion =
         disk.snapshot_bytes + disk.data_bytes.saturating_sub(NEW_WAL_BYTES) / copies;
-    // Executors of 1.0.0 do not report the size of their data.
-    let deletion_helps = bytes <= after_deletion || disk.data_bytes == 0;
+    let deletion_helps = bytes <= after_deletion;
     let needed = restore_bytes(bytes, copies, !without_saving);
     if bytes <= disk.snapshot_bytes && needed <= disk.free_bytes
         || deletes_old && deletion_helps
