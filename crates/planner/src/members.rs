@@ -10,5 +10,4 @@ pub(crate) mod peer_url;
 pub(crate) mod reached;
 pub(crate) mod recipe;
 pub(crate) mod reconciling;
-pub(crate) mod reinstatement;
 pub(crate) mod removal;

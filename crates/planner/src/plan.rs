@@ -13,8 +13,7 @@ use crate::commands::finished;
 use crate::floor::stopping;
 use crate::health::{alarms, assess, history, newer_members};
 use crate::members::{
-    by_hand, ended_launches, joining, launching, own_places, recipe, reconciling,
-    reinstatement,
+    by_hand, ended_launches, joining, launching, own_places, reconciling,
 };
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -102,9 +101,7 @@ fn hold(draft: &mut Draft<'_>, reason: WaitingReason) {
 
 /// First, so that every later phase sees what has happened to the pods.
 fn update_record(draft: &mut Draft<'_>) {
-    reinstatement::reinstate_members(draft);
     comparison::advance(draft);
-    recipe::adopt_recipes(draft);
     update::failure::clear_outdated(draft);
     // This comes before a lost founder is noticed, so that a cluster with quorum is never
     // given up.

@@ -72,7 +72,6 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let notice = |code, cause: Option<String>| {
         cause.map(|cause| Condition::of_service(code, cause))
     };
-    let unknown_options = backups.context.findings.borrow().unknown_options.clone();
     let state_file = backups.context.findings.borrow().state_file.clone();
     let reported = [
         state.certificates.expiry(&published.record.authority),
@@ -111,7 +110,6 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         backups::newer_data(state, published),
         super::migration::condition(state),
         backups.repository.config().settings.condition(),
-        scheduler::ignored_options(&unknown_options),
         notice(Code::TokensUnchecked, state.access.warning()),
         notice(Code::DatabaseFillsUp, backups.usage_warning()),
         notice(

@@ -70,7 +70,7 @@ use tokio::sync::mpsc;
 use crate::adapters::artifacts::{ARTIFACT_PATH, Artifacts};
 use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::agents::ListAge;
-use crate::adapters::store::{Store, StoreError, StoredTarget};
+use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::certificates::{Certificates, are_needed};
 use crate::controllers::options::options_in_use::Started;
@@ -136,14 +136,6 @@ impl ApiState {
         self.certificates
             .failure()
             .filter(|_| is_needed && !published.waits_for_state_copy())
-    }
-
-    /// Makes `status` report the options of the current target that this release does not know.
-    pub(crate) fn note_unknown_options(&self, target: &StoredTarget) {
-        self.backups
-            .context
-            .findings
-            .send_modify(|findings| findings.unknown_options = target.unknown_options());
     }
 
     /// Makes `status` advise this rollback if the update to the current target fails.

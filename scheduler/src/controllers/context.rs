@@ -52,8 +52,6 @@ pub(crate) const PROBER_TASK: &str = "prober";
 pub(crate) struct Findings {
     pub(crate) outdated_files: Vec<Condition>,
     pub(crate) role: RoleFacts,
-    /// The stored options that this release does not know.
-    pub(crate) unknown_options: Vec<String>,
     /// What undoes a failed update to the current target, if `update cancel` cannot.
     pub(crate) alternative_to_cancel: Option<etcd_conditions::Remedy>,
     /// The options whose files have changed since the operator copied them.

@@ -41,8 +41,9 @@ fn cluster_id(record: &Record) -> String {
 
 fn prefix_restore(name: &str) -> PartialRestore {
     let state = State::with(name);
-    let restore = state.open().partial_restore().unwrap();
-    restore.unwrap()
+    let store = state.open();
+    store.upgrade().unwrap();
+    store.partial_restore().unwrap().unwrap()
 }
 
 #[test]
@@ -191,7 +192,6 @@ fn the_targets_and_their_options() {
         );
         assert_eq!(target.tls, TlsStage::On);
         assert!(target.authentication && target.tuning.client_cert_auth);
-        assert!(stored.unknown_options().is_empty());
         assert_eq!(stored.given.unwrap()["backup"]["store"], url);
 
         let options = store.options(id).unwrap().unwrap();

@@ -173,9 +173,6 @@ pub(super) async fn build(
         tls: credentials.tls.clone(),
         started: Arc::new(started),
     };
-    if let Some(target) = api.store.target(&beginning.model.target_id)? {
-        api.note_unknown_options(&target);
-    }
     let model = &beginning.model;
     api.set_rollback(&rollback::advice(
         &api.store,

@@ -75,7 +75,7 @@ impl StartError {
             | StartError::Begin(BeginError::Store(_))
             | StartError::Loop(LoopError::Store(_)) => EXIT_STORE,
             StartError::Artifacts(_)
-            | StartError::Begin(BeginError::Refused(_))
+            | StartError::Begin(BeginError::Refused(_) | BeginError::NotUpgraded(_))
             | StartError::Tokens(_)
             | StartError::ServiceAccount(_)
             | StartError::OtherApp { .. }

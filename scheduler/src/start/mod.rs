@@ -25,6 +25,7 @@ pub(crate) mod supervisor;
 pub(crate) mod tasks;
 mod teardown;
 mod uninstall_options;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -129,6 +130,7 @@ async fn run_active(
     supervisor: &Supervisor,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
+    Box::pin(upgrade::validate(&started, &credentials, &masters, &store)).await?;
     let Components {
         api,
         owners,

@@ -247,6 +247,11 @@ impl Reporter {
                     .err(),
             );
         }
+        let executors = store.executors_prevent_upgrade(&options.scheduler.state_dir);
+        report
+            .status
+            .problems
+            .extend(self.runtime.block_on(executors)?);
         let comparison = secrets.compare(&options);
         report.status.problems.extend(comparison.problems);
         report.other_secrets = comparison.differences;

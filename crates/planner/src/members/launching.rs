@@ -1,9 +1,7 @@
 //! Launches pods on the places that they have.
 
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
-use etcd_launch::{
-    ClusterId, ClusterStart, DataHistory, FORMAT, Founder, LaunchSpec, PodIndex,
-};
+use etcd_launch::{ClusterStart, DataHistory, FORMAT, Founder, LaunchSpec, PodIndex};
 
 use crate::floor::plan_order;
 use crate::health::other_clusters::{self, Hold};

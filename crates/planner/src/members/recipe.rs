@@ -151,19 +151,6 @@ pub(crate) fn choose_recipe(draft: &mut Draft<'_>, index: PodIndex) {
     draft.seat_mut(index).wish.recipe = Some(Recipe { tls, ..recipe });
 }
 
-/// Records of older releases have no recipes. A member that was launched from the present
-/// target has its recipe.
-pub(crate) fn adopt_recipes(draft: &mut Draft<'_>) {
-    let (target, id) = (&draft.model.target, &draft.model.target_id);
-    for seat in draft.record.seats.values_mut() {
-        if seat.wish.recipe.is_none()
-            && seat.launch.as_ref().is_some_and(|it| it.target == *id)
-        {
-            seat.wish.recipe = Some(target.recipe(target.tls));
-        }
-    }
-}
-
 /// The pod on which the update has failed, and why.
 pub(crate) fn failed<'r>(
     model: &Model,

@@ -14,8 +14,7 @@ use etcd_launch::{EtcdProgram, Sha256};
 use crate::model::record::Record;
 use crate::model::target::Recipe;
 
-/// The programs of a member. Records of earlier releases hold only `directory` and
-/// `checksums`; see [`Programs::adopt`].
+/// The programs of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Programs {
     /// The directory in the sandbox with etcd's programs. `.` if the fetcher puts them at
@@ -80,22 +79,11 @@ impl Programs {
         self.checksums.values().chain(executor).collect()
     }
 
-    /// Updates these programs from `present` if they are the same: the download
-    /// addresses, and what records of earlier releases lack.
+    /// Takes the download addresses and the etcd version from `present`, where it has the same programs.
     pub fn adopt(&mut self, present: &Programs) {
         let executor = self.executor.as_ref().map(|it| &it.sha256);
-        let same = present.executor.as_ref().map(|it| &it.sha256);
-        if executor.is_none() || executor == same {
+        if executor == present.executor.as_ref().map(|it| &it.sha256) {
             self.executor.clone_from(&present.executor);
-        }
-        // The archive's directory has the version in its name, so the same name means the
-        // same archive.
-        let knows_no_archive = self.checksums.is_empty() && self.archive.is_none();
-        if knows_no_archive
-            && present.checksums.is_empty()
-            && self.directory == present.directory
-        {
-            self.archive.clone_from(&present.archive);
         }
         if self.has_same_etcd(present) {
             self.archive.clone_from(&present.archive);
@@ -162,10 +150,9 @@ mod tests {
         }
         let mut present = programs("a", Some("e"));
         present.version = Some(EtcdVersion::new(3, 5, 30));
-        check(programs("a", None), &present, true);
         check(programs("a", Some("e")), &present, true);
         check(programs("a", Some("f")), &present, false);
-        check(programs("b", None), &present, false);
+        check(programs("b", Some("e")), &present, false);
         let mut moved = programs("a", Some("e"));
         moved.executor.as_mut().unwrap().uri = Some("https://x/e".into());
         check(moved, &present, true);
@@ -180,7 +167,6 @@ mod tests {
             ..programs("a", Some("e"))
         };
         let present = archive("etcd-v3", Some(("https://x/etcd-v3.tgz", "a")));
-        check(archive("etcd-v3", None), &present, true);
         check(archive("etcd-v2", None), &present, false);
         let elsewhere =
             |letter| archive("etcd-v3", Some(("https://y/etcd-v3.tgz", letter)));

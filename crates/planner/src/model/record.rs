@@ -36,6 +36,7 @@ mod seat;
 mod seats;
 mod stored_text;
 mod times;
+pub mod upgrade;
 mod volume_fault;
 mod wish;
 
@@ -62,8 +63,8 @@ pub(crate) use stored_text::Initiator;
 pub use volume_fault::VolumeFault;
 pub use wish::{KeptBack, Paused, Updating, Wish};
 
-/// The newest format of the record that this release writes.
-pub const RECORD_FORMAT: u32 = 4;
+/// The format of the record that this release writes. [`upgrade`] converts the earlier ones.
+pub const RECORD_FORMAT: u32 = 5;
 
 /// ZooKeeper, where the record can be stored, refuses values of 1 MB. A quarter of that
 /// leaves time to react when the record grows.

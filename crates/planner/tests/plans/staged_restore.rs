@@ -210,12 +210,13 @@ fn members_stop_only_when_staging_has_ended_everywhere() {
             let id = request.stage.unwrap().id;
             run.reports(pod, |it| it.stage = Some(Job { id, state }));
         }
-        assert_eq!(run.model.record.oldest_format(), 4);
+        assert!(run.model.record.staging.is_some());
         let outcome = run.outcome();
         assert!(outcome.contains(expected), "{outcome}");
         if matches!(last, JobState::Failed(_)) {
             let cancels = run.requests().into_values().filter(|it| it.stage.is_none());
-            assert_eq!((cancels.count(), run.model.record.oldest_format()), (3, 1));
+            assert_eq!(cancels.count(), 3);
+            assert!(run.model.record.staging.is_none());
         }
     }
 }

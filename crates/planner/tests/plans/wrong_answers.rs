@@ -142,6 +142,8 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
             member_id: member_id(pod.0),
         });
     }
+    let record = &mut service.model.record;
+    etcd_planner::record::upgrade::convert(record, &Default::default());
     service.pass(1, |_, sources| refused(sources));
     for pod in (0..3).map(PodIndex) {
         let seat = service.seat(pod);

@@ -1,7 +1,7 @@
 //! A procedure that an earlier release has begun continues to its end.
 
 use etcd_launch::PodIndex;
-use etcd_planner::record::RestoreStage;
+use etcd_planner::record::{Duty, RestoreStage};
 
 use crate::world::earlier_release::{Sample, samples, world_of};
 use crate::world::earlier_restores;
@@ -13,7 +13,6 @@ fn each_goes_on_to_its_end() {
     for (sample, seed) in samples().zip(100..) {
         let (amid, mut world) =
             (sample.amid.as_str(), world_of(&sample, seed, service(3, 2)));
-        assert_eq!(sample.record.format, 1);
         let ending =
             run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
         assert!(ending == Ending::Well, "{amid}");
@@ -24,16 +23,15 @@ fn each_goes_on_to_its_end() {
         assert_eq!(member == Some(sample.old_member), stays, "{amid}");
         let restore = record.restore.as_ref().map(|it| &it.stage);
         assert_eq!(restore == Some(&RestoreStage::Complete), amid == "restore");
-        assert_eq!(record.oldest_format(), 1, "{amid}");
     }
 }
 
-/// An earlier release would not see the duty of a seat, so it must refuse such a record.
 #[test]
-fn a_duty_needs_format_2() {
+fn a_replacement_of_format_1_becomes_a_duty() {
     for Sample { amid, record, .. } in samples() {
         if ["replacement", "drain", "repair"].contains(&amid.as_str()) {
-            assert_eq!(record.oldest_format(), 2, "{amid}");
+            let mut seats = record.seats.values();
+            assert!(seats.any(|seat| seat.duty != Duty::Serve), "{amid}");
         }
     }
 }

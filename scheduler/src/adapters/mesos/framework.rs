@@ -6,7 +6,6 @@ use etcd_config::{Options, ServiceOptions};
 use etcd_planner::Record;
 use etcd_planner::offer::FrameworkId;
 use etcd_planner::record::Placement;
-use etcd_planner::target::Network;
 use mesos_v1::v1;
 use mesos_v1::v1::framework_info::capability::Type as Capability;
 
@@ -54,23 +53,12 @@ pub fn roles(service: &ServiceOptions, record: &Record) -> Vec<String> {
     roles.into_iter().collect()
 }
 
-/// Gives every place of the record its role. Records of earlier releases do not
-/// name it, since there was only one.
-pub fn name_roles(record: &mut Record, service: &ServiceOptions) {
+/// Gives the framework and each place without a user this one. A new record has none, and neither has a volume that
+/// was adopted without a running task.
+pub fn name_users(record: &mut Record, user: &str) {
+    record.framework_user.get_or_insert_with(|| user.to_owned());
     for placement in places_mut(record) {
-        placement.role.get_or_insert_with(|| service.role());
-    }
-}
-
-/// Gives the framework and every place of the record their user, and places their
-/// network. Records of earlier releases do not name them, since nobody could change
-/// them: they are those of the options that have held so far.
-pub fn name_users(record: &mut Record, so_far: &ServiceOptions, network: &Network) {
-    let user = &so_far.user;
-    record.framework_user.get_or_insert_with(|| user.clone());
-    for placement in places_mut(record) {
-        placement.user.get_or_insert_with(|| user.clone());
-        placement.network.get_or_insert_with(|| network.clone());
+        placement.user.get_or_insert_with(|| user.to_owned());
     }
 }
 

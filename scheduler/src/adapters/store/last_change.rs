@@ -143,7 +143,7 @@ impl Store {
     fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
         Ok(self
             .target(id)?
-            .and_then(|it| Some(revertible(&it.completing(it.given.as_ref()?)))))
+            .and_then(|it| it.given.as_ref().map(revertible)))
     }
 }
 

@@ -23,7 +23,6 @@
 //! the file.
 
 mod authorities;
-mod earlier_defaults;
 mod entry;
 mod error;
 pub(crate) mod fence;
@@ -44,7 +43,6 @@ mod zookeeper;
 use std::path::{Path, PathBuf};
 
 use etcd_api::status::StandbyStatus;
-use etcd_config::{Options, option_table};
 use etcd_planner::offer::FrameworkId;
 use etcd_planner::record::{RECORD_FORMAT, RECORD_LIMIT_BYTES, TargetId};
 use etcd_planner::{Record, Target};
@@ -83,18 +81,15 @@ const AUTHORITIES_KEY: &str = "certificate-authorities";
 enum Table {
     Records,
     Targets,
-    /// Always empty. Earlier releases do not start without it.
-    Properties,
 }
 
 impl Table {
-    const ALL: [Table; 3] = [Table::Records, Table::Targets, Table::Properties];
+    const ALL: [Table; 2] = [Table::Records, Table::Targets];
 
     fn name(self) -> &'static str {
         match self {
             Table::Records => "records",
             Table::Targets => "targets",
-            Table::Properties => "properties",
         }
     }
 }
@@ -128,7 +123,7 @@ pub struct StoredTarget {
     /// All options that it was made from.
     pub options: serde_json::Value,
     /// Those of them that somebody gave, as an options file holds them: what the
-    /// next change is merged onto. None in targets of earlier releases.
+    /// next change is merged onto. None if the options are lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given: Option<serde_json::Value>,
     /// The [`etcd_config::DEFAULTS_REVISION`] of the release that stored it. 0 before release 2.0.0.
@@ -141,28 +136,6 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl StoredTarget {
-    /// Adds the options that release 1.0.0 took only at a start, and so did not store as given.
-    pub(crate) fn completing(&self, given: &serde_json::Value) -> serde_json::Value {
-        let (mut missing, defaults) = (serde_json::json!({}), Options::default());
-        for row in
-            option_table().filter(|it| it.is_etcd_source() || it.configures_backups())
-        {
-            let (section, key) = row.name.split_once('.').unwrap_or_default();
-            let is_stored = self
-                .given
-                .as_ref()
-                .is_some_and(|it| it[section].get(key).is_some());
-            if let Some(value) = self.options[section].get(key)
-                && !is_stored
-                && !self.has_earlier_default(row.name)
-                && *value != (row.value)(&defaults).to_json()
-            {
-                missing[section][key] = value.clone();
-            }
-        }
-        etcd_config::merged(missing, given)
-    }
-
     /// The id: a UUID made from the content, so that the same options give the
     /// same id and a restart with nothing changed stores nothing new.
     #[must_use]
@@ -365,7 +338,7 @@ impl Store {
         }
     }
 
-    /// The newest record, if one was ever saved.
+    /// The newest record, if one was ever saved. One of an earlier release is converted, but only in memory.
     ///
     /// # Errors
     ///
@@ -377,9 +350,10 @@ impl Store {
         let what = "the persisted state";
         let FormatOfRecordEntry { record } = self.parse(what, &json)?;
         self.check_format(what, record.format.into(), RECORD_FORMAT.into())?;
-        let mut stored: StoredRecord = self.parse(what, &json)?;
-        stored.record.format = RECORD_FORMAT;
-        Ok(Some(stored))
+        if record.format < RECORD_FORMAT {
+            return self.convert_record(&json).map(Some);
+        }
+        self.parse(what, &json).map(Some)
     }
 
     /// Replaces the record if the stored one still has `expected_version`
@@ -398,10 +372,7 @@ impl Store {
     ) -> Result<u64, StoreError> {
         let entry = StoredRecord {
             version: expected_version + 1,
-            record: Record {
-                format: record.oldest_format(),
-                ..record.clone()
-            },
+            record: record.clone(),
         };
         let json = self.encode("the persisted state", &entry, RECORD_LIMIT_BYTES)?;
         self.write(Table::Records, RECORD_KEY, &json, |sealed| {
@@ -459,11 +430,11 @@ impl Store {
         let what = format!("target {}", id.0);
         let FormatOnly { format } = self.parse(&what, &json)?;
         self.check_format(&what, format.into(), TARGET_FORMAT.into())?;
-        Ok(Some(self.parse(&what, &json)?))
+        Ok(Some(upgrade::convert_target(self.parse(&what, &json)?)))
     }
 
     /// The options of the newest start that counted, as an options file holds
-    /// them; none if there was none yet, as in stores of earlier releases.
+    /// them; none if there was none yet.
     ///
     /// # Errors
     ///
@@ -572,6 +543,8 @@ impl Store {
         json: &[u8],
         check: impl FnOnce(Option<&[u8]>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
+        #[cfg(test)]
+        upgrade::tests::count_write(self)?;
         let sealed = sealed::seal(json);
         match &self.backend {
             Backend::File(file) => file.write(table, key, &sealed, check),

@@ -1,15 +1,15 @@
 //! The newest partial restore, so that the next scheduler goes on with it.
 
-use etcd_api::keys::{PartialRestore, PartialState};
+use etcd_api::keys::PartialRestore;
 use serde::{Deserialize, Serialize};
 
 use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES, Table};
 
-const KEY: &str = "partial-restore";
+pub(super) const KEY: &str = "partial-restore";
 const WHAT: &str = "the partial restore";
-/// Format 2 marks a running restore that release 1.0.0 would resume without its options and lease checks, and
-/// format 3 one that earlier releases would resume with the leased keys that it leaves out.
 const FORMAT: u32 = 3;
+/// It names keys, and JSON can double their length.
+pub(super) const LIMIT_BYTES: usize = 2 * TARGET_LIMIT_BYTES;
 
 #[derive(Serialize, Deserialize)]
 struct Entry {
@@ -29,13 +29,7 @@ impl Store {
         };
         let FormatOnly { format } = self.parse(WHAT, &json)?;
         self.check_format(WHAT, format.into(), FORMAT.into())?;
-        let mut restore = self.parse::<Entry>(WHAT, &json)?.restore;
-        // Before 2.0.0 an order had no such field, and restored leased keys unless it skipped them.
-        let stored: serde_json::Value = self.parse(WHAT, &json)?;
-        if stored.pointer("/restore/order/with_leased").is_none() {
-            restore.order.with_leased = !restore.order.skip_leased;
-        }
-        Ok(Some(restore))
+        Ok(Some(self.parse::<Entry>(WHAT, &json)?.restore))
     }
 
     /// Stores it in place of the one before.
@@ -45,15 +39,10 @@ impl Store {
     /// When it cannot be written.
     pub fn put_partial_restore(&self, restore: PartialRestore) -> Result<(), StoreError> {
         let entry = Entry {
-            format: if restore.state == PartialState::Running {
-                FORMAT
-            } else {
-                1
-            },
+            format: FORMAT,
             restore,
         };
-        // It names keys, and JSON can double their length.
-        self.put_value(KEY, WHAT, &entry, 2 * TARGET_LIMIT_BYTES)
+        self.put_value(KEY, WHAT, &entry, LIMIT_BYTES)
     }
 }
 
@@ -79,6 +68,7 @@ mod tests {
                 .replace(r#""format": 1"#, &format!(r#""format": {format}"#))
                 .replace(r#""delete_new""#, &format!(r#"{fields} "delete_new""#));
             store.put(Table::Records, KEY, entry.as_bytes()).unwrap();
+            store.upgrade_partial_restore().unwrap();
             store.partial_restore().unwrap().unwrap()
         };
         for (format, fields, with_leased) in [

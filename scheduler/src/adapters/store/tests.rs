@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use etcd_config::GivenOptions;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, PodIndex};
 use etcd_planner::offer::FrameworkId;
-use etcd_planner::programs::ExecutorProgram;
 use etcd_planner::record::{
     Cluster, Duty, Enrolled, Exchange, Incarnation, Membership, Seat,
 };
@@ -303,11 +302,11 @@ fn a_newer_record_is_refused() {
     // Of a newer format nothing but the place of the number is promised.
     put_raw(
         &directory,
-        &json!({"record": {"format": 5, "pods": "elsewhere"}}),
+        &json!({"record": {"format": 6, "pods": "elsewhere"}}),
     );
     let error = Store::open(directory.path()).err().unwrap();
     assert!(
-        matches!(error, StoreError::Newer { found: 5, .. }),
+        matches!(error, StoreError::Newer { found: 6, .. }),
         "{error}"
     );
     assert!(error.to_string().contains("newer release"), "{error}");
@@ -373,14 +372,14 @@ fn format_1_stays_readable() {
     assert_eq!(record.abandoned.len(), 1);
 }
 
-/// Frozen, too. Once every seat serves, the record is stored in format 1 again.
+/// Frozen, too.
 #[test]
 fn format_2_stays_readable() {
     let frozen = include_str!("../../../tests/samples/record-format-2.json");
     let directory = directory();
     put_raw(&directory, &serde_json::from_str(frozen).unwrap());
     let store = Store::open(directory.path()).unwrap();
-    let mut record = store.load().unwrap().unwrap().record;
+    let record = store.load().unwrap().unwrap().record;
     let old = Duty::handing_over(Timestamp(1_763_690_100_000));
     let duties: Vec<Duty> = record.seats.values().map(|it| it.duty.clone()).collect();
     let asked = Duty::Replace(old.request().unwrap());
@@ -393,23 +392,6 @@ fn format_2_stays_readable() {
             old
         ]
     );
-
-    let stored_format = |record: &Record, version| {
-        store.save(record, version).unwrap();
-        let json = store.get(Table::Records, RECORD_KEY).unwrap().unwrap();
-        store
-            .parse::<FormatOfRecordEntry>("the persisted state", &json)
-            .unwrap()
-            .record
-            .format
-    };
-    assert_eq!(stored_format(&record, 7), 2);
-    record.seats.remove(PodIndex(0));
-    record
-        .seats
-        .values_mut()
-        .for_each(|it| it.duty = Duty::Serve);
-    assert_eq!(stored_format(&record, 8), 1);
 }
 
 /// Frozen, too: what the release before changes of targets has stored, which knew no
@@ -426,20 +408,14 @@ fn the_release_before_start_options_goes_on() {
     drop(store);
     let store = Store::open(directory.path()).unwrap();
     let before = store.target(&id).unwrap().unwrap();
-    assert_eq!(
-        (before.given.as_ref(), store.start_options().unwrap()),
-        (None, None)
-    );
+    assert_eq!(store.start_options().unwrap(), None);
+    store.upgrade().unwrap();
 
-    let mut served = Served {
+    let served = Served {
         programs: before.target.program.clone(),
         contradiction: None,
         unusable: Vec::new(),
     };
-    served.programs.executor = Some(ExecutorProgram {
-        sha256: "e".repeat(64).parse().unwrap(),
-        uri: None,
-    });
     let start = |mem: u64, count: u64, user: &str| {
         let mut options = samples::options();
         options.service.user = user.into();
@@ -588,18 +564,4 @@ fn flipped_bits_after_a_kill_never_bring_back_an_older_record() {
         refused += u32::from(refused_for_good(&directory, &what));
     }
     assert!(refused > 0, "no flip was seen; the test does not test");
-}
-
-#[test]
-fn format_3_is_written_only_while_members_restore_with_a_first_raft_index() {
-    let frozen =
-        r#"{"token": "t", "cluster_id": CLUSTER, "since": 5, "first_raft_index": 500}"#;
-    let mut record = samples::healthy_model().record;
-    let id = json!(record.cluster.incarnation().unwrap().cluster_id).to_string();
-    let cluster: Incarnation =
-        serde_json::from_str(&frozen.replace("CLUSTER", &id)).unwrap();
-    record.cluster = Cluster::Forming(cluster.clone());
-    assert_eq!(record.oldest_format(), 3);
-    record.cluster = Cluster::Formed(cluster);
-    assert_eq!(record.oldest_format(), 1);
 }

@@ -444,10 +444,11 @@ impl Drop for ZooKeeper {
 
 /// The children that this store creates below its path, the lock last.
 fn own_nodes() -> impl Iterator<Item = &'static str> {
-    Table::ALL
-        .map(Table::name)
-        .into_iter()
-        .chain([standbys::NODE, "lock"])
+    Table::ALL.map(Table::name).into_iter().chain([
+        super::upgrade::UNUSED_TABLE,
+        standbys::NODE,
+        "lock",
+    ])
 }
 
 /// With credentials, the state is this user's alone.

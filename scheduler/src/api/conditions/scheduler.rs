@@ -18,17 +18,6 @@ pub(super) fn authorities(facts: &Facts<'_>) -> Vec<Condition> {
         .collect()
 }
 
-pub(super) fn ignored_options(unknown: &[String]) -> Option<Condition> {
-    if unknown.is_empty() {
-        return None;
-    }
-    let cause = format!(
-        "Another release has stored options that this one does not know: {}. They have no effect, and are kept for that release",
-        unknown.join(", ")
-    );
-    Some(Condition::of_service(Code::OptionsIgnored, cause))
-}
-
 pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
     let options = &facts.options.scheduler;
     let is_exposed = !options.listen.ip().is_loopback() || options.insecure_api;
@@ -132,6 +121,8 @@ pub(super) fn restarts(facts: &Facts<'_>) -> Vec<Condition> {
         .collect()
 }
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 fn is_newer(version: &str, than: &str) -> bool {
     let numbers = |version: &str| -> Vec<u64> {
         version
@@ -143,7 +134,6 @@ fn is_newer(version: &str, than: &str) -> bool {
 }
 
 pub(super) fn standbys(facts: &Facts<'_>) -> Vec<Condition> {
-    const VERSION: &str = env!("CARGO_PKG_VERSION");
     let standbys = &facts.scheduler.standbys;
     let mut conditions = Vec::new();
     let mut add =
@@ -161,10 +151,13 @@ pub(super) fn standbys(facts: &Facts<'_>) -> Vec<Condition> {
         let mut differences = standby.differences.clone();
         match standby.version.as_deref() {
             None => {
-                let cause = format!(
-                    "The standby ({label}) has not validated its setup: it is starting, or older than 1.2.0"
+                let cause =
+                    format!("The standby ({label}) has not validated its setup yet");
+                add(
+                    Code::StandbyNotValidated,
+                    cause,
+                    "If that lasts, check its log and its version",
                 );
-                add(Code::StandbyNotValidated, cause, "Upgrade it");
             }
             Some(VERSION) => {}
             Some(other) => {
@@ -203,7 +196,11 @@ pub(super) fn standby_files(facts: &Facts<'_>) -> Vec<Condition> {
                 "The standby ({label}) is not ready: {}",
                 problems.join("; ")
             );
-            let remedy = if report.is_store_failing && problems.len() == 1 {
+            let version = report.status.version.as_deref();
+            let is_older = version.is_some_and(|it| is_newer(VERSION, it));
+            let remedy = if is_older {
+                "Upgrade it"
+            } else if report.is_store_failing && problems.len() == 1 {
                 "If `backup list` fails too, repair the backup store. Otherwise check the standby's backup.credentials and network"
             } else {
                 "Give both hosts the right files. Credential files are read again by themselves; other changes need a restart"

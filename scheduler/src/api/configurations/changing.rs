@@ -485,7 +485,6 @@ pub(crate) async fn take(
         .backups
         .reconfigure(&proposal.options()?, &proposal.wanted.given_options())
         .await;
-    state.note_unknown_options(&proposal.wanted);
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();
     let before = Model::new(

@@ -15,7 +15,7 @@
 //! | what would a start change? | `preview.rs` |
 //! | what does a request change, and may it? | `proposal.rs`, `etcd_source.rs`, `state_location.rs` |
 //! | how is a failed update undone? | `rollback.rs` |
-//! | how are options stored, also by earlier releases? | `stored.rs` |
+//! | how are options stored? | `stored.rs` |
 //! | what applies if the stored options cannot be read? | `unreadable.rs` |
 
 use etcd_config::load::Loaded;
@@ -95,6 +95,14 @@ pub enum BeginError {
     /// What the first start wants is refused, and there is nothing else to go on with.
     #[error("{}", lines(.0))]
     Refused(Vec<Refusal>),
+    /// The first start after an upgrade is refused. It cannot run with the stored options instead, since that would
+    /// convert the state, and the operator could not return to the earlier release.
+    #[error(
+        "the upgrade is refused, and the state store is unchanged:\n{}\nThe members keep running. Correct this \
+         and start again, or start release 1.7.0",
+        .0.join("\n")
+    )]
+    NotUpgraded(Vec<String>),
 }
 
 fn lines(refusals: &[Refusal]) -> String {
@@ -106,27 +114,31 @@ fn lines(refusals: &[Refusal]) -> String {
 ///
 /// # Errors
 ///
-/// When the store cannot be read or written, and when a first start is refused.
+/// When the store cannot be read or written, and when the first start of a service or of an upgrade is refused.
 pub fn begin(
     store: &Store,
     started: &Started,
     served: &Served,
 ) -> Result<Beginning, BeginError> {
-    let Some(found) = Found::read(store, started, served)? else {
+    let Some(mut found) = Found::read(store, started, served)? else {
         return begin_first(store, started, served);
     };
-    if let Some(stored) = &found.target
-        && options_of(stored).is_none()
+    if let Some(stored) = found.target.clone()
+        && options_of(&stored).is_none()
     {
-        return begin_without_options(store, &found, stored);
+        upgrade_state(store, &mut found, &[unreadable::ADVICE.to_owned()])?;
+        return begin_without_options(store, &found, &stored);
     }
     let held = found.hold(served);
+    match &held.verdict {
+        Verdict::Refused(errors) => upgrade_state(store, &mut found, errors)?,
+        Verdict::Taken | Verdict::AsBefore => upgrade_state(store, &mut found, &[])?,
+    }
     let (mut record, so_far) = (found.record, found.target);
     if let Some(so_far) = &so_far
         && let Some((options, _)) = options_of(so_far)
     {
-        let network = &so_far.target.network;
-        framework::name_users(&mut record, &options.service, network);
+        framework::name_users(&mut record, &options.service.user);
     }
     let new_defaults = match &so_far {
         Some(so_far) => so_far.new_defaults_in(&held.options),
@@ -136,13 +148,7 @@ pub fn begin(
     let is_as_before = (!found.is_new || matches!(held.verdict, Verdict::Refused(_)))
         && so_far.is_some()
         && found.programs == held.programs;
-    let (id, wanted) = store_target(
-        store,
-        &held.options,
-        &held.given,
-        held.programs,
-        so_far.as_ref(),
-    )?;
+    let (id, wanted) = store_target(store, &held.options, &held.given, held.programs)?;
     if let Some(so_far) = &so_far {
         let mut target = so_far.target.clone();
         target.program = found.programs.clone();
@@ -157,7 +163,6 @@ pub fn begin(
         let switches_tls = tls_so_far != Some(wanted.target.tls);
         record.overrides.target_changed(switches_tls);
     }
-    framework::name_roles(&mut record, &held.options.service);
     let user = Some(held.options.service.user.clone());
     let is_unused = !record.has_begun() && framework::places(&record).next().is_none();
     if is_unused && record.framework_id.is_some() && record.framework_user != user {
@@ -166,7 +171,7 @@ pub fn begin(
         record.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
     }
     // For records that name no user yet.
-    framework::name_users(&mut record, &held.options.service, &wanted.target.network);
+    framework::name_users(&mut record, &held.options.service.user);
     record.target = id.clone();
     let version = match record == found.stored.record {
         true => found.stored.version,
@@ -186,6 +191,22 @@ pub fn begin(
         options: held.options,
         new_defaults,
     })
+}
+
+/// Converts the state of an earlier release, unless this start is refused. A service can always be uninstalled.
+fn upgrade_state(
+    store: &Store,
+    found: &mut Found,
+    refusals: &[String],
+) -> Result<(), BeginError> {
+    if !store.needs_upgrade()? {
+        return Ok(());
+    }
+    if !refusals.is_empty() && !found.started.marathon.removes_service {
+        return Err(BeginError::NotUpgraded(refusals.to_vec()));
+    }
+    found.stored.version = store.upgrade()?;
+    Ok(())
 }
 
 /// Which options differ from the file of this start, in words for operators. DC/OS has no such file.
@@ -217,8 +238,7 @@ fn begin_without_options(
     // This writes only a target that was lost.
     store.put_target(&record.target, stored)?;
     let options = unreadable::estimate(stored, &found.started);
-    framework::name_roles(&mut record, &options.service);
-    framework::name_users(&mut record, &options.service, &stored.target.network);
+    framework::name_users(&mut record, &options.service.user);
     let mut version = found.stored.version;
     if record != found.stored.record {
         version = store.save(&record, version)?;
@@ -249,12 +269,10 @@ fn begin_first(
         return Err(BeginError::Refused(refusals));
     }
     let programs = served.programs.clone();
-    let (id, first) =
-        store_target(store, &started.options, &started.given, programs, None)?;
+    let (id, first) = store_target(store, &started.options, &started.given, programs)?;
     store.put_start_options(&started.given.to_json())?;
     let mut record = Record::new(id.clone());
-    let (service, network) = (&started.options.service, &first.target.network);
-    framework::name_users(&mut record, service, network);
+    framework::name_users(&mut record, &started.options.service.user);
     let mut version = 0;
     if !started.marathon.removes_service {
         // Stored before Mesos hears of it. So a crash leaves no framework behind that

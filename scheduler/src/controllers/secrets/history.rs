@@ -40,27 +40,6 @@ pub(crate) struct Comparison {
 }
 
 impl History {
-    /// Migrates what 1.4.0 has stored.
-    pub(super) fn stretch_digests(&mut self) {
-        let key = &self.key;
-        for (option, secrets) in self
-            .current
-            .iter_mut()
-            .chain(self.kept.iter_mut().flatten())
-        {
-            *secrets = std::mem::take(secrets)
-                .into_iter()
-                .map(|secret| secret.stretched(option, key))
-                .collect();
-        }
-        for (option, secrets) in &mut self.retired {
-            *secrets = secrets
-                .drain(..)
-                .map(|secret| secret.stretched(option, key))
-                .collect();
-        }
-    }
-
     /// The same for all lines with one token and scope.
     pub(super) fn id_of<'a>(&'a self, secret: &'a Secret) -> &'a String {
         self.token_ids.get(&secret.digest).unwrap_or(&secret.digest)
@@ -282,16 +261,17 @@ mod tests {
         const OPTION: &str = "scheduler.mesos_credential";
         let files = serde_json::json!({OPTION: [{"digest": "ffab61b68fa3be93", "is_required": false}]});
         let sample = serde_json::json!({"key": "key", "current": files, "kept": files, "retired": files});
-        let mut history: History = serde_json::from_value(sample).unwrap();
-        for _ in 0..2 {
-            history.stretch_digests();
-            assert_eq!(history.current, file(OPTION, "secret"));
-            assert!(
-                !serde_json::to_string(&history)
-                    .unwrap()
-                    .contains("ffab61b68fa3be93")
-            );
-        }
+        let state = crate::release_1_7_0::State::new();
+        let store = state.open();
+        let entry = serde_json::json!({"format": 1, "value": sample});
+        store.put_sample(super::super::KEY, &entry.to_string());
+        store.upgrade().unwrap();
+        let history =
+            crate::adapters::store::Entry::<History>::read(&store, super::super::KEY)
+                .unwrap();
+        assert_eq!(history.current, file(OPTION, "secret"));
+        let json = serde_json::to_string(&history).unwrap();
+        assert!(!json.contains("ffab61b68fa3be93"));
     }
 
     #[test]

@@ -41,8 +41,7 @@ impl ActiveSecrets {
     }
 
     pub(crate) fn compare(&self, standby: &Options) -> Comparison {
-        let mut history = self.0.clone();
-        history.stretch_digests();
+        let history = &self.0;
         history.compare(&Snapshot::read(&files(standby), &history.key).digests)
     }
 }
@@ -92,7 +91,6 @@ impl SecretWatcher {
             history.key = uuid::Uuid::new_v4().to_string();
         }
         history.scheduler = this_scheduler();
-        history.stretch_digests();
         let target = context.published.borrow().target_id.clone();
         let watched = WatchedFiles::new(target, options, history.key.clone());
         let watcher = SecretWatcher {

@@ -4,9 +4,9 @@ use crate::release_1_7_0::{self as release, State};
 
 fn history() -> History {
     let state = State::with("entries/secret-digests.json");
-    let mut history = Entry::<History>::read(&state.open(), KEY).unwrap();
-    history.stretch_digests();
-    history
+    let store = state.open();
+    store.upgrade().unwrap();
+    Entry::<History>::read(&store, KEY).unwrap()
 }
 
 #[test]

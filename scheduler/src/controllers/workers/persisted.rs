@@ -81,7 +81,6 @@ impl Backups {
         mut context: Context,
         store: &Arc<Store>,
     ) -> Result<Self, StoreError> {
-        store.upgrade_backup_state(context.clock.now().0)?;
         let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
         let (volumes, earlier_saves) = Entry::open(store, VOLUMES_KEY)?;
         let target_id = context.published.borrow().target_id.clone();

@@ -2,6 +2,7 @@
 //!
 //! The samples come from the simulated worlds of those releases. Never edit them.
 
+use etcd_planner::record::upgrade;
 use serde::Deserialize;
 
 use super::*;
@@ -26,7 +27,23 @@ pub(crate) struct Sample {
 
 pub(crate) fn samples() -> impl Iterator<Item = Sample> {
     let lines = SAMPLES.into_iter().flat_map(str::lines);
-    lines.map(|line| serde_json::from_str(line).unwrap())
+    lines.map(|line| {
+        let mut sample: Sample = serde_json::from_str(line).unwrap();
+        convert(&mut sample.record, &sample.target, line);
+        sample
+    })
+}
+
+/// Converts the record of the sample in this line, as the scheduler does at its first start.
+pub(super) fn convert(record: &mut Record, target: &Target, line: &str) {
+    #[derive(Deserialize)]
+    struct Earlier {
+        record: upgrade::EarlierSeats,
+    }
+    let earlier: Earlier = serde_json::from_str(line).unwrap();
+    record.seats = earlier.record.into();
+    let targets = [(record.target.clone(), target.clone())].into();
+    upgrade::convert(record, &targets);
 }
 
 /// Agents, members and tasks as the record has them.

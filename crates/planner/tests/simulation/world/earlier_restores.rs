@@ -69,9 +69,11 @@ impl SampleVolume {
 }
 
 pub(crate) fn samples() -> impl Iterator<Item = Sample> {
-    SAMPLES
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
+    SAMPLES.lines().map(|line| {
+        let mut sample: Sample = serde_json::from_str(line).unwrap();
+        super::earlier_release::convert(&mut sample.record, &sample.target, line);
+        sample
+    })
 }
 
 /// A world in which the scheduler of this release starts on the stored state.

@@ -16,12 +16,9 @@ const PINS_KEY: &str = "backup-pins";
 const AFTER_KEY_LOSS_MS: u64 = 24 * 3600 * 1000;
 
 impl Store {
-    /// Adds the fields that have replaced the earlier forms. It is one write, and does nothing a second time.
+    /// Adds the fields that have replaced the earlier forms. Those stay, since 1.7.0 may start again.
     pub(crate) fn upgrade_backup_state(&self, now_ms: u64) -> Result<(), StoreError> {
         let mut state = Entry::<Map<String, Value>>::read_or_default(self, KEY)?;
-        if state.contains_key("pins") {
-            return Ok(());
-        }
         let pins = Entry::<Vec<BackupPin>>::read_or_default(self, PINS_KEY)?;
         if state.is_empty() && pins.is_empty() {
             return Ok(());

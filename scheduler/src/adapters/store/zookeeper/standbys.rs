@@ -16,7 +16,7 @@ use crate::adapters::credential_file::Fingerprint;
 pub(super) const NODE: &str = "standbys";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The content of a standby's node. Releases before 1.3.0 read and write only `status`.
+/// The content of a standby's node. Standbys are upgraded first, so the previous release has to read it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StandbyReport {
     #[serde(flatten)]
@@ -49,9 +49,7 @@ impl StandbyReport {
             "The standby ({}) lacks the last line of {option}, so the old secret is still needed",
             standby.status.label()
         );
-        let remedy = Remedy::manual(
-            "Copy the file to its host. A standby before 1.3.0 needs the upgrade first",
-        );
+        let remedy = Remedy::manual("Copy the file to its host");
         Some(Condition::of_service(Code::RotationWaits, cause).with([remedy]))
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tracing::{info, warn};
 
 use super::scale_in::validate_change;
-use super::stored::{name_recipes, options_of, read_given, without_new_programs};
+use super::stored::{options_of, read_given, without_new_programs};
 use super::{Started, signer, unreadable};
 use crate::adapters::store::{Store, StoreError, StoredRecord, StoredTarget};
 use crate::controllers::options::brought;
@@ -41,7 +41,7 @@ pub(super) struct Found {
     /// Whether its options are others than those of the last start.
     pub(super) is_new: bool,
     pub(super) stored: StoredRecord,
-    /// The same record, with what earlier releases did not write down.
+    /// The same record, with what this start knows about its programs.
     pub(super) record: Record,
     /// None if it is lost, and no member was ever launched.
     pub(super) target: Option<StoredTarget>,
@@ -68,7 +68,6 @@ impl Found {
         };
         let (started, is_new) = effective(store, started)?;
         let mut record = stored.record.clone();
-        name_recipes(&mut record, store)?;
         // What a start says of the same programs is no change of them.
         for recipe in record.recipes_mut() {
             recipe.program.adopt(&served.programs);
@@ -220,10 +219,7 @@ pub(crate) fn effective(
         Some(stored) => store.target(&stored.record.target)?,
         None => None,
     };
-    let last = store.start_options()?.map(|last| match &target {
-        Some(target) => target.completing(&last),
-        None => last,
-    });
+    let last = store.start_options()?;
     let is_new = last.as_ref() != Some(&started.given.to_json());
     let since = target.as_ref().and_then(options_of).map(|(_, given)| given);
     Ok((as_it_counts(started.clone(), last.as_ref(), since), is_new))

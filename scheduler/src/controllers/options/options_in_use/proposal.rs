@@ -153,7 +153,7 @@ pub(crate) fn propose_for(
         });
     }
     Ok(Proposal {
-        wanted: stored_target(&new, &given, programs).with_unknown_options_of(present),
+        wanted: stored_target(&new, &given, programs),
         changes,
         warnings,
     })

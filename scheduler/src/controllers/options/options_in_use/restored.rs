@@ -1,10 +1,10 @@
 //! The options of a lost installation, for a scheduler that has not begun.
 
-use etcd_config::{OptionRow, Options, changes, merged};
+use etcd_config::{OptionRow, Options, changes};
 
 use super::stored::{is_about_the_service, options_of, read_given, stored_target};
 use super::{NotProposed, Proposal};
-use crate::adapters::store::{StoredTarget, option_keys};
+use crate::adapters::store::StoredTarget;
 
 /// These delete or replace data, or would let a drill write to production's store. `service.replace_framework` is an
 /// option of the process, and so in no copy.
@@ -26,18 +26,13 @@ pub(crate) fn propose_restored(
     let is_restored = |row: &OptionRow| {
         is_about_the_service(row) && !kept(row) && !NEVER_RESTORED.contains(&row.name)
     };
-    let unknown = option_keys::unknown(saved);
     let saved = read_given(saved).map_err(NotProposed::NotUnderstood)?;
     let given = saved
         .only(is_restored)
         .onto(&old_given.only(|row| !is_restored(row)));
     let new = given.applied_to(&Options::default().in_process_of(&old));
-    let mut wanted = stored_target(&new, &given, present.target.program.clone())
-        .with_unknown_options_of(present);
-    wanted.options = merged(wanted.options, &unknown);
-    wanted.given = wanted.given.map(|given| merged(given, &unknown));
     Ok(Proposal {
-        wanted,
+        wanted: stored_target(&new, &given, present.target.program.clone()),
         changes: changes(&old, &new),
         warnings: new.check().1,
     })

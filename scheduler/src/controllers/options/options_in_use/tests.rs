@@ -9,7 +9,6 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::adapters::store::StoredTarget;
-use crate::adapters::store::option_keys::under_new_names;
 use crate::controllers::options::target::target;
 use crate::samples;
 
@@ -300,6 +299,7 @@ fn a_permission_to_remove_members_counts_once() {
     let mut target = service.store.target(&record.target).unwrap().unwrap();
     target.options["service"]["allow_scale_in"] = json!(true);
     target.given = Some(with_permission(3));
+    target.defaults_revision = 0;
     record.target = TargetId("old".into());
     service.store.put_target(&record.target, &target).unwrap();
     service.store.save(&record, stored.version).unwrap();
@@ -344,6 +344,10 @@ fn what_somebody_gave_is_known_even_if_nobody_noted_it() {
         given: None,
         defaults_revision: 0,
     };
+    let service = Service::new();
+    let store = &service.store;
+    store.put_target(&stored.id(), &stored).unwrap();
+    let stored = store.target(&stored.id()).unwrap().unwrap();
     let (read, given) = options_of(&stored).unwrap();
     assert_eq!(read, options);
     assert_eq!(
@@ -472,60 +476,27 @@ fn a_first_start_with_what_loses_data_is_none() {
 const BEFORE_PROGRAMS_WERE_KEPT: &str =
     include_str!("../../../../tests/samples/store-before-programs-were-kept.json");
 
-#[test]
-fn the_release_before_programs_were_kept_goes_on() {
+#[tokio::test]
+async fn a_state_from_before_programs_were_kept_opens_and_needs_release_1_7_0_first() {
     let kept: Value = serde_json::from_str(BEFORE_PROGRAMS_WERE_KEPT).unwrap();
-    let of_target = |name: &str| kept["target"][name].clone();
-    let record: Record =
-        serde_json::from_value(kept["record"]["record"].clone()).unwrap();
-    let stored = StoredTarget {
-        target: serde_json::from_value(of_target("target")).unwrap(),
-        options: of_target("options"),
-        given: Some(of_target("given")),
-        defaults_revision: 0,
-    };
-    let service = Service::new();
+    let stored: StoredTarget = serde_json::from_value(kept["target"].clone()).unwrap();
+    let Service {
+        store,
+        _directory: directory,
+    } = Service::new();
     let id = TargetId(kept["target_id"].as_str().unwrap().to_owned());
-    service.store.put_target(&id, &stored).unwrap();
-    service.store.save(&record, 0).unwrap();
-    let start_options = kept["start_options"].clone();
-    service.store.put_start_options(&start_options).unwrap();
-    assert_eq!(recipes(&record), "a- a- 9-");
+    store.put_target(&id, &stored).unwrap();
+    store.put_sample("current", &kept["record"].to_string());
 
-    // The same etcd, and the executor of this release: nobody is restarted for it.
-    let mut now = served("a", "3.5.30", "e");
-    let ctl = "b".repeat(64).parse().unwrap();
-    now.programs.checksums.insert("etcdctl".into(), ctl);
-    let beginning = service.start_with(&start_options, &now);
-    check(&beginning, (3, 150), &[]);
-    let model = &beginning.model;
-    assert_eq!(model.target.program, now.programs);
-    assert_eq!(recipes(&model.record), "ae ae 9e");
-    let of = |index| model.record.seats[etcd_launch::PodIndex(index)].clone();
-    let recipe = model.target.recipe(etcd_launch::TlsStage::Off);
-    assert_eq!(of(0).wish.recipe, Some(recipe.clone()));
-    assert_eq!(of(1).wish.recipe, Some(recipe));
-    let went_back = of(1).wish.updating.unwrap().from.unwrap().program;
-    assert_eq!(of(2).wish.recipe.unwrap().program, went_back);
-    // The update that had failed is not tried again for an upgrade of the scheduler.
-    assert_eq!(of(2).wish.kept_back.unwrap().target, model.target_id);
-    // The one that went back runs something of which nobody knows the version.
-    assert_eq!(
-        (went_back.version, went_back.executor.is_some()),
-        (None, true)
-    );
-
-    // Options under names that they had then are understood.
-    let renamed = under_new_names(json!({
-        "etcd": {"enable_v2": false},
-        "scheduler": {"etcd_uri": "https://x/etcd.tgz", "etcd_sha256": null, "executor": null},
-    }));
-    assert_eq!(
-        renamed,
-        json!({
-            "etcd": {"enable_v2": false, "uri": "https://x/etcd.tgz", "sha256": null},
-            "scheduler": {"executor": null},
-        })
+    assert_eq!(recipes(&store.load().unwrap().unwrap().record), "a- a- 9-");
+    let (options, _) = options_of(&store.target(&id).unwrap().unwrap()).unwrap();
+    assert_eq!(options.etcd.heartbeat_interval.0, 150);
+    let obstacle = store.executors_prevent_upgrade(directory.path()).await;
+    assert!(
+        obstacle
+            .unwrap()
+            .unwrap()
+            .contains("etcd-0, etcd-1, etcd-2")
     );
 }
 
@@ -633,26 +604,19 @@ fn backups_and_etcd_from_a_request_hold_until_the_file_changes_them() {
 
 #[test]
 fn backup_options_of_release_1_0_0_count_as_given() {
-    for (file, schedule) in [
-        (json!({"backup": {"schedule": "60"}}), "60"),
-        (json!({}), "@every 12h"),
-    ] {
-        let service = Service::new();
-        let old = Started {
-            given: GivenOptions::default(),
-            ..started(&json!({"backup": {"schedule": "60"}}))
-        };
-        begin(&service.store, &old, &usual()).unwrap();
-        let target = service.start(&file).model.target_id;
-        assert_eq!(
-            service.store.options_before(&target).unwrap().is_some(),
-            schedule != "60"
-        );
-        service
-            .put(&file, &json!({"node": {"count": 5}}), false)
-            .unwrap();
-        assert_eq!(service.start(&file).options.backup.schedule, schedule);
-    }
+    let file = json!({"backup": {"schedule": "60"}});
+    let options = started(&file).options;
+    let mut old =
+        stored::stored_target(&options, &GivenOptions::default(), usual().programs);
+    old.defaults_revision = 0;
+    let service = Service::new();
+    service.store.put_target(&old.id(), &old).unwrap();
+    service.store.save(&Record::new(old.id()), 0).unwrap();
+
+    service
+        .put(&file, &json!({"node": {"count": 5}}), false)
+        .unwrap();
+    assert_eq!(service.start(&file).options.backup.schedule, "60");
 }
 
 #[test]

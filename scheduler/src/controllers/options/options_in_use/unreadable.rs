@@ -57,8 +57,11 @@ pub(crate) fn with_estimated_options(
     }
     let options = estimate(stored, started);
     let given = GivenOptions::beside_defaults(&options).only(is_about_the_service);
-    let estimated = stored_target(&options, &given, stored.target.program.clone());
-    Some(estimated.with_unknown_options_of(stored))
+    Some(stored_target(
+        &options,
+        &given,
+        stored.target.program.clone(),
+    ))
 }
 
 /// The options whose change affects members or is validated, as an options file has them.

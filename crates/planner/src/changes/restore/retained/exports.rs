@@ -65,7 +65,7 @@ pub(crate) fn record_upload(
 
 /// Forgets the volumes that are no longer retained, and ends the exports and saves that cannot succeed.
 pub(crate) fn record_pass(model: &mut Model) {
-    doubt_saves_of_earlier_release(model);
+    take_retained_volumes_out_of_ledger(model);
     for volume in known_volumes(model) {
         if find(model, &volume).is_none() || model.record.uninstall.is_some() {
             model.inventory.retained.remove(&volume);
@@ -86,8 +86,8 @@ pub(crate) fn record_pass(model: &mut Model) {
     }
 }
 
-/// Release 1.6.0 noted a save in the ledger, without the backup's ID. Retention may have deleted that backup since.
-fn doubt_saves_of_earlier_release(model: &mut Model) {
+/// The ledger notes a save without the backup's ID, so nothing pins that backup. A retained volume needs one of its own.
+fn take_retained_volumes_out_of_ledger(model: &mut Model) {
     let record = &mut model.record;
     let retained = record.kept_for_operator();
     let in_ledger: Vec<ReservationId> = retained

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::scenario::{PODS, Scenario};
 use crate::adapters::mesos::framework;
-use crate::adapters::store::{StandbyReport, StoredTarget};
+use crate::adapters::store::StandbyReport;
 use crate::api::access::Access;
 use crate::api::admin_router::AdminRouter;
 use crate::api::conditions::tests::with;
@@ -55,14 +55,6 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::UnsafeFlag, |scheduler| {
         scheduler.configure(r#"{"etcd": {"extra_flags": ["--max-wals=0"]}}"#);
-    }),
-    (Code::OptionsIgnored, |scheduler| {
-        scheduler.state.note_unknown_options(&StoredTarget {
-            target: samples::target(),
-            options: serde_json::json!({"etcd": {"later": 1}}),
-            given: None,
-            defaults_revision: 0,
-        });
     }),
     (Code::NoStandby, |scheduler| {
         scheduler.configure(r#"{"scheduler": {"standby": true}}"#)

@@ -27,6 +27,8 @@ fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
     let mut stored =
         stored::stored_target(&start.options, &start.given, usual().programs);
     stored.defaults_revision = 0;
+    let etcd = stored.options["etcd"].as_object_mut().unwrap();
+    etcd.remove("reclaim_history");
     let mut start_options = start.given.to_json();
     for new in NEW_DEFAULTS {
         let (section, key) = new.option.split_once('.').unwrap();

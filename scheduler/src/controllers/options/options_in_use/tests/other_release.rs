@@ -29,7 +29,7 @@ fn with_tls(count: u64) -> Value {
 }
 
 #[test]
-fn known_keys_stay_in_force_and_unknown_ones_are_kept() {
+fn known_keys_stay_in_force_and_unknown_ones_are_dropped() {
     let service = Service::new();
     service.start(&with_tls(5));
     service.put(&with_tls(5), &file(5, 150), false).unwrap();
@@ -62,9 +62,8 @@ fn known_keys_stay_in_force_and_unknown_ones_are_kept() {
     check(&service.start(&with_tls(7)), (7, 150), &[]);
 
     let stored = service.current();
-    assert_eq!(stored.unknown_options(), ["etcd.later", "proxy.count"]);
-    assert_eq!(stored.options["etcd"]["later"], 1);
-    assert_eq!(stored.given.unwrap()["proxy"]["count"], 2);
+    assert_eq!(stored.options["etcd"].get("later"), None);
+    assert_eq!(stored.given.unwrap().get("proxy"), None);
 }
 
 #[test]

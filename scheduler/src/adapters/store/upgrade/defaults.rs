@@ -1,23 +1,12 @@
 //! Finds the options of a stored target that still have the default of an earlier release.
 
-use etcd_config::load::Origin;
 use etcd_config::{
-    Change, GivenOptions, KEEP_OPTIONS, NEW_DEFAULTS, NewDefault, OptionRow, Options,
-    find_option,
+    Change, KEEP_OPTIONS, NEW_DEFAULTS, NewDefault, OptionRow, Options, find_option,
 };
 
-use super::{StoredTarget, option_keys};
+use crate::adapters::store::StoredTarget;
 
 impl StoredTarget {
-    /// The options that were given. None if the release that stored it did not note them, or they cannot be read.
-    pub(crate) fn given_options(&self) -> GivenOptions {
-        let given = self.given.as_ref().and_then(|given| {
-            let text = option_keys::known(&self.completing(given)).to_string();
-            GivenOptions::parse(text.as_bytes(), &Origin::Stored).ok()
-        });
-        given.unwrap_or_default()
-    }
-
     /// Whether Cosmos may have filled this option in: packages before 2.0.0 had defaults for `backup.keep_*`.
     pub(crate) fn may_have_package_default(&self, row: &OptionRow) -> bool {
         let (section, key) = row.name.split_once('.').unwrap_or_default();

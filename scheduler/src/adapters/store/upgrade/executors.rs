@@ -1,0 +1,120 @@
+//! Finds the members whose executor is from before 1.7.0. This release cannot work with them.
+//!
+//! The record has only an executor's checksum. If the state directory has a copy of the binary, that tells its version.
+//! On DC/OS and on a host that was never active it has none. An executor then counts as outdated if the last scheduler
+//! was, or if that scheduler had yet to replace it with its own.
+
+use std::collections::BTreeSet;
+use std::io::{BufReader, ErrorKind, Read};
+use std::path::Path;
+use std::time::Duration;
+
+use etcd_launch::{PodIndex, Sha256};
+use serde_json::Value;
+
+use crate::adapters::artifacts::KeptPrograms;
+use crate::adapters::store::{Store, StoreError};
+
+/// A major and a minor version.
+type Release = (u64, u64);
+
+const OLDEST_SUPPORTED: Release = (1, 7);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// No release has stored more events and samples than this, without compression.
+const PAST_BYTES: u64 = 16 * 1024 * 1024;
+
+impl Store {
+    /// Why the members' executors prevent the upgrade, and what to do. `None` if they do not, or if it is done.
+    pub(crate) async fn executors_prevent_upgrade(
+        &self,
+        state_dir: &Path,
+    ) -> Result<Option<String>, StoreError> {
+        if !self.needs_upgrade()? {
+            return Ok(None);
+        }
+        let pods = self.pods_with_outdated_executors(state_dir).await?;
+        if pods.is_empty() {
+            return Ok(None);
+        }
+        let pods: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
+        Ok(Some(format!(
+            "the executor of release 1.7.0 has not reached {}. Run the scheduler of 1.7.0 until \
+             `plan status update` is complete, and then upgrade",
+            pods.join(", ")
+        )))
+    }
+
+    async fn pods_with_outdated_executors(
+        &self,
+        state_dir: &Path,
+    ) -> Result<BTreeSet<PodIndex>, StoreError> {
+        let mut pods = BTreeSet::new();
+        let Some(stored) = self.load()? else {
+            return Ok(pods);
+        };
+        let target = self.target(&stored.record.target)?;
+        let wanted = target.and_then(|stored| stored.target.program.executor);
+        let is_scheduler_outdated = self
+            .release_of_last_scheduler()
+            .is_some_and(|release| release < OLDEST_SUPPORTED);
+        for seat in stored.record.seats.values() {
+            // A member that fails during an update returns to its previous recipe.
+            let previous = seat.wish.updating.iter().filter_map(|it| it.from.as_ref());
+            for recipe in seat.wish.recipe.iter().chain(previous) {
+                let Some(executor) = &recipe.program.executor else {
+                    pods.insert(seat.pod);
+                    continue;
+                };
+                let is_being_replaced = wanted
+                    .as_ref()
+                    .is_some_and(|it| it.sha256 != executor.sha256);
+                let is_outdated = match release_of_copy(state_dir, &executor.sha256).await
+                {
+                    Some(release) => release < OLDEST_SUPPORTED,
+                    None => is_scheduler_outdated || is_being_replaced,
+                };
+                if is_outdated {
+                    pods.insert(seat.pod);
+                }
+            }
+        }
+        Ok(pods)
+    }
+
+    /// `None` if the stored events are lost, or no longer have a start.
+    pub(super) fn release_of_last_scheduler(&self) -> Option<Release> {
+        let packed = self.past().ok()??;
+        let json = zstd::Decoder::new(&packed[..]).ok()?.take(PAST_BYTES);
+        let past: Value = serde_json::from_reader(BufReader::new(json)).ok()?;
+        let mut events = past["events"].as_array()?.iter();
+        let start = events.rfind(|event| event["what"]["kind"] == "scheduler_started")?;
+        parse_release(start["what"]["version"].as_str()?)
+    }
+}
+
+/// `None` without an intact copy, or if this host cannot run it.
+async fn release_of_copy(state_dir: &Path, sha256: &Sha256) -> Option<Release> {
+    let copies = KeptPrograms::in_state(state_dir).ok()?;
+    copies.open(sha256).ok()?;
+    let mut command = tokio::process::Command::new(copies.path(sha256));
+    command.arg("--version").env_clear().kill_on_drop(true);
+    let output = async {
+        loop {
+            match command.output().await {
+                // A child process that began while the copy was written holds it open for a moment.
+                Err(error) if error.kind() == ErrorKind::ExecutableFileBusy => {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                output => return output,
+            }
+        }
+    };
+    let output = tokio::time::timeout(VERSION_TIMEOUT, output).await;
+    let text = String::from_utf8(output.ok()?.ok()?.stdout).ok()?;
+    parse_release(text.strip_prefix("etcd-executor ")?)
+}
+
+fn parse_release(version: &str) -> Option<Release> {
+    let mut numbers = version.split('.');
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}

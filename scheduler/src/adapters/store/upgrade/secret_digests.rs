@@ -1,0 +1,48 @@
+//! Release 1.4.0 stored quick digests of passwords, which invite guessing. Stretching them needs no secret.
+
+use serde_json::{Value, json};
+
+use crate::adapters::retired_secrets::{PASSWORD_ITERATIONS, digest};
+use crate::adapters::store::{Entry, Store, StoreError};
+
+const KEY: &str = "secret-digests";
+
+/// The options whose files had passwords in that release.
+const WITH_PASSWORDS: [&str; 3] = [
+    "backup.credentials",
+    "scheduler.mesos_credential",
+    "scheduler.zookeeper_credentials",
+];
+
+/// Begins a digest that was stretched.
+const STRETCHED: char = 's';
+
+impl Store {
+    pub(super) fn upgrade_secret_digests(&self) -> Result<(), StoreError> {
+        let stored = Entry::<Value>::read(self, KEY)?;
+        let key = stored["key"].as_str().unwrap_or_default();
+        let mut converted = stored.clone();
+        for list in ["current", "kept", "retired"] {
+            for option in WITH_PASSWORDS {
+                let secrets = converted.pointer_mut(&format!("/{list}/{option}"));
+                if let Some(Value::Array(secrets)) = secrets {
+                    secrets.iter_mut().for_each(|secret| stretch(secret, key));
+                }
+            }
+        }
+        if converted == stored {
+            return Ok(());
+        }
+        Entry::write(self, KEY, &converted)
+    }
+}
+
+fn stretch(secret: &mut Value, key: &str) {
+    if let Some(quick) = secret["digest"].as_str()
+        && !quick.starts_with(STRETCHED)
+        && secret["is_required"] == false
+    {
+        let slow = digest(quick.as_bytes(), key, PASSWORD_ITERATIONS);
+        secret["digest"] = json!(format!("{STRETCHED}{slow}"));
+    }
+}

@@ -1,0 +1,76 @@
+//! Converts the options in a target of a release before 2.0.0.
+
+use etcd_config::{GivenOptions, Options, merged, option_table};
+use serde_json::{Value, json};
+
+use crate::adapters::store::{StoredTarget, option_keys};
+
+/// The options that have moved from the section `scheduler` to `etcd`, with their old and new keys.
+const RENAMED: [(&str, &str); 2] = [("etcd_uri", "uri"), ("etcd_sha256", "sha256")];
+
+/// Returns a target of this release as it is.
+pub(in crate::adapters::store) fn convert_target(
+    mut stored: StoredTarget,
+) -> StoredTarget {
+    if stored.defaults_revision > 0 {
+        return stored;
+    }
+    rename_options(&mut stored.options);
+    if let Some(given) = &mut stored.given {
+        rename_options(given);
+    }
+    stored.given = match &stored.given {
+        Some(given) => Some(merged(set_at_start(&stored, given), given)),
+        None => beside_defaults(&stored),
+    };
+    remove_permission(&mut stored);
+    stored
+}
+
+fn rename_options(options: &mut Value) {
+    for (old, new) in RENAMED {
+        let scheduler = options.get_mut("scheduler").and_then(Value::as_object_mut);
+        let value = scheduler.and_then(|scheduler| scheduler.remove(old));
+        let etcd = options.get_mut("etcd").and_then(Value::as_object_mut);
+        if let (Some(value), Some(etcd)) = (value, etcd) {
+            etcd.entry(new).or_insert(value);
+        }
+    }
+}
+
+/// The options that release 1.0.0 took only at a start, and so did not store as given.
+fn set_at_start(stored: &StoredTarget, given: &Value) -> Value {
+    let (mut missing, defaults) = (json!({}), Options::default());
+    for row in option_table().filter(|it| it.is_etcd_source() || it.configures_backups())
+    {
+        let (section, key) = row.name.split_once('.').unwrap_or_default();
+        if let Some(value) = stored.options[section].get(key)
+            && given[section].get(key).is_none()
+            && !stored.has_earlier_default(row.name)
+            && *value != (row.value)(&defaults).to_json()
+        {
+            missing[section][key] = value.clone();
+        }
+    }
+    missing
+}
+
+/// The first targets did not say which options were given. `None` if the options cannot be read.
+fn beside_defaults(stored: &StoredTarget) -> Option<Value> {
+    let options = option_keys::read(&stored.options).ok()?;
+    let given = GivenOptions::beside_defaults(&options)
+        .only(|row| !row.change.only_at_start && !stored.has_earlier_default(row.name));
+    Some(given.to_json())
+}
+
+/// `service.allow_scale_in` counts only for the change that it comes with, but was once stored.
+fn remove_permission(stored: &mut StoredTarget) {
+    if let Some(value) = stored.options.pointer_mut("/service/allow_scale_in") {
+        *value = json!(false);
+    }
+    if let Some(given) = &mut stored.given
+        && let Some(Value::Object(service)) = given.get_mut("service")
+    {
+        service.remove("allow_scale_in");
+    }
+}

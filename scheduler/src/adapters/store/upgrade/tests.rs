@@ -1,0 +1,244 @@
+//! The upgrade of the frozen state of release 1.7.0.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+use etcd_config::load::Origin;
+use etcd_config::{GivenOptions, Options};
+use serde_json::{Value, json};
+
+use crate::adapters::artifacts::KeptPrograms;
+use crate::adapters::store::{Store, StoreError, Table};
+use crate::controllers::options::etcd_choice::Served;
+use crate::controllers::options::options_in_use::{
+    BeginError, Beginning, Started, begin,
+};
+use crate::release_1_7_0::{self as release, State};
+
+thread_local! {
+    /// How many more writes this thread makes before it acts as if it was killed.
+    static WRITES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
+}
+
+pub(in crate::adapters::store) fn count_write(store: &Store) -> Result<(), StoreError> {
+    let Some(left) = WRITES_LEFT.get().checked_sub(1) else {
+        return Err(StoreError::system("write", &store.path)(io::Error::other(
+            "killed",
+        )));
+    };
+    WRITES_LEFT.set(left);
+    Ok(())
+}
+
+fn entries(store: &Store) -> BTreeMap<String, Value> {
+    let mut entries = BTreeMap::new();
+    for table in Table::ALL {
+        for key in store.names(table).unwrap() {
+            let json = store.get(table, &key).unwrap().unwrap();
+            entries.insert(key, serde_json::from_slice(&json).unwrap());
+        }
+    }
+    entries
+}
+
+/// Starts this release with the options of the last start, these changes, and its own executor.
+fn start(store: &Store, changes: &Value) -> Result<Beginning, BeginError> {
+    let last = serde_json::from_slice(&release::read("entries/start-options.json"));
+    let file = etcd_config::merged(last.unwrap(), changes).to_string();
+    let given = GivenOptions::parse(file.as_bytes(), &Origin::Stored).unwrap();
+    let target = store.load()?.unwrap().record.target;
+    let of_process = store.options(&target)?.unwrap();
+    let started = Started {
+        options: given.applied_to(&Options::default().in_process_of(&of_process)),
+        given,
+        marathon: Default::default(),
+    };
+    let mut programs = store.target(&target)?.unwrap().target.program;
+    programs.executor.as_mut().unwrap().sha256 = "e".repeat(64).parse().unwrap();
+    let served = Served {
+        programs,
+        contradiction: None,
+        unusable: Vec::new(),
+    };
+    begin(store, &started, &served)
+}
+
+/// A state in which every step of the upgrade has something to write.
+fn state_for_all_steps() -> State {
+    let state = State::with("entries/partial-restore.running.json");
+    let quick = json!([{"digest": "ffab61b68fa3be93", "is_required": false}]);
+    let digests = json!({"key": "key", "current": {"scheduler.mesos_credential": quick}});
+    let entry = json!({"format": 1, "value": digests});
+    state
+        .open()
+        .put_sample("secret-digests", &entry.to_string());
+    state
+}
+
+#[test]
+fn the_next_start_finishes_after_a_kill_before_any_write() {
+    let state = state_for_all_steps();
+    let store = state.open();
+    let expected = start(&store, &json!({})).unwrap().model;
+    let converted = entries(&store);
+    assert_eq!(converted["current"]["record"]["format"], 5);
+
+    let mut kills_before_commit = 0;
+    for writes in 0.. {
+        let state = state_for_all_steps();
+        let before = entries(&state.open());
+        WRITES_LEFT.set(writes);
+        let first = start(&state.open(), &json!({}));
+        WRITES_LEFT.set(usize::MAX);
+        match first {
+            Ok(_) => break,
+            Err(BeginError::Store(StoreError::System { .. })) => {}
+            Err(other) => panic!("{other}"),
+        }
+
+        let store = state.open();
+        if store.needs_upgrade().unwrap() {
+            kills_before_commit += 1;
+            // Release 1.7.0 finds its record and targets, and formats that it reads.
+            for (key, entry) in entries(&store) {
+                assert_eq!(entry["format"], before[&key]["format"], "{key}");
+                let is_core = key == "current" || entry.get("target").is_some();
+                assert!(!is_core || entry == before[&key], "{key}");
+            }
+        }
+        let model = start(&store, &json!({})).unwrap().model;
+        assert_eq!(model.record, expected.record, "after {writes} writes");
+        assert_eq!(model.target, expected.target, "after {writes} writes");
+        let entries = entries(&store);
+        for key in ["partial-restore", "secret-digests", "start-options"] {
+            assert_eq!(entries[key], converted[key], "{key} after {writes} writes");
+        }
+    }
+    assert!(kills_before_commit >= 3, "{kills_before_commit}");
+}
+
+#[test]
+fn a_start_with_refused_options_changes_nothing() {
+    let state = state_for_all_steps();
+    let store = state.open();
+    let before = entries(&store);
+    let error = start(&store, &json!({"service": {"name": "other"}}));
+    let error = error.err().unwrap();
+    assert!(matches!(error, BeginError::NotUpgraded(_)), "{error}");
+    assert!(error.to_string().contains("service.name"), "{error}");
+    assert_eq!(entries(&store), before);
+
+    // Once the state is converted, the scheduler runs with its stored options instead.
+    start(&store, &json!({})).unwrap();
+    let refused = start(&store, &json!({"service": {"name": "other"}})).unwrap();
+    assert!(!refused.model.observed.target_errors.is_empty());
+}
+
+#[test]
+fn every_record_of_1_7_0_is_converted_once() {
+    for moment in ["", ".forming", ".replacing", ".saving", ".staging"] {
+        let state = State::with(&format!("entries/current{moment}.json"));
+        let store = state.open();
+        let before = store.load().unwrap().unwrap();
+        assert!(store.needs_upgrade().unwrap(), "{moment}");
+        for _ in 0..2 {
+            assert_eq!(store.upgrade().unwrap(), before.version + 1, "{moment}");
+        }
+        assert!(!store.needs_upgrade().unwrap(), "{moment}");
+        assert_eq!(store.load().unwrap().unwrap().record, before.record);
+    }
+}
+
+#[test]
+fn a_damaged_optional_entry_does_not_prevent_the_upgrade() {
+    for key in [
+        "partial-restore",
+        "secret-digests",
+        "backup-state",
+        "backup-pins",
+    ] {
+        let state = State::new();
+        let store = state.open();
+        store.put_sample(key, "{");
+        start(&store, &json!({})).unwrap();
+        assert!(!store.needs_upgrade().unwrap(), "{key}");
+    }
+}
+
+#[test]
+fn options_are_read_under_their_new_names() {
+    let state = State::new();
+    let store = state.open();
+    let id = store.load().unwrap().unwrap().record.target;
+    let mut target = entries(&store)[&id.0].clone();
+    let uri = "https://x/etcd.tgz";
+    target["options"]["etcd"]
+        .as_object_mut()
+        .unwrap()
+        .remove("uri");
+    target["options"]["scheduler"]["etcd_uri"] = json!(uri);
+    let json = target.to_string();
+    store.put(Table::Targets, &id.0, json.as_bytes()).unwrap();
+
+    let read = store.target(&id).unwrap().unwrap();
+    assert_eq!(read.options["scheduler"].get("etcd_uri"), None);
+    assert_eq!(read.options["etcd"]["uri"], uri);
+    assert_eq!(read.given.unwrap()["etcd"]["uri"], uri);
+}
+
+/// Gives the member of the sample another executor than its target has.
+fn set_executor(store: &Store, executor: Value) {
+    let mut entry = entries(store)["current"].clone();
+    entry["record"]["pods"]["0"]["recipe"]["program"]["executor"] = executor;
+    store.put_sample("current", &entry.to_string());
+}
+
+fn set_last_scheduler(store: &Store, version: &str) {
+    let start =
+        |version| json!({"what": {"kind": "scheduler_started", "version": version}});
+    let past = json!({"format": 1, "events": [start("1.5.0"), start(version)]});
+    let packed = zstd::bulk::compress(past.to_string().as_bytes(), 0).unwrap();
+    store.put_past(&packed).unwrap();
+}
+
+#[tokio::test]
+async fn executors_from_before_1_7_0_prevent_the_upgrade() {
+    let state = State::new();
+    let store = state.open();
+    let obstacle = async || {
+        store
+            .executors_prevent_upgrade(state.directory())
+            .await
+            .unwrap()
+    };
+    assert_eq!(obstacle().await, None, "without events");
+    let past = release::read("state/scheduler.past");
+    fs::write(state.directory().join("scheduler.past"), past).unwrap();
+    assert_eq!(store.release_of_last_scheduler(), Some((1, 7)));
+    assert_eq!(obstacle().await, None);
+
+    set_last_scheduler(&store, "1.6.0");
+    let message = obstacle().await.unwrap();
+    assert!(
+        message.contains("etcd-0. Run the scheduler of 1.7.0"),
+        "{message}"
+    );
+
+    set_last_scheduler(&store, "1.7.0");
+    for unfinished in [json!({"sha256": "a".repeat(64)}), Value::Null] {
+        set_executor(&store, unfinished);
+        assert!(obstacle().await.is_some());
+    }
+
+    // A copy of the binary decides.
+    let copies = KeptPrograms::in_state(state.directory()).unwrap();
+    let source = state.directory().join("executor");
+    for (version, is_outdated) in [("1.6.0", true), ("1.7.0", false), ("1.10.0", false)] {
+        let script = format!("#!/bin/sh\necho etcd-executor {version}\n");
+        fs::write(&source, script).unwrap();
+        let (_, sha256) = copies.keep(&fs::File::open(&source).unwrap()).unwrap();
+        set_executor(&store, json!({"sha256": sha256}));
+        assert_eq!(obstacle().await.is_some(), is_outdated, "{version}");
+    }
+}

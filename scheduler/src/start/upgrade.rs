@@ -1,0 +1,50 @@
+//! Checks the first start after an upgrade, while release 1.7.0 can still open the state.
+
+use mesos_v1::Masters;
+
+use super::credentials::{Credentials, service_account};
+use super::{StartError, masters};
+use crate::adapters::secrets::{SecretReader, Unusable};
+use crate::adapters::store::Store;
+use crate::controllers::certificates;
+use crate::controllers::options::brought;
+use crate::controllers::options::options_in_use::{self, BeginError, Started};
+
+/// Fails unless this release can work with the members' executors and with the secrets. Any later start would run on
+/// and report an unusable secret, but this one would convert the state. [`options_in_use::begin`] checks the options.
+pub(super) async fn validate(
+    started: &Started,
+    credentials: &Credentials,
+    masters: &Result<Masters, Unusable>,
+    store: &Store,
+) -> Result<(), StartError> {
+    if !store.needs_upgrade()? || started.marathon.removes_service {
+        return Ok(());
+    }
+    let options = options_in_use::effective(store, started)?.0.options;
+    let state_dir = &options.scheduler.state_dir;
+    let mut refusals = Vec::from_iter(store.executors_prevent_upgrade(state_dir).await?);
+
+    refusals.extend(masters.as_ref().err().map(Unusable::to_string));
+    if let Err(error) = masters::authorities(&options) {
+        refusals.push(error.to_string());
+    }
+    let secrets = SecretReader::new(
+        service_account(&options, &started.marathon)?,
+        credentials.revoked.clone(),
+    );
+    let unusable = brought::validate(&options, &secrets).await;
+    refusals.extend(unusable.iter().map(ToString::to_string));
+    let cas = store.encrypted_cas()?;
+    if !cas.is_empty()
+        && let Err(error) = certificates::validate_key(&options, &secrets, &cas).await
+    {
+        refusals.push(format!("cannot use the CAs: {error}"));
+    }
+
+    if refusals.is_empty() {
+        Ok(())
+    } else {
+        Err(BeginError::NotUpgraded(refusals).into())
+    }
+}
