@@ -42,7 +42,7 @@ fn package_in(directory: &tempfile::TempDir) -> Package {
     package
 }
 
-/// A new number in `Cargo.toml` needs its section of the changelog, and the ways from earlier releases.
+/// A new number in `Cargo.toml` needs its section of the changelog, and the upgrade from the previous release.
 #[test]
 fn the_package_follows_the_releases_of_the_changelog() {
     let changelog = concat!(env!("CARGO_MANIFEST_DIR"), "/../CHANGELOG.md");
@@ -53,8 +53,8 @@ fn the_package_follows_the_releases_of_the_changelog() {
     let releases: Vec<&str> = releases.collect();
     let package = package();
     assert_eq!(package.version(), releases[0]);
-    assert_eq!(package.0["upgradesFrom"], json!(releases[1..]));
-    assert_eq!(package.0["downgradesTo"], json!([releases[1]]));
+    assert_eq!(package.0["upgradesFrom"], json!([releases[1]]));
+    assert_eq!(package.0.get("downgradesTo"), None);
     assert_eq!(
         package.0["releaseVersion"],
         release::release_version(releases[0])
@@ -90,7 +90,7 @@ fn a_repository_offers_all_releases_of_its_directory() {
         let [new, old] = [0, 1].map(|at| Package(repository["packages"][at].clone()));
         let knows_ways = format.file() != "repo-v3.json";
         assert_eq!(old.upgrades_to(&new), knows_ways);
-        assert_eq!(new.downgrades_to(&old), knows_ways);
+        assert!(!new.downgrades_to(&old));
     }
 }
 
