@@ -41,6 +41,13 @@ impl CommandLine {
         })
     }
 
+    /// Uses the CLI in this directory, since ours sends no changes to the scheduler of an earlier release.
+    #[must_use]
+    pub fn of_release(mut self, binaries: &Path) -> Self {
+        self.program = binaries.join("dcos-etcd");
+        self
+    }
+
     /// The `dcos` client of DC/OS with a home of its own.
     pub fn dcos(url: &str, token: &str, home: &Path) -> Result<Self> {
         let cache = etcd_local::cache_directory()?;

@@ -20,7 +20,6 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::keys::{json, patiently, refused};
-use crate::previous_release;
 
 /// The bytes 0 to 31.
 pub(crate) const KEY: &str =
@@ -363,28 +362,4 @@ async fn at_most_15_s_are_lost_with_all_hosts_and_the_scheduler() {
         lost <= Duration::from_secs(15),
         "{lost:?} of writes are lost"
     );
-}
-
-#[tokio::test]
-async fn the_previous_release_restores_the_full_backups() {
-    let [previous, _] = previous_release::programs();
-    let mut it = Recorded::start().await;
-    it.put("key", "full").await;
-    let backup: Backup = json(&it.operator, "backup create").await;
-    it.put_and_time("key", "segment").await;
-    it.type_in("update start --set backup.continuous=false")
-        .await;
-    it.service.kill_scheduler().unwrap();
-    it.service.remove_option("backup", "continuous");
-    it.service.use_programs_in(&previous);
-    it.restart_scheduler().await;
-    let list = it.wait_for("the backups", |it| it.backups.len() == 2).await;
-    assert_eq!(list.backups[1].id, backup.id);
-    it.service
-        .wait_for("all is well", previous_release::is_well)
-        .await
-        .unwrap();
-    it.type_in("restore latest --yes --wait").await;
-    let status = it.service.wait_until_healthy().await.unwrap();
-    assert_eq!(etcd::get(&status, "key").await.unwrap().unwrap(), "full");
 }

@@ -1,12 +1,11 @@
-//! The release before goes on from the state of this one, and the other way round.
+//! The upgrade from the previous release, which is one-way.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use etcd_api::ServiceStatus;
-use etcd_api::backups::{BackupOverview, PinReason};
-use etcd_backup::catalog::BackupKind;
 use etcd_tests::service::{is_healthy, member_ids, task_ids};
-use etcd_tests::{Service, UnderClients, etcd};
+use etcd_tests::{Scheduler, Service, etcd};
 use serde_json::json;
 
 /// The number of the release before, and ours.
@@ -22,51 +21,123 @@ pub(crate) fn is_well(status: &ServiceStatus) -> bool {
     is_healthy(status) && status.plans.iter().all(|plan| !plan.has_work())
 }
 
-#[tokio::test]
-async fn it_continues_from_our_state_and_back() {
-    let releases = programs();
-    let service = Service::deployed().await.unwrap();
-    let mut service = UnderClients::of(service).await.unwrap();
-    let before = service.before.clone();
-    let file = service.root().join("update.json");
-    let options = json!({"etcd": {"heartbeat_interval": 150}});
-    std::fs::write(&file, options.to_string()).unwrap();
-    let update = format!("update start --options {}", file.display());
-    service.dcos_etcd(&update).await.unwrap();
-    let has_begun = |status: &ServiceStatus| {
-        let (old, new) = (task_ids(&before), task_ids(status));
-        old.iter().zip(&new).any(|(old, new)| old != new)
-    };
-    service
-        .wait_for("one member is updated", has_begun)
-        .await
-        .unwrap();
+fn restart_with(service: &mut Service, binaries: &Path) {
+    service.kill_scheduler().unwrap();
+    service.use_programs_in(binaries);
+    service.start_scheduler(None).unwrap();
+}
 
-    for programs in releases {
-        service.kill_scheduler().unwrap();
-        service.use_programs_in(&programs);
-        service.start_scheduler(None).unwrap();
-        let what = format!("all is well with {}", programs.display());
-        let after = service.wait_for(&what, is_well).await.unwrap();
-        assert_eq!(member_ids(&after), member_ids(&before));
-    }
-    service.wait_until_well().await.unwrap();
+async fn assert_exits(service: &mut Service, code: i32, message: &str) {
+    let ended = service.wait_until_scheduler_ends().await.unwrap();
+    let log = fs::read_to_string(service.scheduler_log()).unwrap();
+    assert_eq!(ended.code(), Some(code), "{log}");
+    assert!(log.contains(message), "{log}");
+}
+
+#[tokio::test]
+async fn it_starts_again_after_a_refused_upgrade_but_not_after_an_accepted_one() {
+    let [previous, own] = programs();
+    let mut service = Service::on_agents(1).await.unwrap();
+    let key = service.root().join("ca.key");
+    fs::write(&key, "the key of the CAs ".repeat(4)).unwrap();
+    service.set_option("node", "count", json!(1));
+    service.set_option("etcd", "tls_enabled", json!(true));
+    service.set_option("scheduler", "ca_key_file", json!(key));
+    restart_with(&mut service, &previous);
+    let before = service.wait_for("all is well", is_well).await.unwrap();
+
+    let other_key = service.root().join("other.key");
+    fs::write(&other_key, "another key than that ".repeat(4)).unwrap();
+    service.set_option("scheduler", "ca_key_file", json!(other_key));
+    restart_with(&mut service, &own);
+    assert_exits(&mut service, 64, "is unchanged:\ncannot use the CAs").await;
+    service.set_option("scheduler", "ca_key_file", json!(key));
+    service.set_option("etcd", "initial_cluster_token", json!("other"));
+    restart_with(&mut service, &own);
+    assert_exits(
+        &mut service,
+        64,
+        "is unchanged:\nField: 'etcd.initial_cluster_token'",
+    )
+    .await;
+    service.remove_option("etcd", "initial_cluster_token");
+    restart_with(&mut service, &previous);
+    let again = service.wait_for("all is well", is_well).await.unwrap();
+    assert_eq!(task_ids(&again), task_ids(&before));
+
+    restart_with(&mut service, &own);
+    let has_new_executor =
+        |status: &ServiceStatus| is_well(status) && task_ids(status) != task_ids(&before);
+    let upgraded = service.wait_for("it is upgraded", has_new_executor).await;
+    restart_with(&mut service, &previous);
+    assert_exits(&mut service, 74, "a newer release wrote the state store").await;
+    restart_with(&mut service, &own);
+    let after = service.wait_for("all is well", is_well).await.unwrap();
+    assert_eq!(task_ids(&after), task_ids(&upgraded.unwrap()));
+    assert_eq!(member_ids(&after), member_ids(&before));
+}
+
+/// The steps of the manual.
+#[tokio::test]
+async fn the_backup_from_before_the_upgrade_leads_back_to_it() {
+    let [previous, own] = programs();
+    let mut service = Service::on_agents(1).await.unwrap();
+    let (store, file) = (
+        service.root().join("store"),
+        service.root().join("before.db"),
+    );
+    fs::create_dir(&store).unwrap();
+    let url = json!(format!("file://{}", store.display()));
+    service.set_option("node", "count", json!(1));
+    service.set_option("backup", "store", url.clone());
+    restart_with(&mut service, &previous);
+    let before = service.wait_for("all is well", is_well).await.unwrap();
+    etcd::put(&before, "key", "before").await.unwrap();
+    let operator = service.command_line().unwrap().of_release(&previous);
+    operator.succeed("backup create").await.unwrap();
+    let download = format!("backup download latest {}", file.display());
+    operator.succeed(&download).await.unwrap();
+
+    restart_with(&mut service, &own);
+    let has_new_executor =
+        |status: &ServiceStatus| is_well(status) && task_ids(status) != task_ids(&before);
+    let upgraded = service.wait_for("it is upgraded", has_new_executor).await;
+    etcd::put(&upgraded.unwrap(), "key", "after").await.unwrap();
+    let operator = service.command_line().unwrap();
+    operator.succeed("backup create").await.unwrap();
+    operator.succeed("uninstall etcd").await.unwrap();
+    let is_removed = |status: &ServiceStatus| {
+        let waiting = status.waiting.as_ref();
+        waiting.is_some_and(|waiting| waiting.code == "uninstalled")
+    };
+    service.wait_for("it is removed", is_removed).await.unwrap();
+    service.kill_scheduler().unwrap();
+
+    let directory = service.root().join("second");
+    let mut second = Scheduler::new(&service.cluster, &directory, 1).unwrap();
+    second.set_option("node", "count", json!(1));
+    second.set_option("backup", "store", url);
+    second.use_programs_in(&previous);
+    second.start_scheduler(None).unwrap();
+    second.wait_for("all is well", is_well).await.unwrap();
+    let operator = second.command_line().unwrap().of_release(&previous);
+    let restore = format!("restore {} --yes --wait", file.display());
+    operator.succeed(&restore).await.unwrap();
+    let back = second.wait_for("all is well", is_well).await.unwrap();
+    assert_eq!(back.version, VERSIONS[0]);
+    let value = etcd::get(&back, "key").await.unwrap();
+    assert_eq!(value.as_deref(), Some("before"));
 }
 
 /// Each change is under way when the scheduler is exchanged.
 #[tokio::test]
 async fn we_end_what_it_has_begun() {
     let [previous, own] = programs();
-    let mut service = Service::on_agents(4).await.unwrap();
-    let operator = service.command_line().unwrap();
-    let file = service.root().join("update.json");
-    let options = json!({"etcd": {"heartbeat_interval": 150}});
-    std::fs::write(&file, options.to_string()).unwrap();
-    let update = format!("update start --options {}", file.display());
-    for change in ["pod replace etcd-1", &update, "restore latest --yes"] {
-        service.kill_scheduler().unwrap();
-        service.use_programs_in(&previous);
-        service.start_scheduler(None).unwrap();
+    let update = "update start --set etcd.heartbeat_interval=150";
+    for change in ["pod replace etcd-1", update, "restore latest --yes"] {
+        let mut service = Service::on_agents(4).await.unwrap();
+        let operator = service.command_line().unwrap().of_release(&previous);
+        restart_with(&mut service, &previous);
         let before = service.wait_for("all is well", is_well).await.unwrap();
         etcd::put(&before, "key", change).await.unwrap();
         operator.succeed("backup create").await.unwrap();
@@ -74,9 +145,7 @@ async fn we_end_what_it_has_begun() {
         let is_other = |status: &ServiceStatus| task_ids(status) != task_ids(&before);
         let has_begun = |status: &ServiceStatus| !is_healthy(status) || is_other(status);
         service.wait_for("it has begun", has_begun).await.unwrap();
-        service.kill_scheduler().unwrap();
-        service.use_programs_in(&own);
-        service.start_scheduler(None).unwrap();
+        restart_with(&mut service, &own);
         let has_ended = |status: &ServiceStatus| is_well(status) && is_other(status);
         let after = service.wait_for(change, has_ended).await.unwrap();
         let held = etcd::get(&after, "key").await.unwrap();
@@ -84,7 +153,7 @@ async fn we_end_what_it_has_begun() {
     }
 }
 
-/// We restore its archive while its executors still run. After a rollback, it restores our safety backup.
+/// We restore its archive while its executors still run.
 #[tokio::test]
 async fn a_restore_works_during_the_upgrade() {
     let [previous, own] = programs();
@@ -94,7 +163,8 @@ async fn a_restore_works_during_the_upgrade() {
     service.start_scheduler(None).unwrap();
     let before = service.wait_for("all is well", is_well).await.unwrap();
     etcd::put(&before, "key", "old").await.unwrap();
-    operator.succeed("backup create").await.unwrap();
+    let its_cli = service.command_line().unwrap().of_release(&previous);
+    its_cli.succeed("backup create").await.unwrap();
     etcd::put(&before, "key", "new").await.unwrap();
 
     service.kill_scheduler().unwrap();
@@ -114,45 +184,6 @@ async fn a_restore_works_during_the_upgrade() {
         etcd::get(&after, "key").await.unwrap().as_deref(),
         Some("old")
     );
-
-    let list_backups = async || -> BackupOverview {
-        serde_json::from_str(&operator.succeed("backup list --json").await.unwrap())
-            .unwrap()
-    };
-    let overview = list_backups().await;
-    assert_eq!(overview.pins.len(), 1, "the source of the restore");
-    let safety = overview
-        .list
-        .backups
-        .iter()
-        .find(|backup| backup.by.starts_with(BackupKind::SAFETY_PREFIX))
-        .unwrap();
-    service.kill_scheduler().unwrap();
-    service.use_programs_in(&previous);
-    service.start_scheduler(None).unwrap();
-    service.wait_for("all is well", is_well).await.unwrap();
-    operator
-        .succeed(&format!("restore {} --yes --wait", safety.id))
-        .await
-        .unwrap();
-    let after = service.wait_for("all is well", is_well).await.unwrap();
-    assert_eq!(
-        etcd::get(&after, "key").await.unwrap().as_deref(),
-        Some("new")
-    );
-
-    // It has left our pin as it was, and added one for its own restore.
-    service.kill_scheduler().unwrap();
-    service.use_programs_in(&own);
-    service.start_scheduler(None).unwrap();
-    service.wait_for("all is well", is_well).await.unwrap();
-    let pins = list_backups().await.pins;
-    let (earlier, added): (Vec<_>, Vec<_>) = pins
-        .into_iter()
-        .partition(|pin| pin.backup == overview.pins[0].backup);
-    assert_eq!(earlier, overview.pins);
-    let added: Vec<_> = added.iter().map(|pin| (&pin.backup, pin.reason)).collect();
-    assert_eq!(added, [(&safety.id, PinReason::RestoreSource)]);
 }
 
 /// Checks a service that was upgraded with `etcd.reclaim_history=false`, and without a failover timeout of its own.
@@ -190,7 +221,8 @@ async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
     service.start_scheduler(None).unwrap();
     let before = service.wait_for("all is well", is_well).await.unwrap();
     let secret = "update start --set backup.restore_from=http://127.0.0.1:1/s3cr3t";
-    operator.succeed(secret).await.unwrap();
+    let its_cli = service.command_line().unwrap().of_release(&previous);
+    its_cli.succeed(secret).await.unwrap();
     // A scheduler stores its events when it ends.
     let scheduler = service.scheduler_pid().unwrap();
     service

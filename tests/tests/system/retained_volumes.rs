@@ -7,7 +7,6 @@ use std::process::Output;
 use etcd_tests::{Service, etcd};
 use serde_json::json;
 
-use crate::previous_release;
 use crate::shell::Shell;
 
 const POD: &str = "etcd-2";
@@ -142,14 +141,11 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     let is_saved = |status: &str| status.contains(&saved);
     site.shell.wait_for("dcos-etcd status --json", is_saved);
 
-    // The previous release opens that state, and leaves the result for this one.
-    for programs in previous_release::programs() {
-        site.service.use_programs_in(&programs);
-        Site::restart_scheduler(&mut site.service);
-        site.shell.healthy(1);
-        site.shell
-            .wait_for("dcos-etcd backup list", |list| list.contains(&id));
-    }
+    // The next scheduler knows the result.
+    Site::restart_scheduler(&mut site.service);
+    site.shell.healthy(1);
+    site.shell
+        .wait_for("dcos-etcd backup list", |list| list.contains(&id));
     site.shell.wait_for("dcos-etcd status --json", is_saved);
 
     // No listing has noticed that yet.

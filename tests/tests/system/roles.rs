@@ -2,7 +2,7 @@
 //! public agents.
 
 use etcd_local::cluster::{ClusterOptions, Host};
-use etcd_tests::service::member_ids;
+use etcd_tests::service::{member_ids, task_ids};
 use etcd_tests::{Service, etcd};
 use mesos_v1::{Access, OperatorClient, v1};
 use serde_json::json;
@@ -66,12 +66,13 @@ async fn what_was_reserved_for_others_is_left_alone() {
     assert!(status.pods.iter().all(|pod| pod.task_id.is_none()));
 }
 
-/// Release 1.6.0 took the role of the scheduler's own task for that of its group.
+/// Release 1.6.0 took the role of the scheduler's own task for that of its group. Its service is upgraded through
+/// the previous release.
 #[tokio::test]
 async fn members_that_an_earlier_release_has_put_into_another_role_stay_and_are_released()
 {
-    let previous = etcd_tests::previous_release::binaries_of("41b2ab45").unwrap();
-    let own = etcd_tests::programs::own_directory().unwrap();
+    let oldest = etcd_tests::previous_release::binaries_of("41b2ab45").unwrap();
+    let [previous, own] = crate::previous_release::programs();
     let mut service = Service::on_agents(4).await.unwrap();
     let operator = service.command_line().unwrap();
     service.set_option("service", "name", json!("team/etcd"));
@@ -82,7 +83,7 @@ async fn members_that_an_earlier_release_has_put_into_another_role_stay_and_are_
     ] {
         service.set_variable(name, value.to_owned());
     }
-    service.use_programs_in(&previous);
+    service.use_programs_in(&oldest);
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     assert_eq!(
@@ -93,9 +94,27 @@ async fn members_that_an_earlier_release_has_put_into_another_role_stay_and_are_
     service.kill_scheduler().unwrap();
     service.use_programs_in(&own);
     service.start_scheduler(None).unwrap();
-    let is_well = crate::previous_release::is_well;
-    let after = service.wait_for("it is upgraded", is_well).await.unwrap();
-    assert_eq!(member_ids(&after), member_ids(&before));
+    let refused = service.wait_until_scheduler_ends().await.unwrap();
+    let log = std::fs::read_to_string(service.scheduler_log()).unwrap();
+    assert_eq!(refused.code(), Some(64), "{log}");
+    assert!(log.contains("Run the scheduler of 1.7.0"), "{log}");
+
+    let mut tasks = task_ids(&before);
+    for binaries in [previous, own] {
+        service.kill_scheduler().unwrap();
+        service.use_programs_in(&binaries);
+        service.start_scheduler(None).unwrap();
+        let is_upgraded = |status: &etcd_api::ServiceStatus| {
+            crate::previous_release::is_well(status)
+                && task_ids(status).iter().all(|task| !tasks.contains(task))
+        };
+        let after = service
+            .wait_for("it is upgraded", is_upgraded)
+            .await
+            .unwrap();
+        assert_eq!(member_ids(&after), member_ids(&before));
+        tasks = task_ids(&after);
+    }
 
     operator.succeed("pod replace etcd-1 --wait").await.unwrap();
     let roles = reservations_of_volumes(&service).await.concat();

@@ -3,15 +3,17 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use etcd_client::{Certificate, Identity, TlsOptions};
 use etcd_local::Signal;
 use etcd_local::cluster::{ClusterOptions, MesosTls};
 use etcd_tests::scheduler::{PATIENCE, TOKEN};
-use etcd_tests::service::member_ids;
+use etcd_tests::service::{member_ids, task_ids};
+use etcd_tests::witness::{Witness, client_urls};
 use etcd_tests::zookeeper::Release;
 use etcd_tests::{Scheduler, Service, ZooKeeper, programs};
 use serde_json::json;
 
-use crate::previous_release::{self, is_well};
+use crate::previous_release::{self, VERSIONS, is_well};
 use crate::production::site::active_of;
 use crate::shell::Shell;
 
@@ -47,9 +49,15 @@ struct Site {
 
 impl Site {
     async fn start(binaries: &Path) -> Self {
-        let service = Service::on(ClusterOptions::with_agents(1).secured(MesosTls::Off))
-            .await
-            .unwrap();
+        Site::with_members(binaries, 1).await
+    }
+
+    /// The shell has the CLI of these binaries.
+    async fn with_members(binaries: &Path, count: u8) -> Self {
+        let service =
+            Service::on(ClusterOptions::with_agents(count).secured(MesosTls::Off))
+                .await
+                .unwrap();
         let zookeeper = ZooKeeper::start(Release::Debian, service.root())
             .await
             .unwrap();
@@ -63,7 +71,11 @@ impl Site {
         });
         let shell = Shell::for_service(
             &service,
-            &format!("ETCDFW_URL+=,{}", schedulers[1].address()),
+            &format!(
+                "ETCDFW_URL+=,{} PATH='{}':$PATH",
+                schedulers[1].address(),
+                binaries.display()
+            ),
         );
         let credential = service.cluster.security().unwrap().file("credential");
         shell.run(&format!("mkdir kept store etc; cd kept; cp '{}' scheduler.mesos_credential; echo {TOKEN} >scheduler.token_file", credential.display()));
@@ -99,7 +111,7 @@ impl Site {
             for protection in ["tls_enabled", "client_cert_auth", "auth_enabled"] {
                 scheduler.set_option("etcd", protection, json!(true));
             }
-            scheduler.set_option("node", "count", json!(1));
+            scheduler.set_option("node", "count", json!(count));
             scheduler.set_option("service", "user", json!("nobody"));
             scheduler.set_option(
                 "backup",
@@ -111,9 +123,14 @@ impl Site {
             scheduler.set_option("scheduler", "standby", json!(true));
             scheduler.use_programs_in(binaries);
             scheduler.start_scheduler(None).unwrap();
-            shell.healthy(1);
+            shell.healthy(count.into());
         }
-        let url = shell.healthy(1).pods.remove(0).client_url.unwrap();
+        let url = shell
+            .healthy(count.into())
+            .pods
+            .remove(0)
+            .client_url
+            .unwrap();
         shell.run(&format!("dcos-etcd tls issue --cn root --out .; echo export ETCDCTL_{{ENDPOINTS={url},CACERT=ca.crt,CERT=root.crt,KEY=root.key,DIAL_TIMEOUT=30s}} >client.env"));
         shell.wait_for("etcdctl auth status", |status| status.contains("true"));
         Site {
@@ -325,41 +342,72 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
     site.shell.healthy(1);
 }
 
-#[tokio::test]
-async fn the_previous_release_is_upgraded_with_its_files_and_rolled_back() {
+// The shell blocks, so the clients need a thread of their own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
     let [previous, own] = previous_release::programs();
-    let mut site = Site::start(&previous).await;
-    let members = member_ids(&site.shell.healthy(1));
-    let mut copies = None;
-    for binaries in [own, previous] {
-        let active = site.settled().await;
-        for number in [1 - active, active] {
-            site.schedulers[number].use_programs_in(&binaries);
-            site.restart(number).await;
-            let process = format!(
-                "(process {})",
-                site.schedulers[number]
-                    .scheduler_pid()
-                    .unwrap()
-                    .as_raw_nonzero()
-            );
-            site.shell.wait_for("dcos-etcd status --json | jq '.standbys[] | select(.version and .problems == []).name'", |ready| ready.contains(&process));
-        }
-        site.settled().await;
-        site.wait_for_password_of("kept");
-        assert_eq!(member_ids(&site.shell.healthy(1)), members);
-        let list = site
-            .shell
-            .run("dcos-etcd backup create; dcos-etcd backup list");
-        assert!(
-            !list.contains(" bad ") && !list.contains("cannot be restored"),
-            "{list}"
-        );
-        let names = site
-            .shell
-            .wait_for("ls store/etcd@state", |names| !names.is_empty());
-        assert_eq!(copies.get_or_insert(names.clone()), &names);
-    }
+    let mut site = Site::with_members(&previous, 3).await;
+    let active = site.settled().await;
+    site.shell.run("etcdctl user add app:secret");
+    let backup = site.shell.run("dcos-etcd backup create --json | jq -j .id");
+    let copies = site
+        .shell
+        .wait_for("ls store/etcd@state", |names| !names.is_empty());
+    let before = site.shell.healthy(3);
+    let read = |name: &str| std::fs::read(site.shell.0.join(name)).unwrap();
+    let tls = TlsOptions::new()
+        .ca_certificate(Certificate::from_pem(read("ca.crt")))
+        .identity(Identity::from_pem(read("root.crt"), read("root.key")));
+    let witness = Witness::start_at(client_urls(&before), Some(tls)).await;
+    let witness = witness.unwrap();
+
+    let wait_for_standby = |shell: &Shell, version: &str, problem: &str| {
+        let standby =
+            "dcos-etcd status --json | jq -c '.standbys[] | [.version, .problems]'";
+        shell.wait_for(standby, |text| {
+            text.starts_with(&format!("[\"{version}\",[{problem}"))
+        });
+    };
+    site.schedulers[1 - active].use_programs_in(&own);
+    site.restart(1 - active).await;
+    wait_for_standby(&site.shell, VERSIONS[1], "]");
+
+    // The upgraded standby takes over, and the other host comes back without the upgrade.
+    site.stop(active).await;
+    site.schedulers[1 - active]
+        .wait_until_healthy()
+        .await
+        .unwrap();
+    site.schedulers[active].start_scheduler(None).unwrap();
+    wait_for_standby(&site.shell, VERSIONS[0], "\"a newer release wrote");
+    let own_cli = format!("echo \"PATH='{}':\\$PATH\" >>client.env", own.display());
+    site.shell.run(&own_cli);
+    site.shell
+        .wait_for("dcos-etcd status", |text| text.contains(", not ready\n"));
+
+    site.schedulers[active].use_programs_in(&own);
+    site.restart(active).await;
+    wait_for_standby(&site.shell, VERSIONS[1], "]");
+    site.settled().await;
+    let after = site.shell.healthy(3);
+    assert_eq!(member_ids(&after), member_ids(&before));
+    let tasks = task_ids(&before);
+    assert!(task_ids(&after).iter().all(|task| !tasks.contains(task)));
+    let testimony = witness.finish().await.unwrap();
+    println!("{}", testimony.summary());
+    testimony.check().unwrap();
+
+    site.wait_for_password_of("kept");
+    site.shell.run("etcdctl user get app");
+    let list = site
+        .shell
+        .run("dcos-etcd backup create >/dev/null; dcos-etcd backup list");
+    assert!(list.contains(&backup), "{list}");
+    assert!(
+        !list.contains(" bad ") && !list.contains("cannot be restored"),
+        "{list}"
+    );
+    assert_eq!(site.shell.run("ls store/etcd@state"), copies);
     site.shell.run("diff -r kept 0; diff -r kept 1");
 }
 

@@ -76,11 +76,11 @@ impl Debian {
         assert!(built.status.success(), "{built:?}");
     }
 
-    /// Installs both packages. Without a flag, apt takes only a newer version.
-    fn install(&self, version: &str, flags: &str) {
+    /// Installs both packages.
+    fn install(&self, version: &str) {
         // What is recommended would come from the internet.
         let install = "apt-get install -y --no-install-recommends";
-        let line = format!("{install} {flags} /tmp/*_{version}_*.deb");
+        let line = format!("{install} /tmp/*_{version}_*.deb");
         self.succeed(&["sh", "-c", &line]);
         let installed =
             self.succeed(&["dpkg-query", "--show", "dcos-etcd", "etcd-mesos"]);
@@ -161,7 +161,7 @@ impl Installed {
         let debian = Debian::new("bookworm", &[], cluster.root().join("debian"));
         debian.build(previous, Some(VERSIONS[0]));
         debian.build(&programs::own_directory().unwrap(), None);
-        debian.install(VERSIONS[0], "");
+        debian.install(VERSIONS[0]);
         let listen = cluster.lease().address(1, 8080).to_string();
         let url = format!("http://{listen}");
         let masters = format!("s/127.0.0.1:5050/{}/", cluster.master_address());
@@ -184,10 +184,10 @@ impl Installed {
         }
     }
 
-    /// Installs another version. Members, data and options stay.
-    async fn go_to(&mut self, version: &str, flags: &str) -> ServiceStatus {
+    /// Installs our version. Members, data and options stay.
+    async fn upgrade(&mut self) -> ServiceStatus {
         self.scheduler.take().unwrap().stop();
-        self.debian.install(version, flags);
+        self.debian.install(VERSIONS[1]);
         self.scheduler = Some(self.debian.start());
         let after = self.debian.wait_until_well(&self.url).await;
         assert_eq!(member_ids(&after), member_ids(&self.status));
@@ -195,7 +195,7 @@ impl Installed {
         assert_eq!(kept.as_deref(), Some("value"));
         let options = self.debian.cli(&self.url, &["describe"]).stdout;
         let options: Value = serde_json::from_slice(&options).unwrap();
-        assert_eq!(options["service"], set()["service"], "with {version}");
+        assert_eq!(options["service"], set()["service"]);
         after
     }
 }
@@ -204,17 +204,12 @@ fn set() -> Value {
     json!({"service": {"replace_after": 3600}})
 }
 
-const THERE_AND_BACK: [(&str, &str); 2] =
-    [(VERSIONS[1], ""), (VERSIONS[0], "--allow-downgrades")];
-
 /// Both versions have the programs of this build, so no member restarts.
 #[tokio::test]
 async fn installed_started_upgraded_and_removed() {
     let mut installed = Installed::with(&programs::own_directory().unwrap()).await;
-    for (version, flags) in THERE_AND_BACK {
-        let after = installed.go_to(version, flags).await;
-        assert_eq!(task_ids(&after), task_ids(&installed.status));
-    }
+    let after = installed.upgrade().await;
+    assert_eq!(task_ids(&after), task_ids(&installed.status));
 
     installed.scheduler.take().unwrap().stop();
     let debian = &installed.debian;
@@ -234,17 +229,14 @@ async fn installed_started_upgraded_and_removed() {
 
 /// Each release has another executor, so the members restart one after the other.
 #[tokio::test]
-async fn from_the_previous_release_and_back() {
+async fn from_the_previous_release() {
     let [previous, _] = previous_release::programs();
     let mut installed = Installed::with(&previous).await;
-    let mut tasks = task_ids(&installed.status);
+    let tasks = task_ids(&installed.status);
     let witness = Witness::start(&installed.status).await.unwrap();
-    for (version, flags) in THERE_AND_BACK {
-        let after = installed.go_to(version, flags).await;
-        assert_eq!(after.version, version);
-        assert!(task_ids(&after).iter().all(|it| !tasks.contains(it)));
-        tasks = task_ids(&after);
-    }
+    let after = installed.upgrade().await;
+    assert_eq!(after.version, VERSIONS[1]);
+    assert!(task_ids(&after).iter().all(|it| !tasks.contains(it)));
     let testimony = witness.finish().await.unwrap();
     println!("{}", testimony.summary());
     testimony.check().unwrap();
@@ -266,7 +258,7 @@ async fn those_of_make_dist_resolve_names_on_debian_13() {
         let name = format!("{package}_{}_amd64.deb", VERSIONS[1]);
         fs::copy(crate::dist::file(&name), debian.0.join("tmp").join(name)).unwrap();
     }
-    debian.install(VERSIONS[1], "");
+    debian.install(VERSIONS[1]);
     debian.succeed(&["grep", "myhostname", "/etc/nsswitch.conf"]);
     let master = cluster.master_address();
     let listen = cluster.lease().address(1, 8080);

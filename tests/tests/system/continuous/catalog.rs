@@ -90,8 +90,10 @@ async fn at_most_15_s_are_lost_if_only_the_store_survives() {
 #[tokio::test]
 async fn a_store_of_the_previous_release_opens_whole() {
     let mut service = Service::on_agents(1).await.unwrap();
-    service.use_programs_in(&previous_release::programs()[0]);
-    let old = Recorded::on(service, 1).await;
+    let [previous, _] = crate::previous_release::programs();
+    service.use_programs_in(&previous);
+    let mut old = Recorded::on(service, 1).await;
+    old.operator = old.operator.of_release(&previous);
     let (_, noon) = old.put_and_time("key", "noon").await;
     old.type_in("backup create").await;
     let (last, _) = old.put_and_time("key", "evening").await;

@@ -65,32 +65,32 @@ impl Operator {
     }
 }
 
-/// The earlier version has the programs of this build, so no member restarts.
+/// Goes to a later version that names a downgrade. It has the programs of this build, so no member restarts.
 pub(super) async fn back_and_forth(operator: &Operator) {
-    let [earlier, ours] = VERSIONS;
+    let (ours, later) = (VERSIONS[1], "99.0.0");
     let releases = operator.repository().join("packages/E/etcd");
-    let (from, to) = (
-        releases.join(release_version(ours).to_string()),
-        releases.join("0"),
-    );
+    let [from, to] =
+        [ours, later].map(|it| releases.join(release_version(it).to_string()));
     fs::rename(from, &to).unwrap();
     let package = fs::read_to_string(to.join("package.json")).unwrap();
     let mut package: serde_json::Value = serde_json::from_str(&package).unwrap();
-    package["version"] = json!(earlier);
-    (package["upgradesFrom"], package["downgradesTo"]) = (json!([]), json!([]));
+    package["version"] = json!(later);
+    (package["upgradesFrom"], package["downgradesTo"]) = (json!([ours]), json!([ours]));
     fs::write(to.join("package.json"), package.to_string()).unwrap();
     operator.build_release(&programs::own_directory().unwrap());
 
     let before = operator.status().await;
-    for (version, way) in [(earlier, "downgraded"), (ours, "upgraded")] {
+    for (version, way) in [(later, "upgraded"), (ours, "downgraded")] {
         let after = operator.go_to(version, way, &before).await;
         assert_eq!(task_ids(&after), task_ids(&before));
     }
+    fs::remove_dir_all(to).unwrap();
+    operator.build_release(&programs::own_directory().unwrap());
 }
 
-/// Each release has another executor, so the members restart one after the other.
+/// The CLI of the previous release starts and follows the upgrade, and is replaced last.
 #[tokio::test]
-async fn from_the_previous_release_and_back() {
+async fn from_the_previous_release() {
     let [earlier, ours] = VERSIONS;
     let operator = Operator::new("etcd-dcos-versions", &json!({"node": {"count": 1}}));
     operator.says("package uninstall etcd --yes", &[]).await;
@@ -110,35 +110,32 @@ async fn from_the_previous_release_and_back() {
     operator
         .says("etcd plan watch deploy --for 300", &["COMPLETE"])
         .await;
-    let mut before = operator.status().await;
+    let before = operator.status().await;
     assert_eq!(before.version, earlier);
     etcd::put(&before, "key", "value").await.unwrap();
 
     let witness = Witness::start(&before).await.unwrap();
-    for (version, way) in [(ours, "upgraded"), (earlier, "downgraded")] {
-        let after = operator.go_to(version, way, &before).await;
-        assert!(
-            task_ids(&after)
-                .iter()
-                .all(|it| !task_ids(&before).contains(it))
-        );
-        let cli = format!("package install etcd --yes --cli --package-version={version}");
-        operator.says(&cli, &[]).await;
-        let both = format!("dcos-etcd {version}\nscheduler {version}\n");
-        operator.says("etcd version", &[&both]).await;
-        // Not what DC/OS keeps, but what the scheduler works with.
-        operator
-            .says(
-                "etcd config target",
-                &[r#""ETCD_HEARTBEAT_INTERVAL": "120""#],
-            )
-            .await;
-        before = after;
-    }
+    let after = operator.go_to(ours, "upgraded", &before).await;
+    let tasks = task_ids(&before);
+    assert!(task_ids(&after).iter().all(|it| !tasks.contains(it)));
+    let mixed = format!("dcos-etcd {earlier}\nscheduler {ours}\n");
+    operator.says("etcd version", &[&mixed]).await;
+    let cli = format!("package install etcd --yes --cli --package-version={ours}");
+    operator.says(&cli, &[]).await;
+    let both = format!("dcos-etcd {ours}\nscheduler {ours}\n");
+    operator.says("etcd version", &[&both]).await;
+    // Not what DC/OS keeps, but what the scheduler works with.
+    let heartbeat = r#""ETCD_HEARTBEAT_INTERVAL": "120""#;
+    operator.says("etcd config target", &[heartbeat]).await;
+
+    let downgrade = format!("etcd update start --package-version={earlier}");
+    let refused = operator.dcos.run(&downgrade).await.unwrap();
+    assert_ne!(refused.code, 0, "{refused:?}");
+    assert_eq!(operator.status().await.version, ours);
     let testimony = witness.finish().await.unwrap();
     println!("{}", testimony.summary());
     testimony.check().unwrap();
-    let kept = etcd::get(&before, "key").await.unwrap();
+    let kept = etcd::get(&after, "key").await.unwrap();
     assert_eq!(kept.as_deref(), Some("value"));
 }
 
