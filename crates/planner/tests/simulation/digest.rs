@@ -1,12 +1,20 @@
 //! A summary of all that the planner has decided in one run, for `make compare-decisions`.
+//!
+//! It hashes a text of what Mesos, executors, etcd and operators can see. The text has no `Debug` output and no stored
+//! bytes, so it stays the same when only types change. A run of a single seed prints it.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::io::Write as _;
 
 use etcd_conditions::{Condition, Verdict};
-use etcd_planner::{Effect, Event, Record};
+use etcd_launch::PodIndex;
+use etcd_planner::plans::{PlanView, Status};
+use etcd_planner::{Effect, Event, WaitingReason};
+
+mod effects;
 
 /// The file to which each run appends its line. Without it, nothing is summarized.
 const FILE_VARIABLE: &str = "ETCD_SIMULATION_DIGESTS";
@@ -30,36 +38,79 @@ impl fmt::Write for Hasher {
 
 pub(crate) struct Digest {
     hasher: Hasher,
+    prints_text: bool,
     has_had_quorum: bool,
     seconds_without_quorum: u64,
     commands: u64,
 }
 
 impl Digest {
-    pub(crate) fn if_requested() -> Option<Self> {
+    pub(crate) fn if_requested(prints_text: bool) -> Option<Self> {
         std::env::var_os(FILE_VARIABLE)?;
         Some(Digest {
             hasher: Hasher(0xcbf2_9ce4_8422_2325),
+            prints_text,
             has_had_quorum: false,
             seconds_without_quorum: 0,
             commands: 0,
         })
     }
 
+    fn add_line(&mut self, line: fmt::Arguments<'_>) {
+        if self.prints_text {
+            println!("{line}");
+        }
+        writeln!(self.hasher, "{line}").unwrap();
+    }
+
     pub(crate) fn add_effect(&mut self, tick: u64, effect: &Effect) {
-        write!(self.hasher, "{tick} {effect:?}").unwrap();
+        let arguments = effects::arguments(effect);
+        self.add_line(format_args!("{tick} effect: {effect} {arguments}"));
     }
 
-    pub(crate) fn add_state(&mut self, record: &Record) {
-        let json = serde_json::to_string(record).unwrap();
-        self.hasher.write_str(&json).unwrap();
+    pub(crate) fn add_waiting(
+        &mut self,
+        pods: &BTreeMap<PodIndex, WaitingReason>,
+        service: Option<&WaitingReason>,
+    ) {
+        if let Some(reason) = service {
+            self.add_line(format_args!("service waits: {} {reason}", reason.code()));
+        }
+        for (pod, reason) in pods {
+            self.add_line(format_args!("{pod} waits: {} {reason}", reason.code()));
+        }
     }
 
-    pub(crate) fn add_status(&mut self, conditions: &[Condition]) {
-        write!(self.hasher, "{:?}", Verdict::of(conditions)).unwrap();
-        for condition in conditions {
-            let (code, subject) = (condition.code, &condition.subject);
-            write!(self.hasher, "{code} {subject} {:?}", condition.remedies).unwrap();
+    /// Adds the verdict, and the conditions with their remedies, in the order and the form of the API.
+    pub(crate) fn add_status(&mut self, tick: u64, conditions: &[Condition]) {
+        let json = serde_json::to_string(&(Verdict::of(conditions), conditions)).unwrap();
+        self.add_line(format_args!("{tick} status: {json}"));
+    }
+
+    pub(crate) fn add_plans(&mut self, plans: &[PlanView]) {
+        for plan in plans {
+            self.add_plan_part(plan.name, plan.status, plan.waiting.as_ref());
+            for text in plan.errors.iter().chain(&plan.left_undone) {
+                self.add_line(format_args!("{text}"));
+            }
+            for phase in &plan.phases {
+                self.add_plan_part(&phase.name, phase.status, phase.waiting.as_ref());
+                for step in &phase.steps {
+                    self.add_plan_part(&step.name, step.status, step.waiting.as_ref());
+                }
+            }
+        }
+    }
+
+    fn add_plan_part(
+        &mut self,
+        name: &str,
+        status: Status,
+        waiting: Option<&WaitingReason>,
+    ) {
+        self.add_line(format_args!("{name}: {}", status.as_str()));
+        if let Some(reason) = waiting {
+            self.add_line(format_args!("{name} waits: {} {reason}", reason.code()));
         }
     }
 

@@ -52,7 +52,7 @@ fn explained(
 ) -> Result<Ending, String> {
     let tracing = tracing();
     world.tracing = tracing;
-    world.digest = digest::Digest::if_requested();
+    world.digest = digest::Digest::if_requested(tracing);
     let result = live(&mut world);
     if let Some(digest) = &world.digest {
         digest.write(seed, result.is_err());

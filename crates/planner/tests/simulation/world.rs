@@ -487,9 +487,6 @@ impl Shell for World {
             self.check_choices(&record)?;
             self.note_replaced(&record);
             self.stored = record.into_owned();
-            if let Some(digest) = &mut self.digest {
-                digest.add_state(&self.stored);
-            }
         }
         self.check_stored()?;
         if let Some(command) = command {

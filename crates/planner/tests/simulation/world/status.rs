@@ -58,9 +58,13 @@ impl World {
 
     /// No pass of a history with only planned work reports a fault.
     pub(super) fn check_pass(&mut self, reasons: &Reasons) -> Result<(), String> {
-        let conditions = self.conditions_of(reasons);
+        let (waiting, service_waiting) = (&reasons.0, reasons.1.as_ref());
+        let plans = plans::plans(&self.model, waiting);
+        let conditions = conditions::all(&self.model, waiting, service_waiting, &plans);
         if let Some(digest) = &mut self.digest {
-            digest.add_status(&conditions);
+            digest.add_waiting(waiting, service_waiting);
+            digest.add_status(self.tick, &conditions);
+            digest.add_plans(&plans);
         }
         if let Some(codes) = &mut self.codes {
             codes.extend(conditions.iter().map(|condition| condition.code));
