@@ -15,10 +15,10 @@ use etcd_launch::{
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::effect::{Operation, Outcome};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::observed::{
-    CertificateSeen, CertificatesSeen, MemberAnswer, MemberSeen, Probe, TaskEnd,
-    TaskState,
+    CertificateSeen, CertificatesSeen, MemberAnswer, MemberSeen, TaskEnd, TaskState,
 };
 use etcd_planner::offer::{
     AgentFacts, AgentId, Bundle, Domain, FrameworkId, Hostname, Megabytes, MilliCpus,
@@ -49,6 +49,7 @@ mod faults;
 mod flapping;
 mod hidden_faults;
 mod host_away;
+mod inbox;
 mod injected;
 mod last_copies;
 mod lies;
@@ -81,6 +82,7 @@ mod updates;
 mod wishes;
 mod year;
 
+use self::inbox::{Inbox, Input};
 use crate::chance::Chance;
 use crate::digest::Digest;
 use crate::etcd::{Disk, Etcd, Tls, Wal};
@@ -310,7 +312,7 @@ pub(crate) struct World {
     suppressed: bool,
     epoch: u64,
     next_offer: u64,
-    inbox: Vec<Event>,
+    inbox: Inbox,
     /// Statuses that agents repeat until the scheduler has acknowledged them.
     unacknowledged: Vec<TaskStatus>,
     /// Those that were taken in for the present turn, and the command.
@@ -597,7 +599,7 @@ impl World {
             suppressed: false,
             epoch: 0,
             next_offer: 0,
-            inbox: Vec::new(),
+            inbox: Inbox::default(),
             unacknowledged: Vec::new(),
             taken_statuses: Vec::new(),
             taken_command: None,
@@ -788,10 +790,16 @@ impl World {
         let at_most = if self.chance.once_in(4) { 1 } else { 50 };
         let mut statuses = Vec::new();
         for _ in 0..at_most {
-            if self.inbox.is_empty() {
-                break;
-            }
-            let event = self.inbox.remove(0);
+            let event = match self.inbox.pop() {
+                None => break,
+                Some(Input::Event(event)) => event,
+                Some(Input::Observation(observation)) => {
+                    if let Some(observation) = self.transmit_observation(observation) {
+                        self.observe(observation);
+                    }
+                    continue;
+                }
+            };
             let Some(event) = self.transmit(event) else {
                 continue;
             };

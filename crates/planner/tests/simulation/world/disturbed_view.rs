@@ -89,22 +89,10 @@ impl World {
     }
 
     /// What reaches the scheduler of an event now.
-    pub(super) fn transmit(&mut self, mut event: Event) -> Option<Event> {
+    pub(super) fn transmit(&mut self, event: Event) -> Option<Event> {
         let arrives_at = match &event {
             Event::Offers(_) => self.view.offers_from,
             Event::TaskStatus(_) => self.view.statuses_from,
-            Event::Probed { pod, .. } | Event::ClientChecked { pod, .. } => {
-                let is_early = self
-                    .view
-                    .probes_from
-                    .get(pod)
-                    .is_some_and(|from| self.tick < *from);
-                if is_early || self.view.fault == Some(ViewFault::Stale) {
-                    return None;
-                }
-                self.fail_request(&mut event);
-                self.tick
-            }
             _ => self.tick,
         };
         if arrives_at > self.tick {
@@ -114,7 +102,25 @@ impl World {
         Some(event)
     }
 
-    fn fail_request(&mut self, event: &mut Event) {
+    /// What reaches the scheduler of its request to a member.
+    pub(super) fn transmit_observation(
+        &mut self,
+        mut observation: Observation,
+    ) -> Option<Observation> {
+        if let Observation::Probe(pod, _) | Observation::ClientCheck(pod, _) =
+            &observation
+        {
+            let first_tick = self.view.probes_from.get(pod);
+            let is_early = first_tick.is_some_and(|from| self.tick < *from);
+            if is_early || self.view.fault == Some(ViewFault::Stale) {
+                return None;
+            }
+            self.fail_request(&mut observation);
+        }
+        Some(observation)
+    }
+
+    fn fail_request(&mut self, observation: &mut Observation) {
         let error = match self.view.fault {
             Some(ViewFault::PacketLoss) if self.chance.below(10) < 4 => "timeout",
             Some(ViewFault::NoFiles) => {
@@ -125,9 +131,9 @@ impl World {
             }
             _ => return,
         };
-        match event {
-            Event::Probed { probe, .. } => probe.answer = Err(error.into()),
-            Event::ClientChecked { result, .. } => {
+        match observation {
+            Observation::Probe(_, answer) => *answer = Err(error.into()),
+            Observation::ClientCheck(_, result) => {
                 *result = Err(ClientCheckError::Failed(error.into()))
             }
             _ => {}

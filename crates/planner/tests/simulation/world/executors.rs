@@ -379,31 +379,25 @@ impl World {
                 Some(unheard) => Err(unheard),
                 None => answer.ok_or_else(|| "connection refused".into()),
             };
-            let probe = Probe {
-                at: self.now,
-                answer,
-            };
             let agent = task.map_or(usize::MAX, |task| task.agent);
             let probed = self.sources.deliver(
                 Source::Probe,
                 agent,
-                Event::Probed { pod, probe },
-                self.now,
+                Observation::Probe(pod, answer),
             );
             let is_confirmed = matches!(
                 &probed,
-                Some(Event::Probed { probe: Probe { answer: Ok(answer), .. }, .. }) if answer.linearizable
+                Some(Input::Observation(Observation::Probe(_, Ok(answer)))) if answer.linearizable
             );
             let is_check_due = self.tick.is_multiple_of(sources::CLIENT_CHECK_EVERY)
-                || !quorum::is_healthy_voter_seen(&self.model, pod);
+                || !member_status::of(&self.model, pod).is_serving();
             if is_confirmed && is_check_due {
                 let result = sources::client_check(serves && unheard.is_none());
-                let checked = Event::ClientChecked { pod, result };
+                let checked = Observation::ClientCheck(pod, result);
                 self.inbox.extend(self.sources.deliver(
                     Source::ClientCheck,
                     agent,
                     checked,
-                    self.now,
                 ));
             }
             self.inbox.extend(probed);

@@ -533,7 +533,6 @@ impl World {
                     Source::Executor,
                     task.agent,
                     report,
-                    self.now,
                 ));
             }
         }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use etcd_planner::Event;
 use etcd_planner::model::evidence::ClientCheckError;
-use etcd_planner::{Event, Timestamp};
 
 use super::World;
+use super::inbox::Input;
 
 const HEARTBEAT_EVERY: u64 = 15;
 pub(super) const CLIENT_CHECK_EVERY: u64 = 5;
@@ -33,7 +34,7 @@ pub(super) struct Sources {
     /// Only one source fails at a time.
     pub(super) fault: Option<SourceFault>,
     /// What each source has first said about each agent since it began to repeat itself.
-    repeated: BTreeMap<usize, Event>,
+    repeated: BTreeMap<usize, Input>,
 }
 
 impl Sources {
@@ -54,16 +55,13 @@ impl Sources {
         &mut self,
         source: Source,
         agent: usize,
-        event: Event,
-        now: Timestamp,
-    ) -> Option<Event> {
+        input: impl Into<Input>,
+    ) -> Option<Input> {
+        let input = input.into();
         let Some(fault) = self.fault_of(source, agent) else {
-            return Some(event);
+            return Some(input);
         };
-        let mut old = self.repeated.entry(agent).or_insert(event).clone();
-        if let Event::Probed { probe, .. } = &mut old {
-            probe.at = now;
-        }
+        let old = self.repeated.entry(agent).or_insert(input).clone();
         fault.repeats.then_some(old)
     }
 }
