@@ -11,7 +11,6 @@
 
 mod adapters;
 mod api;
-mod compat;
 mod controllers;
 pub mod cycle;
 pub mod http;

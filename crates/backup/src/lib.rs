@@ -29,7 +29,6 @@ pub mod archive;
 mod ca_bundle;
 pub mod catalog;
 pub mod checked_stream;
-mod compat;
 mod connecting;
 pub mod doubt;
 mod encryption;

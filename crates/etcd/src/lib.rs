@@ -18,7 +18,6 @@
 
 mod channel;
 mod cluster_check;
-mod compat;
 pub mod counters;
 pub mod data_dir;
 mod error;
@@ -38,7 +37,6 @@ pub mod wal_end;
 pub mod watching;
 mod writing;
 
-pub use compat::holding::HOLDS_WRITES;
 pub use data_dir::DataDir;
 pub use error::EtcdError;
 pub use etcd_keys::pages;

@@ -2,7 +2,7 @@
 //! secret store of DC/OS Enterprise.
 
 use std::fmt::Display;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_config::text_file;
@@ -11,9 +11,6 @@ use tokio::time::timeout;
 
 use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::service_account::ServiceAccount;
-
-#[expect(deprecated, reason = "their released paths")]
-pub use crate::compat::{ask_as, read, read_text, root_password};
 
 const FETCHED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -46,32 +43,17 @@ impl Unusable {
     }
 }
 
-/// Only the released `ask_as` sets it, for the released functions that cannot be given an account.
-pub(crate) static PROCESS_ACCOUNT: OnceLock<ServiceAccount> = OnceLock::new();
-
-/// Who reads the secret store of DC/OS.
-#[derive(Clone, Default)]
-enum Account {
-    /// [`PROCESS_ACCOUNT`].
-    #[default]
-    OfProcess,
-    Given(Arc<ServiceAccount>),
-    None,
-}
-
 /// Reads what an option names: a file, a URL or `secret:PATH`.
 #[derive(Clone, Default)]
 pub(crate) struct SecretReader {
-    account: Account,
+    /// Who reads the secret store of DC/OS.
+    account: Option<Arc<ServiceAccount>>,
     pub(crate) revoked: RevokedSecrets,
 }
 
 impl SecretReader {
     pub(crate) fn new(account: Option<ServiceAccount>, revoked: RevokedSecrets) -> Self {
-        let account = match account {
-            Some(account) => Account::Given(Arc::new(account)),
-            None => Account::None,
-        };
+        let account = account.map(Arc::new);
         SecretReader { account, revoked }
     }
 
@@ -115,13 +97,10 @@ impl SecretReader {
     /// Reads the exact bytes, which encryption keys need. A URL may have a password, so no error repeats it.
     pub(crate) async fn read(&self, place: &str) -> Result<Vec<u8>, String> {
         if let Some(path) = place.strip_prefix(IN_DCOS) {
-            let account = match &self.account {
-                Account::OfProcess => PROCESS_ACCOUNT.get(),
-                Account::Given(account) => Some(&**account),
-                Account::None => None,
-            };
-            let account =
-                account.ok_or("secrets of DC/OS need service.service_account_secret")?;
+            let account = self
+                .account
+                .as_deref()
+                .ok_or("secrets of DC/OS need service.service_account_secret")?;
             let asked = timeout(FETCHED_WITHIN, ask_dcos(account, path)).await;
             return asked.unwrap_or_else(|_| Err("no answer from DC/OS".to_owned()));
         }

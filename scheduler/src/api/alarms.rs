@@ -8,8 +8,9 @@ use etcd_planner::alarm::{Alarm, AlarmKind};
 use super::status::pod_of;
 use crate::state::published::Published;
 
-/// A restore shuts out clients with an alarm for this member, which does not exist.
-const HOLDS_WRITES: MemberId = MemberId(etcd_admin::HOLDS_WRITES);
+/// Snapshots of earlier releases can have an alarm for this member, which does not exist: a restore shut out clients
+/// with it. The ID is the word "restore".
+const HOLDS_WRITES: MemberId = MemberId(0x0072_6573_746f_7265);
 
 /// One reported error, with member ids as `etcdctl` prints them.
 pub(crate) fn in_words(error: &str) -> String {

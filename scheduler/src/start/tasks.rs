@@ -103,20 +103,25 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
         context.results.clone(),
     );
     supervisor.spawn(PROBER_TASK, &links, |(client, published, results)| {
-        probing::probe_members_with(client, published, results)
+        probing::probe_members(client, published, results)
     });
     supervisor.spawn("hash-comparison", &links, |(client, published, results)| {
-        hashing::compare_members_with(client, published, results)
+        hashing::compare_members(client, published, results)
     });
     supervisor.spawn("root-password", &links, |(client, published, results)| {
-        users::watch_password_with(client, published, results)
+        users::watch_password(client, published, results)
     });
     let authorities = Arc::clone(&api.certificates);
     supervisor.spawn(
         "certificates",
         &links,
         move |(client, published, results)| {
-            certificates::watch_with(client, Arc::clone(&authorities), published, results)
+            certificates::watch_certificates(
+                client,
+                Arc::clone(&authorities),
+                published,
+                results,
+            )
         },
     );
     supervisor.spawn("breaker", &context.members().breaker, Breaker::watch);

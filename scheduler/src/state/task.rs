@@ -61,7 +61,7 @@ mod tests {
     fn long_lived_work_is_not_detached() {
         let mut callers = occurrences("spawn_detached");
         callers.retain(|path| {
-            let owners = ["adapters/", "api/", "compat.rs", "cycle/", "http/"];
+            let owners = ["adapters/", "api/", "cycle/", "http/"];
             !owners.iter().any(|owner| path.starts_with(owner))
         });
         assert_eq!(callers, [""; 0]);

@@ -23,9 +23,6 @@ use crate::adapters::members::probing;
 use crate::state::clock;
 use crate::state::published::Published;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::compare_members;
-
 /// Pause between two comparisons while all members are healthy.
 const PAUSE_AT_REST: Duration = Duration::from_secs(600);
 
@@ -40,7 +37,7 @@ const AFTER_A_START: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Compares until the event loop ends.
-pub(crate) async fn compare_members_with(
+pub(crate) async fn compare_members(
     client: Client,
     published: watch::Receiver<Arc<Published>>,
     results: mpsc::Sender<Event>,

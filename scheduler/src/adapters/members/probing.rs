@@ -22,9 +22,6 @@ use super::{client_check, describe};
 use crate::state::clock;
 use crate::state::published::Published;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::probe_members;
-
 /// Pause between rounds while something is not well. The planner often waits for such an answer, so
 /// a round also begins when a launch or a task has changed.
 const ROUND_WHILE_BUSY: Duration = Duration::from_secs(1);
@@ -51,7 +48,7 @@ const WAITS_FOR_OTHERS: Duration = Duration::from_millis(20);
 const STALL: Duration = Duration::from_secs(1);
 
 /// Probes until the loop is gone.
-pub(crate) async fn probe_members_with(
+pub(crate) async fn probe_members(
     client: Client,
     mut published: watch::Receiver<Arc<Published>>,
     results: mpsc::Sender<Event>,

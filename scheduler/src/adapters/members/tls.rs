@@ -1,14 +1,10 @@
 //! The TLS identity with which the scheduler calls members.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use etcd_admin::TlsFiles;
 
-/// Only the released `Certificates::new` sets it. Released types such as `Readers` cannot be given the files, so
-/// programs that build them rely on this.
-pub(crate) static PROCESS_FILES: OnceLock<TlsFiles> = OnceLock::new();
-
-/// The CAs and the client certificate for calls to members. The default uses [`PROCESS_FILES`].
+/// The CAs and the client certificate for calls to members. The default has none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberTls(Option<Arc<TlsFiles>>);
 
@@ -22,6 +18,6 @@ impl MemberTls {
         if !url.starts_with("https://") {
             return None;
         }
-        self.0.as_deref().or_else(|| PROCESS_FILES.get())
+        self.0.as_deref()
     }
 }

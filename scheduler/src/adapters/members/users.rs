@@ -12,9 +12,6 @@ use crate::adapters::credential_file;
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::watch_password;
-
 impl Client {
     /// All users but `root`, each with whether it may do anything. `None` if no healthy member tells.
     pub(crate) async fn users(
@@ -28,7 +25,7 @@ impl Client {
 
 /// Tells the event loop of each new password until the loop ends. Other places than files are
 /// read once: they may count requests. Also reads back what etcd has. A retired password is neither set nor compared.
-pub(crate) async fn watch_password_with(
+pub(crate) async fn watch_password(
     client: Client,
     published: PublishedReceiver,
     results: mpsc::Sender<Event>,

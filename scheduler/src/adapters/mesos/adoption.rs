@@ -29,9 +29,6 @@ use crate::adapters::mesos::witness::{NoWitness, Witness};
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::look_and_subscribe;
-
 /// Members and masters may come back at any time.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 

@@ -23,9 +23,6 @@ use crate::state::clock;
 use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::ask_for_agents;
-
 /// Pause between two questions, for each agent: the answer of a large cluster has
 /// megabytes.
 const FOR_EACH_AGENT: Duration = Duration::from_millis(30);

@@ -50,7 +50,7 @@ pub(super) struct Ports {
 }
 
 /// Looks at all members until the event loop ends. Also renews the scheduler's own certificate.
-pub(crate) async fn watch_with(
+pub(crate) async fn watch_certificates(
     client: Client,
     certificates: Arc<Certificates>,
     published: PublishedReceiver,

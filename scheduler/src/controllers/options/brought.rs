@@ -7,9 +7,6 @@ use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::controllers::certificates;
 use crate::controllers::certificates::api_tls;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::judge;
-
 /// Members begin to use what options name when one of these changes.
 const SWITCHES: [&str; 6] = [
     "etcd.tls_enabled",

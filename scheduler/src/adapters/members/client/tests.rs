@@ -302,7 +302,6 @@ async fn root_does_not_log_in_where_that_can_crash_a_member() {
     }
 }
 
-#[expect(deprecated, reason = "released items keep their tests")]
 #[tokio::test]
 async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -314,7 +313,9 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
         published.target.root_password = Some(file.path().display().to_string());
         let published = tokio::sync::watch::Sender::new(Arc::new(published));
         let (results, mut events) = mpsc::channel(1);
+        let client = Client::without_store(&published.subscribe(), &results);
         let watcher = tokio::spawn(crate::adapters::members::users::watch_password(
+            client,
             published.subscribe(),
             results,
         ));

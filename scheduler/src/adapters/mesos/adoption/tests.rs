@@ -155,17 +155,13 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
         results,
         had_authorities: false,
     };
-    let (subscribed, mut has_subscribed) = watch::channel(false);
-    #[expect(deprecated, reason = "released items keep their tests")]
-    let _session = look_and_subscribe(looker, move |_| {
-        subscribed.send_replace(true);
-        Ok::<_, String>(mpsc::channel(1).1)
-    });
+    let (_lost_state, lost) = watch::channel(LostState::NotRestored);
+    let members = Client::default();
     let first = async {
         tokio::select! {
             biased;
             Some(Event::NotAdopted(why)) = said.recv() => why.to_string(),
-            Ok(_) = has_subscribed.wait_for(|it| *it) => "subscribes".to_owned(),
+            Ok(_) = Box::pin(looker.record_to_begin_with(lost, &members)) => "subscribes".to_owned(),
         }
     };
     let first = tokio::time::timeout(Duration::from_secs(20), first).await;
