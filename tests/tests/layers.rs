@@ -59,10 +59,7 @@ fn check(heading: &str, directory: &str) {
         let code = text
             .lines()
             .take_while(|line| !line.ends_with("mod tests {"));
-        let code = code.filter(|line| {
-            let keeps_released_path = line.starts_with("pub use crate::compat::");
-            !keeps_released_path && !line.trim_start().starts_with("//")
-        });
+        let code = code.filter(|line| !line.trim_start().starts_with("//"));
         for used in code.flat_map(|line| line.split("crate::").skip(1)) {
             imports += 1;
             if depth(used).is_none_or(|used| used < own) {

@@ -9,18 +9,14 @@ use crate::changes::lifecycle::{
 };
 use crate::changes::update::trial;
 use crate::changes::{
-    agents, authentication, defragment, pause, replacement, restart, restore, uninstall,
-    verification,
+    agents, defragment, pause, replacement, restart, restore, uninstall, verification,
 };
 use crate::commands::{client_impact, plan_commands};
-use crate::compat;
-use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
-use crate::health::{answers, history, quorum};
-use crate::members::reached;
+use crate::health::history;
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
 use crate::model::event::{Event, OperationStatus, OperationVerdict};
-use crate::model::observed::{MesosLink, OfferStream, Probe, RoomSeen, Session};
+use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::record::{Record, ReplaceCause, Resize, ResizeStage, Seat, TargetId};
 use crate::model::retries::Call;
@@ -104,14 +100,6 @@ impl Model {
             }
 
             // What members, their executors and the scheduler's other parts say.
-            Event::Probed { pod, probe } => self.note_probe(pod, probe),
-            Event::ClientChecked { pod, result } => {
-                history::record_client_check(self, pod, now, result)
-            }
-            Event::RevisionRead { revision } => reached::record_revision(self, revision),
-            Event::AuthenticationRead { at, state } => {
-                authentication::record_reading(self, at, state)
-            }
             Event::Tried(answer) => trial::note_answer(self, answer),
             Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
             Event::HealthReported(report) => self.note_health(report),
@@ -124,11 +112,8 @@ impl Model {
                 secret,
                 result,
             } => {
-                compat::record_unnamed_upload(self, &secret, &result);
                 restore::saving::note_received(self, cluster_id, &secret, result);
             }
-            Event::NewestBackup(newest) => compat::set_newest_backup(self, newest),
-            Event::Hashed(round) => self.observed.hashes = Some(round),
             Event::CertificatesSeen { pod, seen } => {
                 self.see(pod, |it| it.certificates = Some(seen));
             }
@@ -224,7 +209,11 @@ impl Model {
             Event::KeptDataDiscarded => restore::saving::discard(&mut self.record),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }
-        compat::list_newest_backup(self);
+        self.update_derived_state(now);
+    }
+
+    /// Follows every event and observation.
+    fn update_derived_state(&mut self, now: Timestamp) {
         comparison::record_clusters(self);
         client_impact::note_addresses(&mut self.record);
         self.give_up_fenced(now);
@@ -290,48 +279,6 @@ impl Model {
         let now = self.clock;
         crate::health::links::note_losses(self, pod, &report);
         self.see(pod, |seen| seen.health = Some((now, report)));
-    }
-
-    fn note_probe(&mut self, index: PodIndex, mut probe: Probe) {
-        if !self.runs(index) {
-            // A late answer: the member has a successor by now, or has left.
-            return;
-        }
-        let asked = self.record.reservation_of(index).cloned();
-        if let Ok(answer) = &probe.answer {
-            adoption::learn_members(self, answer, self.clock);
-        }
-        if self.record.reservation_of(index) != asked.as_ref() {
-            // The answer has shown that another seat has this name.
-            return;
-        }
-        answers::validate(self, index, &mut probe);
-        if let Ok(answer) = &probe.answer {
-            reached::note_answer(self, index, answer, self.clock);
-            self.record.set_volume_fault(index, None);
-            self.change_seat(index, |seat| seat.note(|it| it.host_gone = false));
-        }
-        history::record_probe(self, index, probe);
-        self.forget_leader_moves();
-    }
-
-    /// Forgets requests to move the leadership away from members that no longer lead. If
-    /// they lead again, they can be asked again. So can a leader that is not being stopped, before its defragmentation is retried.
-    fn forget_leader_moves(&mut self) {
-        for (index, asked) in self.seen_of_all(|seen| seen.leader_move) {
-            let has_moved = quorum::leader(self).is_some()
-                && !quorum::leads(self, &self.record, index);
-            let is_stopping = self
-                .record
-                .seats
-                .get(index)
-                .is_some_and(crate::model::record::Seat::is_told_to_stop);
-            let has_expired =
-                !is_stopping && self.clock.since(asked) >= DEFRAGMENT_AGAIN_AFTER;
-            if has_moved || has_expired {
-                self.see(index, |seen| seen.leader_move = None);
-            }
-        }
     }
 
     /// Switches to another target. Errors of a refused target are dropped.

@@ -18,7 +18,6 @@ pub mod words;
 mod apply;
 pub mod changes;
 pub mod commands;
-mod compat;
 pub mod conditions;
 mod copies;
 pub mod cycle;

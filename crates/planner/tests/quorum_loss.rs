@@ -6,6 +6,7 @@
 #[path = "placing/agents.rs"]
 #[expect(dead_code, reason = "it serves the tests of placing, too")]
 mod agents;
+mod observing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use etcd_launch::{
     RoomReport,
 };
 use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::{MemberAnswer, NoAnswer, Probe, TaskState};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::observed::{MemberAnswer, NoAnswer, TaskState};
 use etcd_planner::offer::{
     AgentId, ExecutorId, Hostname, ReservationId, TaskId, VolumeId,
 };
@@ -24,6 +26,7 @@ use etcd_planner::record::{
 };
 use etcd_planner::{Event, Model, Timestamp};
 
+use crate::observing::ObserveAt;
 use agents::{T0, decide, subscribed, target};
 
 /// A word a voter: what is known of it, ten seconds after the scheduler asked first.
@@ -60,9 +63,8 @@ fn learn(model: &mut Model, index: u16, known: &str) {
     let seconds = |seconds| T0.plus(Duration::from_secs(seconds));
     let mut probed = |at: u64, answer: Result<MemberAnswer, NoAnswer>| {
         let at = seconds(at);
-        let probe = Probe { at, answer };
         let pod = PodIndex(index);
-        model.apply(Event::Probed { pod, probe }, at);
+        model.observe_at(Observation::Probe(pod, answer), at);
     };
     match known {
         "unknown" => {}

@@ -6,6 +6,7 @@
 #[path = "placing/agents.rs"]
 #[expect(dead_code, reason = "it serves the tests of placing, too")]
 mod agents;
+mod observing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,11 +17,13 @@ use etcd_launch::{
 };
 use etcd_planner::effect::Operation;
 use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::{MemberAnswer, Probe, TaskEnd};
 use etcd_planner::offer::{OfferId, ReservedBundle};
 use etcd_planner::record::EndKind;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
 
+use crate::observing::ObserveAt;
 use agents::{T0, decide, offer, subscribed, target};
 
 const POD: PodIndex = PodIndex(0);
@@ -73,11 +76,7 @@ fn answer(member: u64, term: u64, index: u64, linearizable: bool) -> MemberAnswe
 
 fn probed(model: &mut Model, seconds: u64, answer: MemberAnswer) {
     let at = after(seconds);
-    let probe = Probe {
-        at,
-        answer: Ok(answer),
-    };
-    model.apply(Event::Probed { pod: POD, probe }, at);
+    model.observe_at(Observation::Probe(POD, Ok(answer)), at);
 }
 
 fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {

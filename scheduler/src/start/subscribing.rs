@@ -164,7 +164,7 @@ async fn forward_events(
 
 async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
     let context = &api.backups.context;
-    let observer = api.readers.client.observer(&context.results);
+    let observer = api.readers.client.observer();
     let tasks = task_list::watch_tasks(
         &master,
         context.needs_task_list.subscribe(),

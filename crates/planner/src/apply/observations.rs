@@ -1,12 +1,17 @@
 //! Takes in what the scheduler has seen by itself.
 
-use crate::changes::defragment;
+use etcd_launch::PodIndex;
+
 use crate::changes::lifecycle::adoption;
 use crate::changes::restore::retained;
-use crate::health::history;
+use crate::changes::{authentication, defragment};
+use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
+use crate::health::{answers, history, quorum};
+use crate::members::reached;
 use crate::model::Model;
-use crate::model::event::Event;
+use crate::model::evidence::ClientCheckError;
 use crate::model::observation::{MonotonicTime, Observation};
+use crate::model::observed::{HashRound, Probe};
 
 impl Model {
     /// Applies an observation that began `at` that time, and reaches the model `now`.
@@ -19,7 +24,6 @@ impl Model {
         self.advance_clock(now.timestamp());
         let began = at.timestamp();
         let spans_pause = began < self.evidence.host.resumed_at();
-        let mut event = None;
         match observation {
             // A timeout or a delay is then the scheduler's own, and an answer is as old as the pause.
             Observation::Probe(..)
@@ -52,8 +56,67 @@ impl Model {
             Observation::RecoveredAgents(agents) => {
                 self.evidence.recovered_agents = Some((began, agents))
             }
-            other => event = other.into_event(at),
+            Observation::Probe(pod, answer) => {
+                self.note_probe(pod, Probe { at: began, answer })
+            }
+            Observation::SlowRead(pod, duration) => {
+                let result = Err(ClientCheckError::Stalled(duration));
+                history::record_client_check(self, pod, self.clock, result)
+            }
+            Observation::Revision(revision) => reached::record_revision(self, revision),
+            Observation::Authentication(state) => {
+                authentication::record_reading(self, began, state)
+            }
+            Observation::Hashes(revision, hashes) => {
+                self.observed.hashes = Some(HashRound {
+                    at: began,
+                    revision,
+                    hashes,
+                })
+            }
         }
-        self.apply(event.unwrap_or(Event::Tick), now.timestamp());
+        self.update_derived_state(self.clock);
+    }
+
+    fn note_probe(&mut self, index: PodIndex, mut probe: Probe) {
+        if !self.runs(index) {
+            // A late answer: the member has a successor by now, or has left.
+            return;
+        }
+        let asked = self.record.reservation_of(index).cloned();
+        if let Ok(answer) = &probe.answer {
+            adoption::learn_members(self, answer, self.clock);
+        }
+        if self.record.reservation_of(index) != asked.as_ref() {
+            // The answer has shown that another seat has this name.
+            return;
+        }
+        answers::validate(self, index, &mut probe);
+        if let Ok(answer) = &probe.answer {
+            reached::note_answer(self, index, answer, self.clock);
+            self.record.set_volume_fault(index, None);
+            self.change_seat(index, |seat| seat.note(|it| it.host_gone = false));
+        }
+        history::record_probe(self, index, probe);
+        self.forget_leader_moves();
+    }
+
+    /// Forgets requests to move the leadership away from members that no longer lead. If
+    /// they lead again, they can be asked again. So can a leader that is not being stopped, before its defragmentation is retried.
+    fn forget_leader_moves(&mut self) {
+        for (index, asked) in self.seen_of_all(|seen| seen.leader_move) {
+            let has_moved = quorum::leader(self).is_some()
+                && !quorum::leads(self, &self.record, index);
+            let is_stopping = self
+                .record
+                .seats
+                .get(index)
+                .is_some_and(crate::model::record::Seat::is_told_to_stop);
+            let has_expired =
+                !is_stopping && self.clock.since(asked) >= DEFRAGMENT_AGAIN_AFTER;
+            if has_moved || has_expired {
+                self.see(index, |seen| seen.leader_move = None);
+            }
+        }
     }
 }

@@ -16,9 +16,6 @@ use crate::model::observed::MemberAnswer;
 use crate::model::record::Seat;
 use crate::model::time::Timestamp;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::answer_expires_in;
-
 /// One lost answer means nothing.
 const MISSED_PROBE: Duration = Duration::from_secs(5);
 

@@ -11,9 +11,6 @@ use crate::model::record::Record;
 use crate::turn::draft::Draft;
 use crate::words::StopWouldCostQuorum;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::{fresh_answer, health_without};
-
 /// Whether a member's etcd has answered without a break for at least this long.
 pub(crate) fn has_answered_for(
     draft: &Draft<'_>,

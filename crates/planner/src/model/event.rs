@@ -1,4 +1,5 @@
-//! Events: the complete list of what can change the model.
+//! Events: what Mesos, executors, operators and finished effects tell the model. What the scheduler sees by itself is an
+//! observation.
 
 use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
@@ -6,10 +7,7 @@ use etcd_launch::{ClusterId, PodIndex, Report, RoomReport, TrialAnswer};
 
 use crate::model::adoption::NotAdopted;
 use crate::model::effect::{EffectId, Outcome};
-use crate::model::evidence::{AuthState, ClientCheckError};
-use crate::model::observed::{
-    CertificatesSeen, HashRound, Probe, TaskEnd, TaskState, Verification,
-};
+use crate::model::observed::{CertificatesSeen, TaskEnd, TaskState, Verification};
 use crate::model::offer::{
     AgentFacts, AgentId, ExecutorId, FrameworkId, Hostname, Offer, OfferId, OperationId,
     TaskId,
@@ -61,13 +59,6 @@ pub enum Event {
         /// The executor. `None` if the whole agent is gone.
         executor_id: Option<ExecutorId>,
     },
-    /// A member's etcd was asked for its state.
-    Probed {
-        /// The pod.
-        pod: PodIndex,
-        /// The answer.
-        probe: Probe,
-    },
     /// An executor reported whether etcd accepts the new options.
     Tried(TrialAnswer),
     /// An executor reported the free disk space of its member's volume.
@@ -92,10 +83,6 @@ pub enum Event {
         /// The pod that has left them.
         pod: PodIndex,
     },
-    /// The newest backup is another one, or more is known of it.
-    NewestBackup(crate::model::observed::NewestBackup),
-    /// Members were asked for the hash of their data at one revision.
-    Hashed(HashRound),
     /// A member's ports were asked for their certificates.
     CertificatesSeen {
         /// The pod.
@@ -237,25 +224,6 @@ pub enum Event {
     RestoreCheckBegan(RestoreSource),
     /// The master has sent an event, at least a heartbeat.
     MasterHeard,
-    /// A new client has tried to connect to a member and to commit a request.
-    ClientChecked {
-        /// The member's pod.
-        pod: PodIndex,
-        /// Whether it could.
-        result: Result<(), ClientCheckError>,
-    },
-    /// A member has served a linearizable read.
-    RevisionRead {
-        /// That of the key space.
-        revision: i64,
-    },
-    /// etcd's authentication was read back.
-    AuthenticationRead {
-        /// When the reading began.
-        at: Timestamp,
-        /// What etcd has.
-        state: AuthState,
-    },
 }
 
 /// The state of an operation.

@@ -10,10 +10,9 @@ use etcd_launch::EtcdVersion;
 use etcd_launch::PodIndex;
 
 use super::adoption::PlaceFound;
-use super::event::Event;
 use super::evidence::{AuthState, ClientCheckError};
 use super::inventory::StoredBackups;
-use super::observed::{HashRound, HashSeen, MemberAnswer, NoAnswer, Probe};
+use super::observed::{HashSeen, MemberAnswer, NoAnswer};
 use super::offer::AgentId;
 use super::retained::{BackupChecks, VolumeBackup};
 use super::revisions::HistoryReading;
@@ -82,40 +81,4 @@ pub enum Observation {
     Tasks(TaskList),
     /// The agents that the master only remembers from before its election. They have not registered with it.
     RecoveredAgents(BTreeSet<AgentId>),
-}
-
-impl Observation {
-    /// The released form of an observation of the members. The others have none.
-    #[must_use]
-    pub fn into_event(self, at: MonotonicTime) -> Option<Event> {
-        let at = at.timestamp();
-        Some(match self {
-            Self::Probe(pod, answer) => Event::Probed {
-                pod,
-                probe: Probe { at, answer },
-            },
-            Self::SlowRead(pod, duration) => Event::ClientChecked {
-                pod,
-                result: Err(ClientCheckError::Stalled(duration)),
-            },
-            Self::ClientCheck(pod, result) => Event::ClientChecked { pod, result },
-            Self::Revision(revision) => Event::RevisionRead { revision },
-            Self::Authentication(state) => Event::AuthenticationRead { at, state },
-            Self::Hashes(revision, hashes) => Event::Hashed(HashRound {
-                at,
-                revision,
-                hashes,
-            }),
-            Self::HostError(_)
-            | Self::History(_)
-            | Self::Pause
-            | Self::Backups(_)
-            | Self::Reservations(_)
-            | Self::SnapshotPrecedes(_)
-            | Self::VolumeUploaded(..)
-            | Self::VolumeBackups(_)
-            | Self::Tasks(_)
-            | Self::RecoveredAgents(_) => return None,
-        })
-    }
 }

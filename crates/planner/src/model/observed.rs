@@ -85,27 +85,6 @@ pub struct Observed {
     pub root_password_is_new: bool,
     /// A backup that is to be verified. Not recorded: a new scheduler begins again.
     pub verification: Option<Verification>,
-    /// The newest backup of the current cluster. Only `compat` reads it: report `Observation::Backups` instead.
-    pub newest_backup: NewestBackup,
-}
-
-/// What is known of the newest backup of the current cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum NewestBackup {
-    /// The store has none.
-    #[default]
-    None,
-    /// It has not been read yet.
-    Pending,
-    /// Why it cannot be read.
-    Unreadable(String),
-    /// It was read, and is intact.
-    Read {
-        /// Its id.
-        id: String,
-        /// The last raft entry that it contains.
-        position: LogPosition,
-    },
 }
 
 /// A backup that is to be verified in a task of its own.

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use etcd_launch::PodIndex;
 use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use etcd_planner::changes::replace;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::{MemberSeen, Probe};
 use etcd_planner::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
@@ -17,6 +18,7 @@ use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 use super::hosts::{Host, Hosts};
 use super::lost_hosts::facts;
 use super::{NOW, Parallel, member_id, pod, service, target, turn_at};
+use crate::observing::ObserveAt;
 
 /// Three members at rest.
 fn found() -> Found {
@@ -418,12 +420,8 @@ fn members_start_again_on_their_volumes() {
         assert_eq!(pod.membership.member_id().unwrap().0, 0);
         pod.launch.clone_from(&before[index].launch);
     }
-    let probe = Probe {
-        at: NOW,
-        answer: Ok(answer),
-    };
     let pod = PodIndex(0);
-    model.apply(Event::Probed { pod, probe }, NOW);
+    model.observe_at(Observation::Probe(pod, Ok(answer)), NOW);
     for (index, pod) in before.iter() {
         let now = &model.record.seats[index];
         assert_eq!(now.membership, pod.membership);

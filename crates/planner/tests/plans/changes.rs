@@ -1,10 +1,12 @@
 //! What the plans show that change what runs: update, rolling restart, decommission.
 
 use etcd_launch::TrialVerdict;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::Trial;
 use etcd_planner::record::{Duty, HowToReplace, Replace, ReplaceCause};
 
 use super::*;
+use crate::observing::ObserveAt;
 
 /// The same service with another heartbeat interval wanted, which etcd would take.
 pub(super) fn changed(model: Model, update_strategy: DeployStrategy) -> Model {
@@ -106,17 +108,7 @@ fn an_update_goes_through_followers_first() {
 #[test]
 fn an_update_names_an_agent_that_cannot_be_reached() {
     let mut model = changed(service(Parallel, 3), Serial);
-    let probe = Probe {
-        at: NOW,
-        answer: Err("timeout".into()),
-    };
-    model.apply(
-        Event::Probed {
-            pod: PodIndex(1),
-            probe,
-        },
-        NOW,
-    );
+    model.observe_at(Observation::Probe(PodIndex(1), Err("timeout".into())), NOW);
     model
         .seen_mut(PodIndex(1))
         .and_then(|it| it.task.as_mut())

@@ -5,13 +5,16 @@ use std::time::Duration;
 use etcd_conditions::{Code, Condition};
 use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::{NewestBackup, NoAnswer};
+use etcd_planner::model::inventory::StoredBackups;
+use etcd_planner::model::observation::Observation;
+use etcd_planner::observed::NoAnswer;
 use etcd_planner::offer::Bundle;
 use etcd_planner::record::{AbandonedPlacement, Fate, VolumeFault};
 
 use super::lost_hosts::{facts, offer_of};
 use super::resizing::{Run, whole};
 use super::*;
+use crate::observing::ObserveAt;
 
 fn conditions(run: &mut Run) -> Vec<Condition> {
     run.model.apply(Event::MasterHeard, run.now);
@@ -211,8 +214,8 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
         let faults = &mut run.model.record.volume_faults;
         faults.insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
     }
-    let newest = NewestBackup::Unreadable("timeout".into());
-    run.model.apply(Event::NewestBackup(newest), run.now);
+    let newest = StoredBackups::Unreadable("timeout".into());
+    run.model.observe_at(Observation::Backups(newest), run.now);
     let said = format!("{:?}", conditions(&mut run));
     let advice = "cannot be read: timeout. Repair that, then run `restore latest`";
     assert!(said.contains(advice), "{said}");
@@ -248,11 +251,10 @@ fn a_slow_bootstrap_is_no_fault() {
         seat.deployed = false;
         seat.launch.as_mut().unwrap().issued = run.now;
         report_phase(&mut run, pod, Phase::EtcdStarted);
-        let probe = Probe {
-            at: run.now,
-            answer: Err(NoAnswer::from("connection refused".to_owned())),
-        };
-        run.model.apply(Event::Probed { pod, probe }, run.now);
+        run.model.observe_at(
+            Observation::Probe(pod, Err(NoAnswer::from("connection refused".to_owned()))),
+            run.now,
+        );
     }
     run.wait(12);
     let answering = Phase::Answering {

@@ -1,8 +1,10 @@
 //! What is done about data that differs.
 
-use etcd_planner::observed::{HashRound, HashSeen};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::observed::HashSeen;
 
 use super::*;
+use crate::observing::ObserveAt;
 
 /// A service of three whose members say this, and have these hashes.
 fn with(errors: &str, hashes: &[(u16, u32)]) -> Model {
@@ -20,12 +22,10 @@ fn with(errors: &str, hashes: &[(u16, u32)]) -> Model {
         };
         (PodIndex(*index), seen)
     };
-    let round = HashRound {
-        at: NOW,
-        revision: 7,
-        hashes: hashes.iter().map(seen).collect(),
-    };
-    model.apply(Event::Hashed(round), NOW);
+    model.observe_at(
+        Observation::Hashes(7, hashes.iter().map(seen).collect()),
+        NOW,
+    );
     model
 }
 

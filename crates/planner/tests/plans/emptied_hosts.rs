@@ -5,6 +5,7 @@ use etcd_planner::changes::agents::{
     AgentRefusal, HostNeeded, judge_deletion, judge_drain,
 };
 use etcd_planner::changes::replace;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::{AgentFacts, Bundle};
 use etcd_planner::record::{
     AbandonedPlacement, AvoidedAgent, Duty, Exchange, Fate, HowToReplace, Membership,
@@ -16,6 +17,7 @@ use super::changes::settle;
 use super::lost_hosts::{facts, offer_of, take_turn};
 use super::resizing::{Run, whole};
 use super::*;
+use crate::observing::ObserveAt;
 
 const ZERO: PodIndex = PodIndex(0);
 const ONE: PodIndex = PodIndex(1);
@@ -218,19 +220,15 @@ fn answers(run: &mut Run, pod: PodIndex, member: u16, linearizable: bool) {
         members: (0..4).map(member_seen).collect(),
         ..answer(PodIndex(member))
     });
-    let probe = Probe {
-        at: run.now,
-        answer,
-    };
-    run.model.apply(Event::Probed { pod, probe }, run.now);
+    run.model
+        .observe_at(Observation::Probe(pod, answer), run.now);
 }
 
 fn is_silent(run: &mut Run, pod: PodIndex) {
-    let probe = Probe {
-        at: run.now,
-        answer: Err("timed out".to_owned().into()),
-    };
-    run.model.apply(Event::Probed { pod, probe }, run.now);
+    run.model.observe_at(
+        Observation::Probe(pod, Err("timed out".to_owned().into())),
+        run.now,
+    );
 }
 
 /// After how many seconds the old member is removed, if at all within two minutes. The new one gives

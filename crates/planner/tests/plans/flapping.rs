@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_conditions::{Code, Verdict};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::evidence::ClientCheckError;
+use etcd_planner::model::observation::Observation;
 
 use super::ticking::{ONE, Service, Sources, answer_of, no_leader, only, refused};
 use super::*;
@@ -99,7 +100,7 @@ fn the_wait_for_a_start_is_no_gap() {
     service.relaunch(ONE);
     service.pass(2, only(ONE, refused));
     let result = Err(ClientCheckError::Stalled(Duration::from_secs(2)));
-    service.apply(Event::ClientChecked { pod: ONE, result });
+    service.observe(Observation::ClientCheck(ONE, result));
     service.pass(5, |_, _| {});
     assert_eq!(
         flap(&mut service, 2, 10, only(ONE, refused)),

@@ -4,6 +4,7 @@ use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SupersededIdentity;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::commands::judging::Command;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::record::{
     AbandonedPlacement, Fate, Restore, RestoreSource, RestoreStage, VolumeFault,
 };
@@ -11,6 +12,7 @@ use etcd_planner::record::{
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;
 use super::*;
+use crate::observing::ObserveAt;
 
 const POD: PodIndex = PodIndex(1);
 const OLD_AGENT: u16 = 5;
@@ -59,8 +61,7 @@ fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
                 ..answer(pod)
             })
         };
-        let probe = Probe { at, answer };
-        model.apply(Event::Probed { pod, probe }, at);
+        model.observe_at(Observation::Probe(pod, answer), at);
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
 use etcd_planner::changes::{replace, restore};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::{
     AgentFacts, Bundle, Offer, OfferId, PortRange, ReservedBundle, ReservedFor,
     ReservedPorts,
@@ -13,6 +14,7 @@ use etcd_planner::record::{AbandonedPlacement, Duty, Fate, HowToReplace, NewPlac
 
 use super::resizing::{Run, whole};
 use super::*;
+use crate::observing::ObserveAt;
 
 const TWO: PodIndex = PodIndex(2);
 
@@ -256,11 +258,8 @@ fn host(pod: PodIndex) -> Hostname {
 /// Its host dies. Mesos notices that only later.
 pub(super) fn silence(run: &mut Run, pod: PodIndex) {
     let answer = Err("no route to host".into());
-    let probe = Probe {
-        at: run.now,
-        answer,
-    };
-    run.model.apply(Event::Probed { pod, probe }, run.now);
+    run.model
+        .observe_at(Observation::Probe(pod, answer), run.now);
 }
 
 #[test]

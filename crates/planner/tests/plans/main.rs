@@ -34,6 +34,8 @@ mod moved_hosts;
 mod moving;
 mod newer_members;
 mod next_step;
+#[path = "../observing/mod.rs"]
+mod observing;
 mod older_state;
 mod only_voter;
 mod outage_messages;

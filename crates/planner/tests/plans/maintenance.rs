@@ -5,10 +5,12 @@ mod history;
 use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
 use etcd_planner::effect::Outcome;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::record::{Exchange, MaintenanceRequest, Paused};
 use etcd_planner::target::DefragmentWhen;
 
 use super::*;
+use crate::observing::ObserveAt;
 
 pub(super) const MIB: u64 = 1 << 20;
 
@@ -66,10 +68,9 @@ impl Cared {
         for (pod, probe) in self.model.seen_of_all(|it| it.probe.clone()) {
             let mut answer = probe.answer.unwrap();
             change(&mut answer);
-            let at = self.now;
             let answer = Ok(answer);
-            let probe = Probe { at, answer };
-            self.model.apply(Event::Probed { pod, probe }, self.now);
+            self.model
+                .observe_at(Observation::Probe(pod, answer), self.now);
         }
     }
 

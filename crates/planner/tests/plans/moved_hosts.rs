@@ -3,12 +3,14 @@
 use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::{TaskSeen, TaskState};
 use etcd_planner::offer::{AgentFacts, Domain};
 use etcd_planner::record::Membership;
 
 use super::lost_hosts::facts;
 use super::*;
+use crate::observing::ObserveAt;
 
 /// What the master tells of an agent that has moved.
 fn moved(agent: u16) -> AgentFacts {
@@ -127,11 +129,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
             linearizable: false,
             ..answer(index)
         };
-        let probe = Probe {
-            at: NOW,
-            answer: Ok(answer),
-        };
-        model.apply(Event::Probed { pod: index, probe }, NOW);
+        model.observe_at(Observation::Probe(index, Ok(answer)), NOW);
         let report = RoomReport {
             format: FORMAT,
             pod: index,

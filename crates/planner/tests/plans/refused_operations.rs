@@ -3,11 +3,13 @@
 use etcd_conditions::Code;
 use etcd_planner::Effect;
 use etcd_planner::event::{OperationStatus, OperationVerdict};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::Bundle;
 use etcd_planner::record::{AbandonedPlacement, Fate};
 
 use super::resizing::{Run, whole};
 use super::*;
+use crate::observing::ObserveAt;
 
 #[test]
 fn attempts_slow_down_and_the_first_reason_is_shown() {
@@ -120,13 +122,8 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
             diagnostics: Default::default(),
         };
         run.model.apply(Event::HealthReported(report), run.now);
-        run.model.apply(
-            Event::ClientChecked {
-                pod,
-                result: Ok(()),
-            },
-            run.now,
-        );
+        run.model
+            .observe_at(Observation::ClientCheck(pod, Ok(())), run.now);
     }
     let conditions =
         etcd_planner::conditions::all(&run.model, &BTreeMap::new(), None, &[]);

@@ -6,11 +6,13 @@ use std::time::Duration;
 use etcd_planner::changes::replace::{self, CancelRefusal, ReplaceRefusal};
 use etcd_planner::changes::{pause, restart};
 use etcd_planner::commands::judging::Command;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::AgentFacts;
 use etcd_planner::record::{Duty, Exchange, HowToReplace, NewPlace};
 
 use super::changes::settle;
 use super::*;
+use crate::observing::ObserveAt;
 
 const ZERO: PodIndex = PodIndex(0);
 const TWO: PodIndex = PodIndex(2);
@@ -180,8 +182,7 @@ fn what_would_cost_quorum() {
     // A busy disk is enough for one answer that is missed.
     let mut model = healthy(3, 3);
     let mut says = |answer, at| {
-        let (pod, probe) = (ZERO, Probe { at, answer });
-        model.apply(Event::Probed { pod, probe }, at);
+        model.observe_at(Observation::Probe(ZERO, answer), at);
         pause::judge(&model, TWO).map_err(|refusal| refusal.to_string())
     };
     let silence = || Err("it did not answer within 2000 ms".into());

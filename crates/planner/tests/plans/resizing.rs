@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_planner::Effect;
 use etcd_planner::event::{OperationStatus, OperationVerdict, TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::TaskEnd;
 use etcd_planner::offer::{
     Bundle, Disk, DiskKind, DiskSource, Offer, OfferId, OperationId, PortRange,
@@ -14,6 +15,7 @@ use etcd_planner::record::{AbandonedPlacement, Fate, ResizeStage};
 
 use super::changes::settle;
 use super::*;
+use crate::observing::ObserveAt;
 
 /// A service under another target, and the time.
 pub(super) struct Run {
@@ -159,11 +161,8 @@ impl Run {
             members,
             ..answer(pod)
         });
-        let probe = Probe {
-            at: self.now,
-            answer,
-        };
-        self.model.apply(Event::Probed { pod, probe }, self.now);
+        self.model
+            .observe_at(Observation::Probe(pod, answer), self.now);
         self.wait(60);
     }
 

@@ -9,6 +9,7 @@ use etcd_launch::{
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::effect::Outcome;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::Bundle;
 use etcd_planner::record::{
     EndKind, Enrolled, Incarnation, LaunchEnd, Membership, RestoreSource, RestoreStage,
@@ -17,6 +18,7 @@ use etcd_planner::record::{
 
 use super::resizing::Run;
 use super::*;
+use crate::observing::ObserveAt;
 
 #[test]
 fn a_member_gives_its_data_only_if_no_other_can_serve() {
@@ -120,8 +122,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
     let with_answer = |answer: MemberAnswer| {
         let mut model = model.clone();
         let (pod, answer) = (PodIndex(0), Ok(answer));
-        let probe = Probe { at: NOW, answer };
-        model.apply(Event::Probed { pod, probe }, NOW);
+        model.observe_at(Observation::Probe(pod, answer), NOW);
         judge(&model)
     };
     assert_eq!(with_answer(alone.clone()), Ok(()));
@@ -552,10 +553,8 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     (answer.leader, answer.linearizable) = (None, false);
     let by = |run: &mut Run, seconds: u64| {
         run.wait(seconds);
-        let mut probe = probe.clone();
-        probe.at = run.now;
-        let pod = PodIndex(0);
-        run.model.apply(Event::Probed { pod, probe }, run.now);
+        let observation = Observation::Probe(PodIndex(0), probe.answer.clone());
+        run.model.observe_at(observation, run.now);
         let decision = plan(&run.model, &turn_at(run.now));
         decision.record.restore.map(|restore| restore.by)
     };

@@ -6,10 +6,11 @@ use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::observed::{NewestBackup, NoAnswer};
+use etcd_planner::observed::NoAnswer;
 
 use super::resizing::Run;
 use super::*;
+use crate::observing::ObserveAt;
 
 /// What the executor of a pod sees of its etcd.
 fn tell(run: &mut Run, pod: u16, serves: bool) {
@@ -33,9 +34,8 @@ fn tell(run: &mut Run, pod: u16, serves: bool) {
 fn silence(run: &mut Run, pod: u16, wants_user: bool) {
     let why = "no answer".to_owned();
     let answer = Err(NoAnswer { why, wants_user });
-    let (pod, at) = (PodIndex(pod), run.now);
-    let probe = Probe { at, answer };
-    run.model.apply(Event::Probed { pod, probe }, run.now);
+    run.model
+        .observe_at(Observation::Probe(PodIndex(pod), answer), run.now);
 }
 
 fn may_serve(refused: Result<(), RestoreRefusal>) -> Option<String> {
@@ -101,11 +101,8 @@ fn a_member_that_serves_is_not_down() {
             silence(&mut run, 1, false);
             tell(&mut run, 1, serves);
             for pod in [0, 2].map(PodIndex) {
-                let probe = Probe {
-                    at: run.now,
-                    answer: Ok(answer(pod)),
-                };
-                run.model.apply(Event::Probed { pod, probe }, run.now);
+                run.model
+                    .observe_at(Observation::Probe(pod, Ok(answer(pod))), run.now);
             }
             let decision = plan(&run.model, &turn_at(run.now));
             run.model.absorb(decision, run.now);
@@ -163,13 +160,16 @@ fn refusals_advise_nothing_that_cannot_help() {
 /// The WAL of etcd-0, the only member that is left, ends with term 2 and index 11.
 #[test]
 fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
-    let backup = |term, index| NewestBackup::Read {
-        id: "b".into(),
-        position: LogPosition { term, index },
+    let cluster_id = answer(PodIndex(0)).cluster_id;
+    let backup = |term, index| {
+        StoredBackups::Listed(vec![StoredBackup {
+            position: Some(LogPosition { term, index }),
+            ..StoredBackup::new(cluster_id, "b".into())
+        }])
     };
     let member = Some("the data of etcd-0");
     for (newest, advice, restored) in [
-        (NewestBackup::None, "`reseed etcd-0`", member),
+        (StoredBackups::default(), "`reseed etcd-0`", member),
         (backup(2, 11), "`reseed etcd-0`", member),
         (
             backup(2, 12),
@@ -177,9 +177,9 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
             Some("b"),
         ),
         (backup(3, 10), "`restore b ", Some("b")),
-        (NewestBackup::Pending, "Reading the newest backup", None),
+        (StoredBackups::Pending, "Reading the newest backup", None),
         (
-            NewestBackup::Unreadable("timeout".into()),
+            StoredBackups::Unreadable("timeout".into()),
             "backup store first",
             None,
         ),
@@ -192,7 +192,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
             seat.placement.as_mut().unwrap().notes.host_gone = true;
         }
         tell(&mut run, 0, false);
-        run.model.apply(Event::NewestBackup(newest), run.now);
+        run.model.observe_at(Observation::Backups(newest), run.now);
         pass(&mut run, 10);
         assert!(status(&run).contains(advice), "{}", status(&run));
         run.model.target.reseed_after_ms = Some(1000);

@@ -8,9 +8,11 @@ use etcd_launch::health::{Diagnostics, HealthReport, PeerLinks};
 use etcd_launch::{EtcdSigns, FORMAT, Phase, PodGeneration, Report, RoomReport};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::evidence::ClientCheckError;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::{Effect, Outcome};
 
 use super::*;
+use crate::observing::ObserveAt;
 
 pub(crate) const ONE: PodIndex = PodIndex(1);
 
@@ -56,10 +58,19 @@ impl Service {
         service
     }
 
-    pub(crate) fn apply(&mut self, event: Event) {
+    fn set_calendar(&mut self) {
         let calendar = Timestamp(self.now.0.saturating_add_signed(self.clock_step_ms));
         self.model.set_calendar(self.now, calendar);
+    }
+
+    pub(crate) fn apply(&mut self, event: Event) {
+        self.set_calendar();
         self.model.apply(event, self.now);
+    }
+
+    pub(crate) fn observe(&mut self, observation: Observation) {
+        self.set_calendar();
+        self.model.observe_at(observation, self.now);
     }
 
     pub(crate) fn report(&mut self, pod: PodIndex, phase: Phase) {
@@ -158,14 +169,10 @@ impl Service {
         }
         fault(pod, &mut sources);
         if let Some(answer) = sources.answer {
-            let probe = Probe {
-                at: self.now,
-                answer: answer.map_err(Into::into),
-            };
-            self.apply(Event::Probed { pod, probe });
+            self.observe(Observation::Probe(pod, answer.map_err(Into::into)));
         }
         if let Some(result) = sources.client_check {
-            self.apply(Event::ClientChecked { pod, result });
+            self.observe(Observation::ClientCheck(pod, result));
         }
         if let Some(serves) = sources.serves_executor {
             self.apply(Event::RoomTold(RoomReport {

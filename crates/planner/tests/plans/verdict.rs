@@ -6,6 +6,7 @@ use etcd_launch::health::{Diagnostics, ProcessState};
 use etcd_planner::health::member_status;
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::member_status::{MemberStatus, Operation, Symptom};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::{Effect, quorum};
 
 use super::ticking::*;
@@ -433,10 +434,7 @@ fn only_disabled_authentication_is_repaired_unasked() {
         (model.target.authentication, model.record.authentication) = (is_on, is_on);
         (model.target.root_password, model.record.root_password) =
             (password.clone(), password);
-        service.apply(Event::AuthenticationRead {
-            at: service.now,
-            state,
-        });
+        service.observe(Observation::Authentication(state));
         service.pass(1, |_, _| {});
         service.assert_next_step(Code::SettingDiffers, words);
         let switches = service
@@ -484,7 +482,7 @@ fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
         let changes = (0..seconds).filter(|_| {
             let before = service.model.record.clone();
             if let Some(revision) = revision {
-                service.apply(Event::RevisionRead { revision });
+                service.observe(Observation::Revision(revision));
             }
             service.pass(1, |_, _| {});
             service.model.record != before
@@ -506,10 +504,7 @@ fn disabled_authentication_is_repaired_while_a_voter_is_down() {
         service.model.record.authentication,
     ) = (true, true);
     service.pass(20, only(ONE, refused));
-    service.apply(Event::AuthenticationRead {
-        at: service.now,
-        state: AuthState::Disabled,
-    });
+    service.observe(Observation::Authentication(AuthState::Disabled));
     service.pass(1, only(ONE, refused));
     assert!(
         service.effects.iter().any(|effect| matches!(

@@ -16,11 +16,10 @@ use std::time::Duration;
 use etcd_admin::member::ClientIdentity;
 use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
 use etcd_launch::{ClusterId, MemberId, PodIndex};
-use etcd_planner::Event;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::observed::MemberAnswer;
 use futures_util::FutureExt;
-use tokio::sync::{OnceCell, mpsc};
+use tokio::sync::OnceCell;
 
 use self::requests::{Access, Cost, Rule};
 use self::versions::Versions;
@@ -99,27 +98,22 @@ impl Client {
         Client::default().with_credentials(self.tls.clone(), self.secrets.clone())
     }
 
-    /// For a caller that has no state store, and so no lock to lose and no breaker.
-    pub(crate) fn without_store(
-        published: &PublishedReceiver,
-        results: &mpsc::Sender<Event>,
-    ) -> Self {
+    /// A client without a lock, a breaker or an event loop.
+    #[cfg(test)]
+    pub(crate) fn without_store(published: &PublishedReceiver) -> Self {
         Client::new(
             published.clone(),
-            Observer::Events(results.clone()),
+            Observer::default(),
             Fence::default(),
             Breaker::default(),
         )
     }
 
-    /// The way of observations to the event loop. A client that has none drops all that are no events.
-    pub(crate) fn observer(
-        &self,
-        events: &tokio::sync::mpsc::Sender<etcd_planner::Event>,
-    ) -> Observer {
+    /// The way of observations to the event loop.
+    pub(crate) fn observer(&self) -> Observer {
         match &self.service {
             Some((_, observer)) => observer.clone(),
-            None => Observer::Events(events.clone()),
+            None => Observer::default(),
         }
     }
 

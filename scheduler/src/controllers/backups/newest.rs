@@ -8,10 +8,8 @@ use std::time::Duration;
 use etcd_backup::catalog::{BackupId, Catalog, Latest, RecoveryPoint};
 use etcd_conditions::Code;
 use etcd_launch::{ClusterId, LogPosition};
-use etcd_planner::Event;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::NewestBackup;
 use futures_util::StreamExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -22,7 +20,6 @@ use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
-use crate::state::observer::Observer;
 use crate::state::published::Published;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -167,17 +164,9 @@ impl NewestFinder {
     }
 
     async fn send(&self, backups: &StoredBackups) {
-        match self.context.readers.client.observer(&self.context.results) {
-            Observer::Events(events) => {
-                let event = released_event(backups, &self.context.cluster_id());
-                // Fails only when the receiver is gone.
-                let _ = events.send(event).await;
-            }
-            observer => {
-                let observation = Observation::Backups(backups.clone());
-                observer.send(clock::monotonic_time(), observation).await;
-            }
-        }
+        let observation = Observation::Backups(backups.clone());
+        let client = &self.context.readers.client;
+        client.report(clock::monotonic_time(), observation).await;
     }
 
     /// Reports the listing, and then the positions that are requested. Every file of such a recovery point is read, so
@@ -312,24 +301,4 @@ fn describe(
     let timeline = point.base.timeline.as_ref();
     backup.installation = timeline.map(|timeline| timeline.installation.to_string());
     backup
-}
-
-/// For callers of the released `Backups::watch_newest`, which get events only.
-fn released_event(backups: &StoredBackups, current: &str) -> Event {
-    let is_current = |backup: &&StoredBackup| backup.cluster_id.to_string() == current;
-    Event::NewestBackup(match backups {
-        StoredBackups::Listed(listed) => match listed.iter().find(is_current) {
-            None => NewestBackup::None,
-            Some(backup) => match (&backup.read_error, backup.position) {
-                (Some(why), _) => NewestBackup::Unreadable(why.clone()),
-                (None, None) => NewestBackup::Pending,
-                (None, Some(position)) => NewestBackup::Read {
-                    id: backup.id.clone(),
-                    position,
-                },
-            },
-        },
-        StoredBackups::Unreadable(why) => NewestBackup::Unreadable(why.clone()),
-        _ => NewestBackup::Pending,
-    })
 }

@@ -80,7 +80,7 @@ impl Service {
 
         let (sender, published) = watch::channel(Arc::new(published));
         let (results, events) = mpsc::channel(1000);
-        let readers = Readers::new(Client::without_store(&published, &results));
+        let readers = Readers::new(Client::without_store(&published));
         let log = Arc::new(EventLog::starting("test", calendar));
         let mut context =
             Context::new(&options, published, readers, results, log, Arc::default());

@@ -4,17 +4,18 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use etcd_launch::EtcdVersion;
-use etcd_planner::observed::Probe;
+use etcd_planner::Event;
 use etcd_planner::record::{Cluster, UnmanagedMember, Updating};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::*;
 use crate::adapters::store::fence::tests::StandInLock;
 use crate::samples;
+use crate::state::observer::ObservationReceiver;
 
 const POD: PodIndex = PodIndex(0);
 
@@ -114,7 +115,7 @@ struct Site {
     url: String,
     target_port: watch::Sender<u16>,
     published: watch::Sender<Arc<Published>>,
-    events: mpsc::Receiver<Event>,
+    observations: ObservationReceiver,
     lock: Arc<StandInLock>,
     client: Client,
 }
@@ -143,11 +144,11 @@ impl Site {
         (placement.address, placement.needs.client_port) =
             (address.ip().to_string(), address.port());
         let published = watch::Sender::new(Arc::new(published));
-        let (results, events) = mpsc::channel(16);
+        let (observer, observations) = mpsc::channel(16);
         let lock = Arc::<StandInLock>::default();
         let client = Client::new(
             published.subscribe(),
-            Observer::Events(results),
+            Observer::new(observer),
             Fence(Some(lock.clone())),
             Breaker::default(),
         );
@@ -156,7 +157,7 @@ impl Site {
             url: format!("http://{address}"),
             target_port,
             published,
-            events,
+            observations,
             lock,
             client,
         }
@@ -215,10 +216,10 @@ async fn another_cluster_is_neither_believed_nor_changed() {
         assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
     }
     let found = ClusterId(other.client.status().await.unwrap().cluster_id);
-    let event = site.events.try_recv().unwrap();
+    let (_, observation) = site.observations.try_recv().unwrap();
     assert!(
-        matches!(&event, Event::Probed { pod: POD, probe: Probe { answer: Ok(answer), .. } } if answer.cluster_id == found),
-        "{event:?}"
+        matches!(&observation, Observation::Probe(POD, Ok(answer)) if answer.cluster_id == found),
+        "{observation:?}"
     );
     let error = error_of(async || writing.grant_lease(60).await).await;
     assert!(matches!(error, EtcdError::Unreachable { .. }), "{error}");
@@ -313,7 +314,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
         published.target.root_password = Some(file.path().display().to_string());
         let published = tokio::sync::watch::Sender::new(Arc::new(published));
         let (results, mut events) = mpsc::channel(1);
-        let client = Client::without_store(&published.subscribe(), &results);
+        let client = Client::without_store(&published.subscribe());
         let watcher = tokio::spawn(crate::adapters::members::users::watch_password(
             client,
             published.subscribe(),

@@ -15,9 +15,7 @@ use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 
-use etcd_planner::observed::{
-    CertificateSeen, CertificatesSeen, HashRound, HashSeen, TaskEnd,
-};
+use etcd_planner::observed::{CertificateSeen, CertificatesSeen, HashSeen, TaskEnd};
 use etcd_planner::offer::{Bundle, Domain, ExecutorId, Megabytes, ReservationId, TaskId};
 use etcd_planner::programs::EtcdVersion;
 use etcd_planner::record::{
@@ -57,7 +55,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::CaExpired, |scenario| {
         let result = Err(ClientCheckError::CaExpired);
-        scenario.apply(Event::ClientChecked { pod: POD, result });
+        scenario.observe(Observation::ClientCheck(POD, result));
     }),
     (Code::CertificateUnusable, |scenario| {
         let mut diagnostics = Diagnostics::default();
@@ -76,8 +74,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.report_health(POD, diagnostics);
     }),
     (Code::SettingDiffers, |scenario| {
-        let (at, state) = (scenario.model.clock, AuthState::Enabled);
-        scenario.apply(Event::AuthenticationRead { at, state });
+        let state = AuthState::Enabled;
+        scenario.observe(Observation::Authentication(state));
     }),
     // What members and executors report.
     (Code::RepeatedCrashes, |scenario| {
@@ -107,11 +105,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             };
             (pod, seen)
         });
-        scenario.apply(Event::Hashed(HashRound {
-            at: scenario.model.clock,
-            revision: 7,
-            hashes: hashes.into(),
-        }));
+        scenario.observe(Observation::Hashes(7, hashes.into()));
     }),
     (Code::DataBehind, |scenario| {
         let refusal = Refusal::DataBehind {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_launch::{FORMAT, Phase, PodIndex, Refusal, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::observed::{MemberAnswer, MemberSeen, Probe, TaskEnd, TaskState};
 use etcd_planner::offer::{
     AgentFacts, Bundle, FrameworkId, Offer, OfferId, ReservedBundle, ReservedFor,
@@ -58,6 +59,11 @@ impl Scenario {
         self.model.apply(event, self.model.clock);
     }
 
+    pub(super) fn observe(&mut self, observation: Observation) {
+        let now = MonotonicTime::new(self.model.clock, Duration::ZERO);
+        self.model.observe(observation, now, now);
+    }
+
     /// Time passes without any observation.
     pub(super) fn advance(&mut self, seconds: u64) {
         let now = self.model.clock.plus(Duration::from_secs(seconds));
@@ -70,10 +76,7 @@ impl Scenario {
         self.answer(&PODS, |_| {});
         self.apply(Event::MasterHeard);
         for pod in PODS {
-            self.apply(Event::ClientChecked {
-                pod,
-                result: Ok(()),
-            });
+            self.observe(Observation::ClientCheck(pod, Ok(())));
             self.report_health(pod, Diagnostics::default());
         }
     }
@@ -137,11 +140,7 @@ impl Scenario {
             let last = self.model.seen(pod).probe.clone();
             if let Some(mut answer) = last.and_then(|probe| probe.answer.ok()) {
                 change(&mut answer);
-                let probe = Probe {
-                    at: self.model.clock,
-                    answer: Ok(answer),
-                };
-                self.apply(Event::Probed { pod, probe });
+                self.observe(Observation::Probe(pod, Ok(answer)));
             }
         }
     }

@@ -92,7 +92,7 @@ impl Site {
         .unwrap();
         let client = Client::new(
             published.clone(),
-            Observer::Events(results.clone()),
+            Observer::default(),
             Fence::default(),
             breaker.clone(),
         );
