@@ -94,7 +94,7 @@ impl Model {
                 agent_id,
                 executor_id,
             } => self.doubt_tasks(&agent_id, executor_id.as_ref()),
-            Event::MasterHeard => self.evidence.master_heard_at = Some(now),
+            Event::MasterHeard => self.observed.master_heard_at = Some(now),
             Event::FrameworkRemoved => {
                 uninstall::note_framework_removed(&mut self.record)
             }
@@ -118,7 +118,9 @@ impl Model {
                 self.see(pod, |it| it.certificates = Some(seen));
             }
             Event::CannotSign(why) => self.observed.cannot_sign = why,
-            Event::RootPasswordRead => self.observed.root_password_is_new = true,
+            Event::RootPasswordRead => {
+                self.observed.authentication.root_password_is_new = true
+            }
             Event::CertificatesAnswered { pod, refused } => {
                 self.see(pod, |seen| seen.certificates_refused = refused);
             }
@@ -245,7 +247,7 @@ impl Model {
         self.observed.stray_tasks.clear();
         let now = self.clock;
         self.inventory.labels.restart_wait(now);
-        self.evidence.master_heard_at = Some(now);
+        self.observed.master_heard_at = Some(now);
         self.observed.mesos = MesosLink::Connected(Session {
             epoch,
             since: now,
@@ -292,11 +294,11 @@ impl Model {
         self.observed.target_errors.clear();
         self.observed.set_since.clear();
         for call in [Call::Snapshot, Call::Downgrade, Call::SwitchAuthentication] {
-            self.evidence.retries.calls.remove(&call);
+            self.retries.calls.remove(&call);
         }
         self.observed.snapshot_failed = None;
         self.observed.downgrade_refused = None;
-        self.observed.authentication_refused = None;
+        self.observed.authentication.refused = None;
     }
 
     /// Records what the agents of places have free, since offers are held only for a
@@ -379,11 +381,11 @@ impl Model {
                 // A repair leaves the password as it is.
                 if !*on || *revokes || password.is_some() {
                     self.record.root_password = password.clone().filter(|_| *on);
-                    self.observed.root_password_is_new = false;
+                    self.observed.authentication.root_password_is_new = false;
                 }
-                self.observed.authentication_refused = None;
-                self.evidence.authentication = None;
-                self.evidence.authentication_changed_at = now;
+                self.observed.authentication.refused = None;
+                self.observed.authentication.state = None;
+                self.observed.authentication.changed_at = now;
             }
             // Members' answers from before the change do not show it yet.
             if in_flight.effect.changes_what_members_say() {
@@ -420,7 +422,7 @@ impl Model {
                 rebuild::record_check(self, Err(why));
             }
             Effect::SwitchAuthentication { .. } => {
-                self.observed.authentication_refused = Some((now, why));
+                self.observed.authentication.refused = Some((now, why));
             }
             Effect::EnableDowngrade { .. } | Effect::CancelDowngrade => {
                 self.observed.downgrade_refused = Some((now, why));
@@ -521,7 +523,7 @@ impl Model {
             | Effect::RemoveMember { .. } => self.observed.membership_asked = Some(now),
             Effect::MoveLeader { from, .. } => {
                 self.see(*from, |it| it.leader_move = Some(now));
-                self.evidence.leader_moved_at = Some(now);
+                self.observed.leader_moved_at = Some(now);
             }
             Effect::Drain { pod, .. } => self.see(*pod, |seen| seen.drained = Some(now)),
             Effect::TryRecipe { pod, id, .. } => {

@@ -97,12 +97,10 @@ pub struct Model {
     calendar_offset_ms: i64,
     /// What was wanted when the first offer since the last REVIVE was declined.
     pub(crate) declined_for: Option<(TargetId, record::Seats)>,
-    /// When the first pod last reported that it has lost its link to the member.
-    pub(crate) links_lost: BTreeMap<(PodIndex, etcd_launch::MemberId), Timestamp>,
-    /// The backup that the scheduler is checking, and the number of its restore.
-    pub(crate) restore_candidate: Option<(u32, record::RestoreSource)>,
-    /// When each source last proved something.
-    pub(crate) evidence: evidence::Evidence,
+    /// The attempts of effects that fail.
+    pub(crate) retries: retries::Retries,
+    /// Since when each waiting reason holds.
+    pub(crate) waits: waits::Waits,
     /// What is known of backups and idle volumes.
     pub(crate) inventory: inventory::Inventory,
 }
@@ -123,9 +121,8 @@ impl Model {
             started: None,
             calendar_offset_ms: 0,
             declined_for: None,
-            links_lost: BTreeMap::new(),
-            restore_candidate: None,
-            evidence: evidence::Evidence::default(),
+            retries: retries::Retries::default(),
+            waits: waits::Waits::default(),
             inventory: inventory::Inventory::default(),
         }
     }

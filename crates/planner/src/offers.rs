@@ -68,7 +68,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
     {
         let refuse = match appetite {
             Appetite::Nothing => REFUSE_WHEN_IDLE,
-            Appetite::EmptyPlaces if draft.model.evidence.retries.needs_offers() => {
+            Appetite::EmptyPlaces if draft.model.retries.needs_offers() => {
                 REFUSE_WHILE_LOOKING
             }
             Appetite::EmptyPlaces => giving_back::look_again_after(draft),

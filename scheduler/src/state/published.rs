@@ -14,8 +14,8 @@ use etcd_planner::changes::{replace, restore};
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::health::{member_status, planned, tolerance};
-use etcd_planner::model::evidence::Restarts;
 use etcd_planner::model::member_status::MemberStatus;
+use etcd_planner::model::seen::Restarts;
 use etcd_planner::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
 };
@@ -268,7 +268,7 @@ impl Published {
             service_waiting,
             cannot_be_placed: etcd_planner::impossible(model),
             room: etcd_planner::room_for_members(model),
-            users_refused: (model.observed.authentication_refused.as_ref())
+            users_refused: (model.observed.authentication.refused.as_ref())
                 .map(|(_, why)| why.clone()),
             set_since: model.observed.set_since.clone(),
             notes: etcd_planner::view::notes::notes(model),

@@ -80,7 +80,7 @@ pub(super) fn record_pass(
         .collect();
 
     let now = model.clock;
-    let mut waits = std::mem::take(&mut model.evidence.waits);
+    let mut waits = std::mem::take(&mut model.waits);
     waits.retain(|_, wait| now.since(wait.seen_at) <= GAP);
     for wait in waits.values_mut() {
         if let Some(code) = wait.running.take() {
@@ -108,7 +108,7 @@ pub(super) fn record_pass(
             check_deadline(model, wait, reason);
         }
     }
-    model.evidence.waits = waits;
+    model.waits = waits;
 }
 
 fn check_deadline(model: &Model, wait: &mut Wait, reason: &WaitingReason) {
@@ -136,7 +136,11 @@ fn check_deadline(model: &Model, wait: &mut Wait, reason: &WaitingReason) {
 
 /// The largest database that members have, or are to get.
 fn database_bytes(model: &Model) -> u64 {
-    let candidate = model.restore_candidate.as_ref().map(|(_, source)| source);
+    let candidate = model
+        .inventory
+        .restore_candidate
+        .as_ref()
+        .map(|(_, source)| source);
     let restored = match model.record.restore_source().or(candidate) {
         Some(RestoreSource::Backup { bytes, .. }) => *bytes,
         _ => 0,

@@ -23,7 +23,7 @@ impl Model {
     ) {
         self.advance_clock(now.timestamp());
         let began = at.timestamp();
-        let spans_pause = began < self.evidence.host.resumed_at();
+        let spans_pause = began < self.observed.host.resumed_at();
         match observation {
             // A timeout or a delay is then the scheduler's own, and an answer is as old as the pause.
             Observation::Probe(..)
@@ -32,7 +32,7 @@ impl Model {
                 if spans_pause => {}
             Observation::Pause => history::record_pause(self, began),
             Observation::HostError(cause) => {
-                self.evidence.host.error = Some((began, cause))
+                self.observed.host.error = Some((began, cause))
             }
             Observation::ClientCheck(pod, result) => {
                 history::record_client_check(self, pod, began, result)
@@ -54,7 +54,7 @@ impl Model {
             Observation::VolumeBackups(checks) => retained::record_checks(self, &checks),
             Observation::Tasks(list) => self.inventory.labels.record(list, began),
             Observation::RecoveredAgents(agents) => {
-                self.evidence.recovered_agents = Some((began, agents))
+                self.observed.recovered_agents = Some((began, agents))
             }
             Observation::Probe(pod, answer) => {
                 self.note_probe(pod, Probe { at: began, answer })

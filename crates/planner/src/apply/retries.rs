@@ -127,7 +127,7 @@ pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
         OperationKind::ResizeVolume => "resize the volume",
         OperationKind::Release => "release the former reservation",
     };
-    let (retries, now) = (&mut model.evidence.retries, model.clock);
+    let (retries, now) = (&mut model.retries, model.clock);
     let attempts = retries
         .calls
         .entry(Call::Operation(*pod, kind))
@@ -159,7 +159,7 @@ pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
 }
 
 pub(super) fn record_feedback(model: &mut Model, status: &OperationStatus) {
-    let Retries { calls, streaks } = &mut model.evidence.retries;
+    let Retries { calls, streaks } = &mut model.retries;
     calls.retain(|call, attempts| {
         let Some(position) = attempts
             .operations
@@ -191,7 +191,7 @@ pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outco
     };
     let is_expected =
         matches!(effect, Effect::Promote { pod, .. } if is_early_promotion(model, *pod));
-    let retries = &mut model.evidence.retries.calls;
+    let retries = &mut model.retries.calls;
     match (call, outcome) {
         // The master has only received it.
         (Call::Operation(..), Outcome::Done) => {}
@@ -219,7 +219,7 @@ fn is_early_promotion(model: &Model, pod: PodIndex) -> bool {
 
 /// After each pass, before its effects are issued.
 pub(super) fn forget_finished(model: &mut Model) {
-    let mut retries = std::mem::take(&mut model.evidence.retries);
+    let mut retries = std::mem::take(&mut model.retries);
     retries.calls.retain(|call, attempts| {
         let unused_for = model.clock.since(attempts.backoff_ends_at(*call));
         match *call {
@@ -254,7 +254,7 @@ pub(super) fn forget_finished(model: &mut Model) {
             && model.task(*pod).is_some();
         !has_launched && model.clock.since(streak.last_at) < OPERATION_EXPIRES_AFTER
     });
-    model.evidence.retries = retries;
+    model.retries = retries;
 }
 
 fn is_reserved(model: &Model, attempts: &Attempts) -> bool {

@@ -56,7 +56,7 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
 fn is_applied(model: &Model, record: &Record) -> bool {
     let on = model.target.authentication;
     let has_password = record.root_password == model.target.root_password
-        && !model.observed.root_password_is_new;
+        && !model.observed.authentication.root_password_is_new;
     record.authentication == on
         && !record.authentication_in_doubt
         && (has_password || !on)
@@ -72,8 +72,8 @@ pub(crate) fn is_pending(model: &Model) -> bool {
 
 /// A reading that began before the scheduler's last change had ended may not show it.
 pub(crate) fn record_reading(model: &mut Model, at: Timestamp, state: AuthState) {
-    if at > model.evidence.authentication_changed_at {
-        model.evidence.authentication = Some(state);
+    if at > model.observed.authentication.changed_at {
+        model.observed.authentication.state = Some(state);
     }
 }
 
@@ -87,8 +87,9 @@ pub(crate) fn difference(model: &Model) -> Option<AuthState> {
     };
     let is_settled = record.cluster.is_formed() && is_applied(model, record);
     model
-        .evidence
+        .observed
         .authentication
+        .state
         .filter(|state| is_settled && *state != expected)
 }
 

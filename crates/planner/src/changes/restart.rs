@@ -111,11 +111,10 @@ pub(crate) fn request(model: &mut Model, pod: PodIndex, is_forced: bool) {
         seat.wish.restart_forced |= is_forced;
     }
     model
-        .evidence
         .retries
         .calls
         .remove(&Call::Operation(pod, OperationKind::Launch));
-    model.evidence.retries.streaks.remove(&pod);
+    model.retries.streaks.remove(&pod);
 }
 
 /// Whether a pod may be restarted, at once or after other members that the scheduler is

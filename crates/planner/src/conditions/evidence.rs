@@ -127,7 +127,7 @@ fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
         return None;
     }
     let is_new = model.seen(pod).healthy_since.is_none_or(is_current);
-    if is_new || is_current(model.evidence.host.resumed_at()) {
+    if is_new || is_current(model.observed.host.resumed_at()) {
         return Some(not_checked_yet(pod));
     }
     let placement = model.placement(pod)?;
@@ -154,8 +154,8 @@ fn expired_ca(model: &Assessment<'_>, pod: PodIndex) -> Condition {
 
 fn silent_master(model: &Model) -> Option<Condition> {
     let subscribed = model.session()?.since;
-    let heard = model.evidence.master_heard_at.unwrap_or(subscribed);
-    let heard = heard.max(model.evidence.host.resumed_at());
+    let heard = model.observed.master_heard_at.unwrap_or(subscribed);
+    let heard = heard.max(model.observed.host.resumed_at());
     if is_within(model, heard, MASTER_EXPIRES_AFTER) {
         return None;
     }
@@ -189,7 +189,7 @@ fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
         .since
         .max(launch.issued)
         .max(model.history(pod).unreachable_at.unwrap_or_default())
-        .max(model.evidence.host.resumed_at());
+        .max(model.observed.host.resumed_at());
     if is_within(model, expected_since, Source::HealthReport.lifetime()) {
         return Some(not_checked_yet(pod));
     }

@@ -145,7 +145,7 @@ pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition
 /// For a fault that no other remedy addresses, and for a start that may be slow or stuck.
 pub(super) fn last_resort(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
     // Each new reservation attempt resets the start time of the fault.
-    let streak = model.evidence.retries.streaks.get(&pod);
+    let streak = model.retries.streaks.get(&pod);
     if !model.runs(pod)
         && streak
             .is_some_and(|streak| streak.last_at.since(streak.since) >= ADVISED_AFTER)

@@ -101,7 +101,7 @@ fn options(model: &Model) -> Vec<Condition> {
         conditions.push(condition.with([Remedy::manual("Correct the options file")]));
     }
     // After a restore it is switched off as a precaution, which fails until the members have a leader.
-    if let Some((_, why)) = &observed.authentication_refused
+    if let Some((_, why)) = &observed.authentication.refused
         && (model.target.authentication || record.authentication)
     {
         let cause = format!(

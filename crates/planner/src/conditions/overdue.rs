@@ -20,7 +20,7 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
     };
     // Without a source for the next cluster, all pods wait for the operator.
     let awaits_backup = model.record.lifecycle().lacks_source();
-    let waits = model.evidence.waits.iter().filter(|_| !awaits_backup);
+    let waits = model.waits.iter().filter(|_| !awaits_backup);
     waits
         .filter_map(|(subject, wait)| {
             let overdue = wait.overdue.as_ref()?;

@@ -13,7 +13,7 @@ const DROPPED_AFTER_ATTEMPTS: u32 = 5;
 const NOT_AUTHORIZED: &str = "Not authorized";
 
 pub(super) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
-    let calls = model.evidence.retries.calls.iter();
+    let calls = model.retries.calls.iter();
     calls.filter_map(|(call, attempts)| condition(model, *call, attempts))
 }
 

@@ -105,7 +105,7 @@ fn condition(cause: String, remedy: Remedy) -> Condition {
 }
 
 fn lacks_resources(model: &Model) -> Option<Condition> {
-    let (at, error) = model.evidence.host.error.as_ref()?;
+    let (at, error) = model.observed.host.error.as_ref()?;
     if model.clock.since(*at) > ERROR_EXPIRES_AFTER {
         return None;
     }
@@ -118,7 +118,7 @@ fn lacks_resources(model: &Model) -> Option<Condition> {
 
 /// A pause has no symptoms, since the checks that span it are discarded.
 pub(super) fn pauses(model: &Model) -> Option<Condition> {
-    let host = &model.evidence.host;
+    let host = &model.observed.host;
     let paused: Duration = host
         .pauses
         .iter()

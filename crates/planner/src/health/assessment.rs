@@ -58,7 +58,7 @@ fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
 }
 
 fn has_waited(model: &Model, pod: PodIndex) -> bool {
-    let wait = model.evidence.waits.get(&pod.into());
+    let wait = model.waits.get(&pod.into());
     wait.is_some_and(|wait| wait.elapsed.values().sum::<Duration>() >= STABILITY_TIMEOUT)
 }
 

@@ -68,7 +68,7 @@ fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>
     let answer = answers::current(model, pod);
     let has_applied = answer.map(|answer| answer.raft_applied_index) != applied_before;
     let term = answer.and_then(|answer| answer.leader.and(Some(answer.raft_term)));
-    let moved_at = model.evidence.leader_moved_at;
+    let moved_at = model.observed.leader_moved_at;
     let is_learner = answer.is_some_and(|answer| answer.is_learner);
     let is_starting = is_learner || planned::is_new_launch(model, pod);
     let Some(evidence) = model.history_mut(pod) else {
@@ -122,13 +122,12 @@ pub(crate) fn record_client_check(
 /// The scheduler has not run `since` that time. As after its start, each member is unknown until its next probe.
 pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
     let now = model.clock;
-    let pauses = &mut model.evidence.host.pauses;
+    let pauses = &mut model.observed.host.pauses;
     pauses.retain(|pause| now.since(pause.end) <= interruptions::WINDOW);
     pauses.push(since..now);
     for seen in model.observed.seats.values_mut() {
         seen.probe = None;
-    }
-    for history in model.evidence.members.values_mut() {
+        let history = &mut seen.history;
         history.interruptions.record(None, since);
         history.counted_downtime.stop(since);
         (history.excused_at, history.stalled_since) = (Some(now), None);
@@ -161,7 +160,7 @@ pub(crate) fn record_task_end(
     }
     // Otherwise each restart would excuse a member that never comes up once more.
     if is_start_abandoned(model, pod) {
-        model.evidence.failed_pods.insert(pod);
+        model.observed.failed_pods.insert(pod);
     }
     if let Some(evidence) = model.history_mut(pod) {
         (evidence.progress_at, evidence.client_check_passed_at) = (None, None);
@@ -227,7 +226,7 @@ pub(crate) fn record_lost_voters(model: &mut Model, next: &Record) {
         })
         .map(|(pod, _)| pod)
         .collect();
-    model.evidence.failed_pods.extend(lost);
+    model.observed.failed_pods.extend(lost);
 }
 
 /// Before the model takes over `next`.
@@ -239,7 +238,7 @@ pub(crate) fn record_member_list(model: &mut Model, next: &Record) {
         managed.chain(unmanaged).collect()
     };
     if member_ids(&model.record) != member_ids(next) {
-        model.evidence.members_changed_at = model.clock;
+        model.observed.members_changed_at = model.clock;
     }
 }
 
@@ -247,16 +246,12 @@ pub(crate) fn record_member_list(model: &mut Model, next: &Record) {
 pub(crate) fn record_pass(model: &mut Model) {
     let record = &model.record;
     let is_formed = record.cluster.is_formed();
-    model.evidence.members.retain(|id, _| {
-        let mut pods = record.seats.names();
-        pods.any(|pod| record.reservation_of(pod) == Some(id))
-    });
     if !is_formed {
         // A restored cluster has the users of its backup.
-        model.evidence.authentication = None;
+        model.observed.authentication.state = None;
     }
     model
-        .evidence
+        .observed
         .failed_pods
         .retain(|pod| is_formed && record.seats.has(*pod));
     let assessment = assess(model);
@@ -269,7 +264,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         let is_stopping = model.record.seats[pod].is_told_to_stop();
         if status.is_fault() || is_formed && is_stopping && is_start_abandoned(model, pod)
         {
-            model.evidence.failed_pods.insert(pod);
+            model.observed.failed_pods.insert(pod);
         }
         record_status(model, pod, status, model.clock);
     }
@@ -310,7 +305,7 @@ fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus, at: Tim
     let generation = launch.map(|launch| launch.generation);
     let is_stopping = launch.is_some_and(|launch| launch.stop_asked.is_some());
     if status.is_serving() {
-        model.evidence.failed_pods.remove(&pod);
+        model.observed.failed_pods.remove(&pod);
     }
     let Some(evidence) = model.history_mut(pod) else {
         return;

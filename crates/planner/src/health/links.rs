@@ -41,9 +41,11 @@ pub(crate) fn note_losses(model: &mut Model, from: PodIndex, new: &HealthReport)
         .collect();
     let now = model.clock;
     model
+        .observed
         .links_lost
         .retain(|_, at| !Source::HealthReport.has_expired(now.since(*at)));
     model
+        .observed
         .links_lost
         .extend(lost.into_iter().map(|to| ((from, to), now)));
 }
@@ -55,7 +57,8 @@ fn has_outlived_link(model: &Model, from: PodIndex, to: PodIndex) -> bool {
         .seats
         .get(to)
         .and_then(|seat| seat.membership.member_id());
-    let Some(lost) = member_id.and_then(|id| model.links_lost.get(&(from, id))) else {
+    let Some(lost) = member_id.and_then(|id| model.observed.links_lost.get(&(from, id)))
+    else {
         return true;
     };
     let answered = model

@@ -124,7 +124,7 @@ fn has_failed_before(
     };
     let is_relaunch = matches!(operation, Operation::Start | Operation::Join)
         && (seat.failures.in_a_row > 0 || was_down_at_launch());
-    is_relaunch || model.evidence.failed_pods.contains(&pod)
+    is_relaunch || model.observed.failed_pods.contains(&pod)
 }
 
 /// What is known of a member that should serve.
@@ -149,7 +149,7 @@ fn unplanned(
             .max(evidence.progress_at)
             .unwrap_or_default();
         let since = finding.since.max(last_excuse);
-        model.clock.since(since) < grace && !model.evidence.failed_pods.contains(&pod)
+        model.clock.since(since) < grace && !model.observed.failed_pods.contains(&pod)
     };
     if seat.membership.is_lost() {
         return failing(Symptom::DataLost);

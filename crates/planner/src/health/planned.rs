@@ -65,7 +65,7 @@ pub(crate) fn is_subscribing(model: &Model) -> bool {
     } else {
         SETTLES_WITHIN
     };
-    model.evidence.master_heard_at.is_none()
+    model.observed.master_heard_at.is_none()
         && model.started.is_none_or(|at| is_recent(model, at, limit))
 }
 

@@ -215,7 +215,7 @@ fn is_first_probe_due(model: &Model, pod: PodIndex) -> bool {
     let Some(started) = model.started else {
         return true;
     };
-    let observing_since = started.max(model.evidence.host.resumed_at());
+    let observing_since = started.max(model.observed.host.resumed_at());
     launch.issued <= observing_since && model.clock.since(observing_since) < FIRST_PROBE
 }
 
@@ -324,7 +324,7 @@ fn mesos(model: &Model, pod: PodIndex) -> Option<Statement<MesosAnswer>> {
 }
 
 fn agent_unregistered(model: &Model, pod: PodIndex) -> Option<Duration> {
-    let (at, agents) = model.evidence.recovered_agents.as_ref()?;
+    let (at, agents) = model.observed.recovered_agents.as_ref()?;
     agents
         .contains(&model.placement(pod)?.agent_id)
         .then(|| model.clock.since(*at))
@@ -348,7 +348,7 @@ fn is_master_credible(model: &Model) -> bool {
         return false;
     };
     // Executors need a moment to report to a scheduler that has just subscribed or resumed.
-    let listening_since = session.since.max(model.evidence.host.resumed_at());
+    let listening_since = session.since.max(model.observed.host.resumed_at());
     // A master that misses a member which responds is itself cut off.
     let is_cut_off = model
         .pods()

@@ -33,10 +33,10 @@ const PROBED_WITHIN: Duration = Duration::from_secs(2);
 
 pub(crate) fn record_revision(model: &mut Model, revision: i64) {
     let known = model
-        .evidence
+        .observed
         .revision
         .filter(|known| known.revision == revision);
-    model.evidence.revision = Some(RevisionSeen {
+    model.observed.revision = Some(RevisionSeen {
         revision,
         first_read_at: known.map_or(model.clock, |known| known.first_read_at),
         last_read_at: model.clock,
@@ -45,7 +45,7 @@ pub(crate) fn record_revision(model: &mut Model, revision: i64) {
 
 /// How long a position that was recorded at this time may stay.
 fn write_interval(model: &Model, recorded_at: Timestamp) -> Duration {
-    let is_idle = model.evidence.revision.is_some_and(|seen| {
+    let is_idle = model.observed.revision.is_some_and(|seen| {
         recorded_at.since(seen.first_read_at) >= PROBED_WITHIN
             && model.clock.since(seen.last_read_at) < WRITTEN_DOWN_EVERY
     });

@@ -1,19 +1,8 @@
-//! When each source last proved something, and what has happened to each member since the scheduler's start.
+//! What the scheduler's own checks have shown of clients, authentication, the key space and its host.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::LazyLock;
 
-use etcd_launch::fault::Fault;
-use etcd_launch::{MemberId, PodGeneration, PodIndex};
-
-use super::interruptions::Interruptions;
-use super::retries::Retries;
-use super::revisions::RevisionLog;
-use super::waits::Waits;
-use crate::model::Model;
-use crate::model::offer::{AgentId, ReservationId};
-use crate::model::time::{Stopwatch, Timestamp};
+use crate::model::time::Timestamp;
 
 /// Why a new client could not use a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,28 +28,17 @@ pub enum AuthState {
     RootPasswordDiffers,
 }
 
-/// It is lost with the scheduler, like all observations.
+/// What is known of etcd's authentication.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Evidence {
-    pub(crate) members: BTreeMap<ReservationId, MemberHistory>,
-    /// Pods that have not served since a fault. By name, since a successor has another reservation.
-    pub(crate) failed_pods: BTreeSet<PodIndex>,
-    /// When the last event of the subscription came.
-    pub(crate) master_heard_at: Option<Timestamp>,
+pub struct AuthenticationSeen {
     /// The newest reading since the scheduler's last change.
-    pub(crate) authentication: Option<AuthState>,
+    pub(crate) state: Option<AuthState>,
     /// When that change ended.
-    pub(crate) authentication_changed_at: Timestamp,
-    pub(crate) revision: Option<RevisionSeen>,
-    pub(crate) revisions: RevisionLog,
-    /// When a member was last seen to be added or removed.
-    pub(crate) members_changed_at: Timestamp,
-    pub(crate) leader_moved_at: Option<Timestamp>,
-    pub(crate) retries: Retries,
-    pub(crate) waits: Waits,
-    pub(crate) host: HostHistory,
-    /// When the master was last asked for its agents, and those that it only remembers.
-    pub(crate) recovered_agents: Option<(Timestamp, BTreeSet<AgentId>)>,
+    pub(crate) changed_at: Timestamp,
+    /// When etcd last refused such a change, and why.
+    pub refused: Option<(Timestamp, String)>,
+    /// Whether the user `root` may have another password than the target names.
+    pub(crate) root_password_is_new: bool,
 }
 
 /// What has kept the scheduler itself from observing the members.
@@ -88,87 +66,4 @@ pub(crate) struct RevisionSeen {
     pub(crate) revision: i64,
     pub(crate) first_read_at: Timestamp,
     pub(crate) last_read_at: Timestamp,
-}
-
-/// What is known of one member beyond its newest observations.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct MemberHistory {
-    /// The member that this is about.
-    pub(crate) member_id: Option<MemberId>,
-    /// Since when it has not been seen to serve.
-    pub(crate) unavailable_since: Option<Timestamp>,
-    /// When planned work last explained that.
-    pub(crate) excused_at: Option<Timestamp>,
-    /// The last launch in which it has served.
-    pub(crate) served_in: Option<PodGeneration>,
-    /// When its start last made progress.
-    pub(crate) progress_at: Option<Timestamp>,
-    /// Since when its task is told to stop.
-    pub(crate) stopping_since: Option<Timestamp>,
-    /// Since when it is behind, and has applied nothing.
-    pub(crate) stalled_since: Option<Timestamp>,
-    pub(crate) client_check_passed_at: Option<Timestamp>,
-    /// Of the newest check.
-    pub(crate) client_check_error: Option<ClientCheckError>,
-    pub(crate) restarts: Restarts,
-    /// Of the task's end that is applied next.
-    pub(crate) fault: Option<Fault>,
-    pub(crate) interruptions: Interruptions,
-    /// The last term in which its current task had a leader.
-    pub(crate) term: Option<u64>,
-    /// Whether the newest probe has reached another cluster.
-    pub(crate) other_cluster_answers: bool,
-    /// Whether the member list in its newest answer differs from that in the one before.
-    pub(crate) has_new_list: bool,
-    /// The last pass in which Mesos did not reach its agent.
-    pub(crate) unreachable_at: Option<Timestamp>,
-    /// The times in which Mesos did not reach the agent of its current task.
-    pub(crate) agent_losses: Interruptions,
-    /// The part of its downtime that counts for `service.replace_after`.
-    pub(crate) counted_downtime: Stopwatch,
-}
-
-/// The unplanned restarts of a member that this scheduler has seen.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Restarts {
-    /// How many.
-    pub count: u32,
-    /// When the last one began.
-    pub last_at: Option<Timestamp>,
-    /// How many have followed each other closely, up to the last one.
-    pub(crate) in_series: u32,
-    /// How etcd or its task ended that time.
-    pub(crate) last_reason: String,
-}
-
-impl Model {
-    /// The unplanned restarts of a pod's member.
-    #[must_use]
-    pub fn restarts(&self, pod: PodIndex) -> &Restarts {
-        &self.history(pod).restarts
-    }
-
-    pub(crate) fn history(&self, pod: PodIndex) -> &MemberHistory {
-        static NOTHING: LazyLock<MemberHistory> = LazyLock::new(MemberHistory::default);
-        let id = self.record.reservation_of(pod);
-        id.and_then(|id| self.evidence.members.get(id))
-            .unwrap_or(&NOTHING)
-    }
-
-    /// `None` for a pod without a reservation.
-    pub(crate) fn history_mut(&mut self, pod: PodIndex) -> Option<&mut MemberHistory> {
-        let seat = self.record.seats.get(pod)?;
-        let id = &seat.placement.as_ref()?.reservation_id;
-        let evidence = self.evidence.members.entry(id.clone()).or_default();
-        let member_id = seat.membership.member_id();
-        // A member that has left is stopped before its successor is added.
-        if member_id.is_some() && evidence.member_id != member_id {
-            *evidence = MemberHistory {
-                member_id,
-                ..MemberHistory::default()
-            };
-        }
-        Some(evidence)
-    }
 }

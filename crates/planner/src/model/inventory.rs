@@ -71,6 +71,8 @@ pub(crate) struct Inventory {
     pub(crate) backups: StoredBackups,
     /// When the reader of the backups has last reported. A wait for it counts from then.
     pub(crate) backups_reported_at: Timestamp,
+    /// The backup that the scheduler is checking, and the number of its restore.
+    pub(crate) restore_candidate: Option<(u32, super::record::RestoreSource)>,
     /// The etcd version of the update that the recorded snapshot precedes, if that is known.
     pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
     /// The volumes that are being read, or have been.

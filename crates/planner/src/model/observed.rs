@@ -10,6 +10,7 @@ use etcd_launch::{
 };
 
 use crate::model::adoption::NotAdopted;
+use crate::model::evidence::{AuthenticationSeen, HostHistory, RevisionSeen};
 use crate::model::offer::{
     AgentFacts, AgentId, Bundle, Megabytes, Offer, OfferId, ReservationId,
     ReservedBundle, TaskId,
@@ -17,6 +18,7 @@ use crate::model::offer::{
 use crate::model::programs::{EtcdVersion, Programs};
 use crate::model::record::Placement;
 use crate::model::refusal::OfferRefusal;
+use crate::model::revisions::RevisionLog;
 use crate::model::seen::Seen;
 use crate::model::time::Timestamp;
 
@@ -30,6 +32,8 @@ pub struct Observed {
     pub set_since: Vec<String>,
     /// The connection to the master.
     pub mesos: MesosLink,
+    /// When the last event of the subscription came.
+    pub(crate) master_heard_at: Option<Timestamp>,
     /// Why a running service was not taken over yet.
     pub not_adopted: Option<NotAdopted>,
     /// Offers that we hold.
@@ -41,8 +45,14 @@ pub struct Observed {
     /// All agents that the master has, by id, as it last told; none if it was
     /// not asked yet or does not tell.
     pub agents: Option<BTreeMap<AgentId, AgentFacts>>,
+    /// When the master was last asked for its agents, and those that it only remembers.
+    pub(crate) recovered_agents: Option<(Timestamp, BTreeSet<AgentId>)>,
     /// What was seen of each seat. [`Model::seen`](super::Model::seen) finds it by name.
     pub seats: BTreeMap<ReservationId, Seen>,
+    /// Pods that have not served since a fault. By name, since a successor has another reservation.
+    pub(crate) failed_pods: BTreeSet<PodIndex>,
+    /// When the first pod last reported that it has lost its link to the member.
+    pub(crate) links_lost: BTreeMap<(PodIndex, MemberId), Timestamp>,
     /// Tasks whose agent or executor is no more, and which have not been heard of since.
     pub doubted_tasks: BTreeSet<TaskId>,
     /// Tasks of ours that no record knows.
@@ -57,6 +67,10 @@ pub struct Observed {
     /// The newest refusal of a change of members, which is not tried again at
     /// once.
     pub membership_refused: Option<(Timestamp, String)>,
+    /// When a member was last seen to be added or removed.
+    pub(crate) members_changed_at: Timestamp,
+    /// When a leader was last told to hand over.
+    pub(crate) leader_moved_at: Option<Timestamp>,
     /// Reservations with our labels that no record knows: shown, not touched.
     pub unknown_reservations: BTreeSet<String>,
     /// Whether offers show the pods' volumes.
@@ -67,22 +81,23 @@ pub struct Observed {
     pub target_since: Timestamp,
     /// The newest comparison of what members have.
     pub hashes: Option<HashRound>,
+    pub(crate) revision: Option<RevisionSeen>,
+    pub(crate) revisions: RevisionLog,
+    pub(crate) host: HostHistory,
     /// When a snapshot could last not be taken, and why not.
     pub snapshot_failed: Option<(Timestamp, String)>,
     /// When the backup for `backup.restore_from=latest` has last failed its check, and why.
     pub rebuild_failure: Option<(Timestamp, String)>,
     /// When etcd last refused to go back by a minor version, or to leave that, and why.
     pub downgrade_refused: Option<(Timestamp, String)>,
-    /// When etcd last refused to switch its users on or off, and why.
-    pub authentication_refused: Option<(Timestamp, String)>,
+    /// etcd's users.
+    pub authentication: AuthenticationSeen,
     /// Programs of recipes that agents cannot fetch, and why not.
     pub not_at_hand: Vec<(Programs, String)>,
     /// When each task was last told to stop.
     pub kills: BTreeMap<TaskId, Timestamp>,
     /// Why members that start would get no certificates.
     pub cannot_sign: Option<String>,
-    /// Whether etcd's user `root` may have another password than the target names.
-    pub root_password_is_new: bool,
     /// A backup that is to be verified. Not recorded: a new scheduler begins again.
     pub verification: Option<Verification>,
 }

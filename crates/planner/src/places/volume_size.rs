@@ -51,7 +51,6 @@ pub(crate) fn resize_volume(
     let call = Call::Operation(index, OperationKind::ResizeVolume);
     let refusal = draft
         .model
-        .evidence
         .retries
         .refusal(call)
         .map(|refusal| {

@@ -156,7 +156,7 @@ impl<'m> Draft<'m> {
 
     /// etcd's or Mesos' reason, if this call has been refused and still backs off.
     pub(crate) fn backs_off(&mut self, call: Call) -> Option<&'m str> {
-        let retries = &self.model.evidence.retries;
+        let retries = &self.model.retries;
         let next = retries.next_attempt_at(call)?;
         let is_pod_busy =
             matches!(call, Call::Operation(pod, _) if self.has_operation_for(pod));

@@ -116,7 +116,7 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
     }
     let limit = roomy_bytes(model);
     let mut readings = model.all_readings();
-    let newest = model.evidence.revisions.latest().map(|(_, it)| it.newest);
+    let newest = model.observed.revisions.latest().map(|(_, it)| it.newest);
     let last = draft.record.maintenance.reclaim.round;
     Some(Alarm {
         fits_quota: readings.all(|(_, it)| it.db_size_bytes() <= limit),
@@ -130,7 +130,7 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
 }
 
 fn database(draft: &Draft<'_>) -> Option<Database> {
-    let (log, now) = (&draft.model.evidence.revisions, draft.now());
+    let (log, now) = (&draft.model.observed.revisions, draft.now());
     let (at, reading) = log.latest()?;
     if now.since(at) > READING_COUNTS_FOR || !is_of_cluster(&draft.record, &reading) {
         return None;
@@ -240,7 +240,7 @@ pub(crate) fn record_reading(
         return;
     }
     let in_use = fullest(model).map(|(in_use, _)| in_use);
-    model.evidence.revisions.record(now, reading, in_use);
+    model.observed.revisions.record(now, reading, in_use);
 
     let maintenance = &mut model.record.maintenance;
     let is_by_round = maintenance

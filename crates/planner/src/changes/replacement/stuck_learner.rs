@@ -122,7 +122,7 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
 
 /// A learner's etcd exits unless it is started with exactly the cluster's member list.
 fn has_outdated_member_list(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let changed_at = draft.model.evidence.members_changed_at;
+    let changed_at = draft.model.observed.members_changed_at;
     matches!(draft.model.phase(index), Some(Phase::Crashed { .. }))
         && draft
             .seat(index)

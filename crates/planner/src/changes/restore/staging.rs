@@ -90,8 +90,8 @@ pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
         return;
     };
     let candidate = Some((restore.number, from.clone()));
-    if model.restore_candidate != candidate {
-        model.restore_candidate = candidate;
+    if model.inventory.restore_candidate != candidate {
+        model.inventory.restore_candidate = candidate;
         model.record.staging = None;
     }
 }
@@ -101,6 +101,7 @@ fn expected_restore(model: &Model, record: &Record) -> Option<Restore> {
     let mut restore = record.restore.clone()?;
     if restore.stage == RestoreStage::Preparing {
         let (_, from) = model
+            .inventory
             .restore_candidate
             .clone()
             .filter(|(number, _)| *number == restore.number)?;

@@ -58,8 +58,10 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.observe(Observation::ClientCheck(POD, result));
     }),
     (Code::CertificateUnusable, |scenario| {
-        let mut diagnostics = Diagnostics::default();
-        diagnostics.certificate_error = Some(Default::default());
+        let diagnostics = Diagnostics {
+            certificate_error: Some(Default::default()),
+            ..Diagnostics::default()
+        };
         scenario.advance(11);
         scenario.report_health(POD, diagnostics);
     }),
@@ -69,8 +71,10 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         }
     }),
     (Code::ClockSkew, |scenario| {
-        let mut diagnostics = Diagnostics::default();
-        diagnostics.clock_ms = Some(scenario.model.clock.0 + 3_600_000);
+        let diagnostics = Diagnostics {
+            clock_ms: Some(scenario.model.clock.0 + 3_600_000),
+            ..Diagnostics::default()
+        };
         scenario.report_health(POD, diagnostics);
     }),
     (Code::SettingDiffers, |scenario| {
@@ -295,7 +299,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::AuthNotApplied, |scenario| {
         scenario.model.target.authentication = true;
         let model = &mut scenario.model;
-        model.observed.authentication_refused = Some((model.clock, "no".into()));
+        model.observed.authentication.refused = Some((model.clock, "no".into()));
     }),
     (Code::ProgramMissing, |scenario| {
         scenario.apply(Event::NotAtHand {
