@@ -3,9 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use etcd_launch::{
-    ClusterStart, Phase, PodGeneration, PodIndex, Report, ReportDetails, TlsStage,
-};
+use etcd_launch::{ClusterStart, Phase, PodGeneration, PodIndex, Report, TlsStage};
 
 use crate::task::spec_reading::read_spec;
 use crate::volume::{self, kept_data};
@@ -63,6 +61,5 @@ fn the_report_of_a_stopped_member() {
         (PodIndex(0), PodGeneration(2))
     );
     assert!(matches!(report.phase, Phase::Stopped { .. }));
-    let details: ReportDetails = serde_json::from_slice(&text).unwrap();
-    assert!(details.binaries.unwrap().checksums.contains_key("etcdutl"));
+    assert!(report.binaries.unwrap().checksums.contains_key("etcdutl"));
 }

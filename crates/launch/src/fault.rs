@@ -66,7 +66,7 @@ impl Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{FORMAT, Phase, Report, ReportDetails};
+    use crate::{Phase, Report};
 
     #[test]
     fn old_and_new_executors_agree_on_an_unwritable_volume() {
@@ -85,20 +85,20 @@ mod tests {
     }
 
     #[test]
-    fn each_side_reads_the_report_of_the_other() {
-        let report = Report {
-            format: FORMAT,
-            pod: Default::default(),
-            generation: Default::default(),
-            phase: Phase::Preparing,
-        };
-        let new = serde_json::to_string(&ReportDetails::of(Fault::Host).beside(&report))
-            .unwrap();
-        assert_eq!(serde_json::from_str::<Report>(&new).unwrap(), report);
-        let fault =
-            |json: &str| serde_json::from_str::<ReportDetails>(json).unwrap().fault;
-        assert_eq!(fault(&new), Some(Fault::Host));
-        assert_eq!(fault(&serde_json::to_string(&report).unwrap()), None);
-        assert_eq!(fault(r#"{"fault": "network"}"#), Some(Fault::Unknown));
+    fn a_fault_is_an_optional_field_beside_the_phase() {
+        let mut report =
+            Report::new(Default::default(), Default::default(), Phase::Preparing);
+        let fields = r#""format":1,"pod":0,"generation":0,"phase":"Preparing""#;
+        for (fault, json) in [
+            (None, format!("{{{fields}}}")),
+            (Some(Fault::Host), format!(r#"{{{fields},"fault":"host"}}"#)),
+        ] {
+            report.fault = fault;
+            assert_eq!(serde_json::to_string(&report).unwrap(), json);
+            assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), report);
+        }
+        let later: Report =
+            serde_json::from_str(&format!(r#"{{{fields},"fault":"network"}}"#)).unwrap();
+        assert_eq!(later.fault, Some(Fault::Unknown));
     }
 }

@@ -39,16 +39,14 @@ pub use guard::Guard;
 pub use ids::{ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256};
 pub use private_file::write_private;
 pub use program_file::write_program;
-pub use report::{Phase, Refusal, Report, ReportDetails};
+pub use report::{Phase, Refusal, Report};
 pub use room::{EtcdSigns, ExecutorMessage, OpenFiles, RoomReport};
 pub use spec::{
     AutoCompaction, ClusterStart, DataHistory, EtcdProgram, Founder, Identity,
     LaunchSpec, LogPosition, NEW_REVISIONS, SNAPSHOT_FILE, SupersededIdentity, TlsStage,
     Tuning,
 };
-pub use trial::{
-    TrialAnswer, TrialMessage, TrialProgram, TrialRecipe, TrialRequest, TrialVerdict,
-};
+pub use trial::{TrialAnswer, TrialProgram, TrialRecipe, TrialRequest, TrialVerdict};
 pub use version::EtcdVersion;
 
 /// The newest format of [`LaunchSpec`], [`Report`] and [`Guard`] that this release

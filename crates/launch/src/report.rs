@@ -21,43 +21,25 @@ pub struct Report {
     pub generation: PodGeneration,
     /// The phase of the launch.
     pub phase: Phase,
-}
-
-/// Optional fields in the JSON of a task's last status. Releases before 1.5.0 neither send nor read them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct ReportDetails {
-    /// Whose fault a failure is.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Whose fault a refusal is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
     /// After a requested stop, and from a member whose data is lost.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binaries: Option<ReusableBinaries>,
 }
 
-impl ReportDetails {
-    /// Those of a failure.
+impl Report {
+    /// A report without a fault or binaries.
     #[must_use]
-    pub fn of(fault: Fault) -> Self {
-        ReportDetails {
-            fault: Some(fault),
+    pub fn new(pod: PodIndex, generation: PodGeneration, phase: Phase) -> Self {
+        Report {
+            format: crate::FORMAT,
+            pod,
+            generation,
+            phase,
+            fault: None,
             binaries: None,
-        }
-    }
-
-    /// One object with the fields of both.
-    pub fn beside(self, report: &Report) -> impl Serialize {
-        #[derive(Serialize)]
-        struct Both<'a> {
-            #[serde(flatten)]
-            report: &'a Report,
-            #[serde(flatten)]
-            details: ReportDetails,
-        }
-        Both {
-            report,
-            details: self,
         }
     }
 }
@@ -294,12 +276,7 @@ mod tests {
                 },
             }),
         ] {
-            let report = Report {
-                format: crate::FORMAT,
-                pod: PodIndex(0),
-                generation: PodGeneration(1),
-                phase,
-            };
+            let report = Report::new(PodIndex(0), PodGeneration(1), phase);
             let json = serde_json::to_string(&report).unwrap();
             assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), report);
         }

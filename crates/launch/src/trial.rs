@@ -23,17 +23,8 @@ pub struct TrialRequest {
     pub id: String,
     /// The new options and program.
     pub recipe: TrialRecipe,
-}
-
-/// A request with what only the scheduler knows. An executor of a release before 1.7.0 reads it as a [`TrialRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct TrialMessage {
-    /// What to check.
-    #[serde(flatten)]
-    pub request: TrialRequest,
-    /// Whether an agent without a member may take the member that replaces this one.
-    #[serde(default)]
+    /// With another user: whether an agent without a member may take the member that replaces this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_spare_agent: bool,
 }
 

@@ -32,6 +32,13 @@ pub enum Verified {
     },
 }
 
+/// The data of the last status of a verification that has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerificationFailure {
+    /// Whose fault that is.
+    pub fault: crate::fault::Fault,
+}
+
 /// The data of a restored backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataSeen {

@@ -12,13 +12,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::{
-    ClusterId, FORMAT, LaunchSpec, LogPosition, MemberId, Phase, PodIndex, Refusal,
-    Report,
+    ClusterId, LaunchSpec, LogPosition, MemberId, Phase, PodIndex, Refusal, Report,
 };
 use etcd_planner::effect::Operation;
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::{MemberAnswer, Probe, TaskEnd};
+use etcd_planner::observed::{MemberAnswer, TaskEnd};
 use etcd_planner::offer::{OfferId, ReservedBundle};
 use etcd_planner::record::EndKind;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
@@ -82,12 +81,8 @@ fn probed(model: &mut Model, seconds: u64, answer: MemberAnswer) {
 fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
     let pod = &model.record.seats[POD];
     let launch = pod.launch.clone().unwrap();
-    let report = refusal.map(|refusal| Report {
-        format: FORMAT,
-        pod: POD,
-        generation: pod.generation,
-        phase: Phase::Refused(refusal),
-    });
+    let report =
+        refusal.map(|refusal| Report::new(POD, pod.generation, Phase::Refused(refusal)));
     let status = TaskStatus {
         task_id: launch.task_id,
         agent_id: Some(launch.agent_id),

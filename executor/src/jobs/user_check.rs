@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use etcd_launch::TrialMessage;
+use etcd_launch::TrialRequest;
 use mesos_v1::ExecutorHandle;
 use tokio::process::Command;
 
@@ -21,9 +21,9 @@ pub(crate) struct Successor {
 }
 
 impl Successor {
-    pub(crate) async fn find(message: &TrialMessage, agent: &ExecutorHandle) -> Self {
+    pub(crate) async fn find(request: &TrialRequest, agent: &ExecutorHandle) -> Self {
         let mut flags = None;
-        if message.request.recipe.user.is_some() && !message.has_spare_agent {
+        if request.recipe.user.is_some() && !request.has_spare_agent {
             match agent.agent_flags().await {
                 Ok(json) => flags = Some(json),
                 Err(error) => {
@@ -32,7 +32,7 @@ impl Successor {
             }
         }
         Successor {
-            may_use_other_agent: message.has_spare_agent,
+            may_use_other_agent: request.has_spare_agent,
             keeps_user_of_agent: flags.is_some_and(|json| disables_switch_user(&json)),
         }
     }

@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use etcd_admin::MemberClient;
+use etcd_launch::SNAPSHOT_FILE;
 use etcd_launch::fault::Fault;
-use etcd_launch::{ReportDetails, SNAPSHOT_FILE};
 use mesos_v1::v1::TaskState::{TaskFailed, TaskFinished, TaskRunning};
 use serde_json::json;
 
-use etcd_launch::verification::{DataSeen, Verified, VerifyBackup};
+use etcd_launch::verification::{DataSeen, VerificationFailure, Verified, VerifyBackup};
 use mesos_v1::{ExecutorEvent, ExecutorHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
@@ -66,7 +66,7 @@ pub async fn run(
     let data = match verified.map_err(|error| error.fault()) {
         Ok(seen) => json!(Verified::Restored(seen)),
         Err(Fault::Data) => json!(Verified::Damaged { why: why.clone() }),
-        Err(fault) => json!(ReportDetails::of(fault)),
+        Err(fault) => json!(VerificationFailure { fault }),
     };
     report(v1::TaskStatus {
         data: Some(data.to_string().into()),

@@ -13,7 +13,6 @@ use etcd_launch::certificates::SELF_SIGNED_FILE;
 use etcd_launch::reuse::LINKED_VARIABLE;
 use etcd_launch::{
     DATA_DIRECTORY, EtcdVersion, Guard, LaunchSpec, LogPosition, Phase, Refusal,
-    ReportDetails,
 };
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -95,7 +94,7 @@ pub(crate) async fn run_with_findings(
     program_check::link_tools(spec, sandbox);
     let refuse = |error: MemberError| {
         let (fault, refusal) = error.into_report();
-        reporter.report_with(Phase::Refused(refusal), ReportDetails::of(fault));
+        reporter.report_with(Phase::Refused(refusal), Some(fault), None);
     };
     if spec.generation.is_reader() || has_only_former_data(spec, data) {
         return match read_volume(data, reporter, stop).await {
@@ -135,16 +134,16 @@ pub(crate) async fn run_with_findings(
     let inventory = Inventory::take(&spec.etcd, sandbox);
     match member.live().await {
         Ok(exit) => {
-            let mut details = ReportDetails::default();
+            let mut binaries = None;
             // A paused pod has not verified them.
             if let Some(inventory) = inventory.filter(|_| member.has_started) {
-                details.binaries = inventory.into_offer().await;
+                binaries = inventory.into_offer().await;
             }
-            reporter.report_with(Phase::Stopped { exit }, details);
+            reporter.report_with(Phase::Stopped { exit }, None, binaries);
         }
         Err(error) => {
             let (fault, refusal) = error.into_report();
-            let mut details = ReportDetails::of(fault);
+            let mut binaries = None;
             // These are found after the binaries were verified, and a restore may follow.
             let has_lost_data = matches!(
                 refusal,
@@ -153,9 +152,9 @@ pub(crate) async fn run_with_findings(
                     | Refusal::DataDamaged { .. }
             );
             if let Some(inventory) = inventory.filter(|_| has_lost_data) {
-                details.binaries = inventory.into_lasting_offer(sandbox).await;
+                binaries = inventory.into_lasting_offer(sandbox).await;
             }
-            reporter.report_with(Phase::Refused(refusal), details);
+            reporter.report_with(Phase::Refused(refusal), Some(fault), binaries);
         }
     }
 }

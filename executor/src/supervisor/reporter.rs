@@ -4,8 +4,10 @@ use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use etcd_launch::fault::Fault;
 use etcd_launch::health::PeerLinks;
-use etcd_launch::{FORMAT, Phase, PodGeneration, PodIndex, Report, ReportDetails};
+use etcd_launch::reuse::ReusableBinaries;
+use etcd_launch::{Phase, PodGeneration, PodIndex, Report};
 use mesos_v1::{ExecutorHandle, v1};
 use tokio::sync::watch;
 
@@ -15,12 +17,17 @@ use crate::supervisor::task_health::TaskHealth;
 /// Accepts reports, and knows when they are stored.
 pub trait Reporter {
     /// Sends a report without blocking. If the agent is away, it gets the report later.
-    fn report(&self, phase: Phase);
-
-    /// The same with details.
-    fn report_with(&self, phase: Phase, _details: ReportDetails) {
-        self.report(phase);
+    fn report(&self, phase: Phase) {
+        self.report_with(phase, None, None);
     }
+
+    /// The same with the fields that only the last report of a launch has.
+    fn report_with(
+        &self,
+        phase: Phase,
+        fault: Option<Fault>,
+        binaries: Option<ReusableBinaries>,
+    );
     /// Waits until all reports so far are stored outside the executor.
     fn settled(&self) -> impl Future<Output = ()>;
     /// Notes what etcd does at this moment.
@@ -124,25 +131,23 @@ impl Reporter for MesosReporter {
         self.update(|health| health.restarts(why));
     }
 
-    fn report(&self, phase: Phase) {
-        self.report_with(phase, ReportDetails::default());
-    }
-
-    fn report_with(&self, phase: Phase, details: ReportDetails) {
+    fn report_with(
+        &self,
+        phase: Phase,
+        fault: Option<Fault>,
+        binaries: Option<ReusableBinaries>,
+    ) {
         tracing::info!(%phase, "reported");
         let report = Report {
-            format: FORMAT,
-            pod: self.pod,
-            generation: self.generation,
-            phase,
+            fault,
+            binaries,
+            ..Report::new(self.pod, self.generation, phase)
         };
         let status = v1::TaskStatus {
             task_id: self.task_id.clone(),
             message: Some(report.phase.to_string()),
             // This is plain data with string keys, so creating the JSON cannot fail.
-            data: serde_json::to_vec(&details.beside(&report))
-                .ok()
-                .map(Into::into),
+            data: serde_json::to_vec(&report).ok().map(Into::into),
             labels: Some(download::key_label()),
             ..Default::default()
         };
@@ -169,12 +174,16 @@ pub struct LineReporter {
 }
 
 impl Reporter for LineReporter {
-    fn report(&self, phase: Phase) {
+    fn report_with(
+        &self,
+        phase: Phase,
+        fault: Option<Fault>,
+        binaries: Option<ReusableBinaries>,
+    ) {
         let report = Report {
-            format: FORMAT,
-            pod: self.pod,
-            generation: self.generation,
-            phase,
+            fault,
+            binaries,
+            ..Report::new(self.pod, self.generation, phase)
         };
         if let Ok(line) = serde_json::to_string(&report) {
             println!("{line}");

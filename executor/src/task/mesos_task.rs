@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_launch::verification::VerifyBackup;
 use etcd_launch::volume_jobs::VolumeRequest;
-use etcd_launch::{DRAIN_TIME, FORMAT, LaunchSpec, Phase, TrialAnswer, TrialMessage};
+use etcd_launch::{DRAIN_TIME, FORMAT, LaunchSpec, Phase, TrialAnswer, TrialRequest};
 use mesos_v1::{ExecutorEnvironment, ExecutorEvent, ExecutorHandle, v1};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -212,15 +212,14 @@ async fn answer_requests(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
     directories: &Directories,
-    mut requests: mpsc::Receiver<TrialMessage>,
+    mut requests: mpsc::Receiver<TrialRequest>,
 ) {
     let mut trials = Trials::with_directories(directories.clone());
-    while let Some(message) = requests.recv().await {
+    while let Some(request) = requests.recv().await {
         let Some(spec) = spec else {
             continue;
         };
-        trials.set_successor(Successor::find(&message, &handle).await);
-        let request = message.request;
+        trials.set_successor(Successor::find(&request, &handle).await);
         let verdict = trials.answer(request.clone(), spec).await;
         let answer = TrialAnswer::to(&request, spec, verdict);
         // This is plain data with string keys, so creating the JSON cannot fail.
@@ -249,7 +248,7 @@ struct Listener<'a> {
     handle: ExecutorHandle,
     task_id: v1::TaskId,
     stop: watch::Sender<Option<StopAsked>>,
-    requests: mpsc::Sender<TrialMessage>,
+    requests: mpsc::Sender<TrialRequest>,
     certificates: mpsc::Sender<SchedulerMessage>,
     jobs: watch::Sender<VolumeRequest>,
     shutdown_grace: Duration,
@@ -345,12 +344,12 @@ impl Listener<'_> {
             }
             return;
         }
-        match serde_json::from_slice::<TrialMessage>(data) {
+        match serde_json::from_slice::<TrialRequest>(data) {
             // If the queue is full, the request is dropped. The scheduler asks again.
-            Ok(message) if message.request.format <= FORMAT => {
-                let _ = self.requests.try_send(message);
+            Ok(request) if request.format <= FORMAT => {
+                let _ = self.requests.try_send(request);
             }
-            Ok(TrialMessage { request, .. }) => {
+            Ok(request) => {
                 warn!(request.format, "ignored a request from a newer release")
             }
             Err(error) => warn!(%error, "ignored a message that is not a request"),

@@ -18,6 +18,7 @@ use crate::sandbox::Sandbox;
 /// Has an executor try a recipe.
 fn try_recipe(sandbox: &Sandbox, spec: &LaunchSpec, recipe: TrialRecipe) -> TrialVerdict {
     let request = TrialRequest {
+        has_spare_agent: false,
         format: FORMAT,
         id: "t2/7".into(),
         recipe,

@@ -10,7 +10,7 @@ use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::effect::{CompactionScope, Operation, Outcome};
 use etcd_planner::offer::{AgentId, ExecutorId, OfferId, TaskId};
 use etcd_planner::record::Launch;
-use etcd_planner::{Effect, EffectId, Event};
+use etcd_planner::{Effect, EffectId, Event, Model};
 use mesos_v1::scheduler::{Call, call};
 use mesos_v1::{Epoch, SchedulerHandle, v1};
 use tokio::sync::mpsc;
@@ -153,6 +153,7 @@ fn outcome<E: std::fmt::Display>(result: Result<(), E>) -> Outcome {
 /// When it cannot be written, or its agent could not fetch what it needs.
 pub fn mesos_call(
     effect: &Effect,
+    model: &Model,
     frame: &LaunchFrame,
     source: &FileSource,
     feedback: Feedback,
@@ -197,7 +198,9 @@ pub fn mesos_call(
             ..
         } => {
             let what = (tuning, user.as_ref());
-            let data = trials::request(id, program.as_ref(), what, source)?;
+            let has_spare_agent = user.is_some() && trials::has_spare_agent(model);
+            let data =
+                trials::request(id, program.as_ref(), what, source, has_spare_agent)?;
             Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
         }
         Effect::Drain {

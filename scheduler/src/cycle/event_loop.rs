@@ -25,8 +25,8 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 
+use crate::adapters::members::probing;
 use crate::adapters::members::reading::Readers;
-use crate::adapters::members::{probing, trials};
 use crate::adapters::mesos::executor_tls::ExecutorTls;
 use crate::adapters::mesos::translate::offers::Claims;
 use crate::adapters::mesos::translate::operations::Feedback;
@@ -550,13 +550,10 @@ impl Shell for EventLoop {
             .note_effect(&effect, &self.model.record, clock::now());
         let feedback = self.feedback_on(&effect);
         let (frame, files) = (&self.wiring.frame, &self.wiring.files);
-        match effects::mesos_call(&effect, frame, files, feedback) {
+        match effects::mesos_call(&effect, &self.model, frame, files, feedback) {
             Ok(Some(mut call)) => {
                 if let Some(tls) = &self.executor_tls {
                     tls.add_to(&mut call, &self.model);
-                }
-                if let Effect::TryRecipe { user: Some(_), .. } = effect {
-                    trials::add_spare_agent(&mut call, &self.model);
                 }
                 let epoch = self.model.session().map_or(0, |session| session.epoch);
                 let job = MesosJob {

@@ -1,7 +1,6 @@
 //! What task statuses, and failures of agents and executors, change in the model.
 
 use etcd_config::Megabytes;
-use etcd_launch::fault::Fault;
 use etcd_launch::{Phase, PodIndex, Refusal};
 
 use crate::changes::agents;
@@ -79,14 +78,6 @@ impl Host {
 }
 
 impl Model {
-    /// Takes the executor's word on whose fault a task's failure is, before the event with that status.
-    pub fn set_task_fault(&mut self, task_id: &TaskId, fault: Fault) {
-        let pod = self.pod_of_live_launch(task_id);
-        if let Some(history) = pod.and_then(|pod| self.history_mut(pod)) {
-            history.fault = Some(fault);
-        }
-    }
-
     pub(super) fn apply_status(&mut self, status: TaskStatus, now: Timestamp) {
         if matches!(status.verdict, TaskVerdict::Over(_)) {
             self.inventory.labels.record_end(&status.task_id);
@@ -395,7 +386,7 @@ impl Model {
                 }
                 _ => None,
             });
-        let fault = self.history_mut(index).and_then(|own| own.fault.take());
+        let fault = status.report.as_ref().and_then(|report| report.fault);
         if let Some(fault) = refusal.and_then(|refusal| VolumeFault::of(refusal, fault)) {
             self.record.set_volume_fault(index, Some(fault));
         }

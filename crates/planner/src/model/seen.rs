@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use etcd_launch::fault::Fault;
 use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
 use etcd_launch::{MemberId, PodGeneration, PodIndex};
@@ -116,8 +115,6 @@ pub(crate) struct MemberHistory {
     /// Of the newest check.
     pub(crate) client_check_error: Option<ClientCheckError>,
     pub(crate) restarts: Restarts,
-    /// Of the task's end that is applied next.
-    pub(crate) fault: Option<Fault>,
     pub(crate) interruptions: Interruptions,
     /// The last term in which its current task had a leader.
     pub(crate) term: Option<u64>,

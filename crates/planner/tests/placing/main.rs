@@ -9,7 +9,7 @@ mod properties;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_launch::{FORMAT, Phase, PodIndex, Refusal, Report};
+use etcd_launch::{Phase, PodIndex, Refusal, Report};
 use etcd_planner::event::{OperationStatus, OperationVerdict, TaskStatus, TaskVerdict};
 use etcd_planner::observed::{TaskEnd, TaskState};
 use etcd_planner::offer::{ReservationId, ReservedBundle, ReservedFor};
@@ -421,12 +421,7 @@ fn check_refused(refusal: Refusal, etcd_was_started: bool, expected: &str) {
             agent_id: Some(launch.agent_id.clone()),
             verdict,
             words: format!("TASK_FAILED: not started: {refusal}"),
-            report: Some(Report {
-                format: FORMAT,
-                pod: PodIndex(0),
-                generation: launch.generation,
-                phase,
-            }),
+            report: Some(Report::new(PodIndex(0), launch.generation, phase)),
         })
     };
     if etcd_was_started {

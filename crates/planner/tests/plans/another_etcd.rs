@@ -239,12 +239,7 @@ fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
             .seen_mut(index)
             .and_then(|it| it.task.as_mut())
             .unwrap()
-            .report = Some(Report {
-            format: FORMAT,
-            pod: index,
-            generation: PodGeneration::default(),
-            phase: crashed,
-        });
+            .report = Some(Report::new(index, PodGeneration::default(), crashed));
     }
 }
 

@@ -228,12 +228,7 @@ fn report_phase(run: &mut Run, pod: PodIndex, phase: Phase) {
         agent_id: None,
         verdict: TaskVerdict::Alive(TaskState::Running),
         words: "TASK_RUNNING".into(),
-        report: Some(Report {
-            format: FORMAT,
-            pod,
-            generation: PodGeneration::default(),
-            phase,
-        }),
+        report: Some(Report::new(pod, PodGeneration::default(), phase)),
     };
     run.model.apply(Event::TaskStatus(status), run.now);
 }

@@ -120,17 +120,16 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
             agent_id: None,
             verdict: TaskVerdict::Alive(TaskState::Running),
             words: "TASK_RUNNING".into(),
-            report: Some(Report {
-                format: FORMAT,
-                pod: TWO,
-                generation: launch.generation,
-                phase: Phase::Crashed {
+            report: Some(Report::new(
+                TWO,
+                launch.generation,
+                Phase::Crashed {
                     exit: "exited with code 1".into(),
                     last_log_lines: Vec::new(),
                     crashes: 1,
                     restart_in_ms: 1000,
                 },
-            }),
+            )),
         };
         run.model.apply(Event::TaskStatus(status), run.now);
         take_turn(&mut run);

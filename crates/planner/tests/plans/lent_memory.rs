@@ -1,6 +1,6 @@
 //! Starts that need more memory than the member has.
 
-use etcd_launch::{FORMAT, Phase, PodGeneration, Refusal, Report};
+use etcd_launch::{Phase, PodGeneration, Refusal, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::observed::TaskEnd;
 use etcd_planner::view::notes::notes;
@@ -17,11 +17,12 @@ fn end(run: &mut Run, pod: u16, end: TaskEnd, refusal: Option<Refusal>) {
         agent_id: None,
         verdict: TaskVerdict::Over(end),
         words: String::new(),
-        report: refusal.map(|refusal| Report {
-            format: FORMAT,
-            pod: PodIndex(pod),
-            generation: PodGeneration::default(),
-            phase: Phase::Refused(refusal),
+        report: refusal.map(|refusal| {
+            Report::new(
+                PodIndex(pod),
+                PodGeneration::default(),
+                Phase::Refused(refusal),
+            )
         }),
     };
     run.model.apply(Event::TaskStatus(status), run.now);

@@ -36,12 +36,11 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         .seen_mut(PodIndex(0))
         .and_then(|it| it.task.as_mut())
         .unwrap();
-    task.report = Some(Report {
-        format: FORMAT,
-        pod: PodIndex(0),
-        generation: PodGeneration::default(),
-        phase: Phase::EtcdStarted,
-    });
+    task.report = Some(Report::new(
+        PodIndex(0),
+        PodGeneration::default(),
+        Phase::EtcdStarted,
+    ));
     for index in [1, 2] {
         let task = model
             .seen_mut(PodIndex(index))
@@ -542,12 +541,11 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
         .seen_mut(PodIndex(0))
         .and_then(|it| it.task.as_mut())
         .unwrap();
-    task.report = Some(Report {
-        format: FORMAT,
-        pod: PodIndex(0),
-        generation: PodGeneration::default(),
-        phase: Phase::EtcdStarted,
-    });
+    task.report = Some(Report::new(
+        PodIndex(0),
+        PodGeneration::default(),
+        Phase::EtcdStarted,
+    ));
     let mut probe = run.model.seen(PodIndex(0)).probe.clone().unwrap();
     let answer = probe.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);

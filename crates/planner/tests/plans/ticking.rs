@@ -80,12 +80,7 @@ impl Service {
             agent_id: None,
             verdict: TaskVerdict::Alive(TaskState::Running),
             words: "TASK_RUNNING".into(),
-            report: Some(Report {
-                format: FORMAT,
-                pod,
-                generation: launch.generation,
-                phase,
-            }),
+            report: Some(Report::new(pod, launch.generation, phase)),
         }));
     }
 
@@ -113,7 +108,7 @@ impl Service {
                 Event::MasterHeard
             });
             for pod in self.model.record.seats.names().collect::<Vec<_>>() {
-                self.observe(pod, &fault);
+                self.observe_member(pod, &fault);
             }
             let decision = plan(&self.model, &turn_at(self.now));
             let (waiting, service_waiting) =
@@ -140,10 +135,12 @@ impl Service {
         Verdict::of(&self.conditions)
     }
 
-    fn observe(&mut self, pod: PodIndex, fault: impl Fn(PodIndex, &mut Sources)) {
+    fn observe_member(&mut self, pod: PodIndex, fault: impl Fn(PodIndex, &mut Sources)) {
         let index = self.now.0 / 1000;
-        let mut diagnostics = Diagnostics::default();
-        diagnostics.clock_ms = Some(self.now.0);
+        let diagnostics = Diagnostics {
+            clock_ms: Some(self.now.0),
+            ..Diagnostics::default()
+        };
         let mut sources = Sources {
             answer: Some(Ok(MemberAnswer {
                 raft_index: index,

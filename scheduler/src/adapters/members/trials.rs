@@ -1,11 +1,8 @@
 //! Options that executors try beside their members: what they are sent.
 
-use etcd_launch::{
-    FORMAT, TrialMessage, TrialProgram, TrialRecipe, TrialRequest, Tuning,
-};
+use etcd_launch::{FORMAT, TrialProgram, TrialRecipe, TrialRequest, Tuning};
 use etcd_planner::programs::Programs;
 use etcd_planner::{Model, room_for_members};
-use mesos_v1::scheduler::Call;
 
 use crate::adapters::artifacts::source::{FileSource, NoCall};
 
@@ -23,6 +20,7 @@ pub fn request(
     programs: Option<&Programs>,
     (tuning, user): (&Tuning, Option<&String>),
     source: &FileSource,
+    has_spare_agent: bool,
 ) -> Result<Vec<u8>, NoCall> {
     let program = programs.map(|programs| where_to_get(programs, source));
     let request = TrialRequest {
@@ -33,24 +31,13 @@ pub fn request(
             tuning: tuning.clone(),
             user: user.cloned(),
         },
+        has_spare_agent,
     };
     Ok(serde_json::to_vec(&request)?)
 }
 
-/// Adds to the call with a [`request`] whether the member's successor may run on another agent.
-pub(crate) fn add_spare_agent(call: &mut Call, model: &Model) {
-    if let Some(sent) = &mut call.message
-        && let Ok(mut message) = serde_json::from_slice::<TrialMessage>(&sent.data)
-    {
-        message.has_spare_agent = has_spare_agent(model);
-        if let Ok(data) = serde_json::to_vec(&message) {
-            sent.data = data.into();
-        }
-    }
-}
-
 /// Whether the constraints allow a further member on an agent that has none. Its free resources are not known here.
-fn has_spare_agent(model: &Model) -> bool {
+pub(crate) fn has_spare_agent(model: &Model) -> bool {
     let (Some(agents), Some(capacity)) =
         (&model.observed.agents, room_for_members(model))
     else {
@@ -88,17 +75,8 @@ mod tests {
     use crate::samples;
 
     #[test]
-    fn a_request_says_whether_an_agent_is_spare() {
+    fn only_an_agent_without_a_member_is_spare() {
         let mut model = samples::healthy_model();
-        let request = TrialRequest {
-            format: FORMAT,
-            id: "t/1".to_owned(),
-            recipe: TrialRecipe {
-                program: None,
-                tuning: model.target.tuning.clone(),
-                user: Some("nobody".to_owned()),
-            },
-        };
         for (count, expected) in [(3, false), (4, true)] {
             let agents = (0..count).map(|number| {
                 let facts = AgentFacts {
@@ -117,18 +95,7 @@ mod tests {
                 (facts.id.clone(), facts)
             });
             model.observed.agents = Some(agents.collect());
-            let data = serde_json::to_vec(&request).unwrap();
-            let mut call = Call::message(Default::default(), Default::default(), data);
-            add_spare_agent(&mut call, &model);
-            let data = call.message.unwrap().data;
-            let message: TrialMessage = serde_json::from_slice(&data).unwrap();
-            assert_eq!(message.has_spare_agent, expected, "{count} agents");
-            let for_earlier_release: TrialRequest =
-                serde_json::from_slice(&data).unwrap();
-            assert_eq!(
-                (&message.request, &for_earlier_release),
-                (&request, &request)
-            );
+            assert_eq!(has_spare_agent(&model), expected, "{count} agents");
         }
     }
 }

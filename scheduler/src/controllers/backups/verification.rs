@@ -12,7 +12,7 @@ use etcd_backup::catalog::{Trigger, View};
 use etcd_keys::Wanted;
 use etcd_launch::SNAPSHOT_FILE;
 use etcd_launch::fault::Fault;
-use etcd_launch::verification::{DataSeen, Verified};
+use etcd_launch::verification::{DataSeen, VerificationFailure, Verified};
 use etcd_planner::Event;
 use etcd_planner::alarms::megabytes;
 use etcd_planner::observed::Verification;
@@ -30,7 +30,6 @@ use super::recorder::Recorder;
 use super::repository::Repository;
 use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
-use crate::adapters::mesos::translate::statuses;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
 use crate::controllers::jobs::{Job, JobKind};
@@ -348,7 +347,8 @@ impl Verifier {
             }
             Ok(state) => {
                 let why = format!("{}: {}", state.as_str_name(), status.message());
-                let fault = statuses::details(status).fault.unwrap_or(Fault::Unknown);
+                let fault = serde_json::from_slice::<VerificationFailure>(status.data())
+                    .map_or(Fault::Unknown, |failure| failure.fault);
                 self.tell(Told::HasEnded(Err(fault.annotate(why))));
             }
             Err(_) => {}

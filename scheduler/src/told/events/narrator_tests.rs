@@ -251,12 +251,11 @@ fn tasks() {
         |model| {
             let seen = model.seen_mut(ONE).and_then(|it| it.task.as_mut()).unwrap();
             seen.words = "TASK_RUNNING: paused".into();
-            seen.report = Some(Report {
-                format: FORMAT,
-                pod: ONE,
-                generation: etcd_launch::PodGeneration(2),
-                phase: Phase::Paused,
-            });
+            seen.report = Some(Report::new(
+                ONE,
+                etcd_launch::PodGeneration(2),
+                Phase::Paused,
+            ));
         },
         &["etcd-1: TASK_RUNNING, paused"],
     );
@@ -552,12 +551,7 @@ fn an_agent_that_registers_again_repeats_no_crash() {
             crashes: 1,
             restart_in_ms: 1000,
         };
-        seen.report = Some(Report {
-            format: FORMAT,
-            pod: ONE,
-            generation: etcd_launch::PodGeneration(2),
-            phase,
-        });
+        seen.report = Some(Report::new(ONE, etcd_launch::PodGeneration(2), phase));
         samples::published(&model)
     };
     let crash =

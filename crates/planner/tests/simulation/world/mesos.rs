@@ -871,12 +871,7 @@ impl World {
         let task = self.tasks.get(task_id);
         let report = phase.and_then(|phase| {
             let spec = &task?.spec;
-            Some(Report {
-                format: FORMAT,
-                pod: spec.pod,
-                generation: spec.generation,
-                phase,
-            })
+            Some(Report::new(spec.pod, spec.generation, phase))
         });
         let agent_id = task.map(|task| self.agents[task.agent].id.clone());
         self.note(|| format!("status: {task_id} {verdict:?} {report:?}"));

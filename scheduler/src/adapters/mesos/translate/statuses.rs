@@ -1,6 +1,6 @@
 //! Task statuses as the planner sees them.
 
-use etcd_launch::{FORMAT, Report, ReportDetails};
+use etcd_launch::{FORMAT, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::observed::{TaskEnd, TaskState};
 use etcd_planner::offer::{AgentId, TaskId};
@@ -156,10 +156,6 @@ impl MemoryUse {
     fn is_far_below_limit(self) -> bool {
         self.peak_mb < self.limit_mb / 4 * 3
     }
-}
-
-pub(crate) fn details(status: &v1::TaskStatus) -> ReportDetails {
-    serde_json::from_slice(status.data()).unwrap_or_default()
 }
 
 /// The executor's report. One of a later format is not guessed at.

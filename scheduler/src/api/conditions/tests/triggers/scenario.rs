@@ -165,11 +165,8 @@ impl Scenario {
             agent_id: Some(launch.agent_id),
             verdict: TaskVerdict::Over(end),
             words: format!("{end:?}"),
-            report: refusal.map(|refusal| Report {
-                format: FORMAT,
-                pod,
-                generation: launch.generation,
-                phase: Phase::Refused(refusal),
+            report: refusal.map(|refusal| {
+                Report::new(pod, launch.generation, Phase::Refused(refusal))
             }),
         }));
     }
@@ -182,17 +179,16 @@ impl Scenario {
             agent_id: Some(launch.agent_id),
             verdict: TaskVerdict::Alive(TaskState::Running),
             words: String::new(),
-            report: Some(Report {
-                format: FORMAT,
+            report: Some(Report::new(
                 pod,
-                generation: launch.generation,
-                phase: Phase::Crashed {
+                launch.generation,
+                Phase::Crashed {
                     exit: "exited with code 2".into(),
                     last_log_lines: Vec::new(),
                     crashes,
                     restart_in_ms: 1000,
                 },
-            }),
+            )),
         }));
     }
 
