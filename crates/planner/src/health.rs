@@ -22,4 +22,5 @@ pub mod serving;
 pub mod tolerance;
 mod witness_table;
 
-pub(crate) use assessment::{KILL_AGAIN_AFTER, assess};
+pub(crate) use assessment::KILL_AGAIN_AFTER;
+pub use assessment::assess;

@@ -10,7 +10,7 @@ use std::time::Instant;
 use etcd_conditions::Condition;
 use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, PodIndex};
-use etcd_planner::changes::{replace, restore};
+use etcd_planner::changes::{replacement, restore};
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::health::{member_status, planned, tolerance};
@@ -172,7 +172,7 @@ impl Published {
                 replacement_cancelled_by: None,
                 freshness: None,
                 fault_since: status.fault_since().map(calendar),
-                replaced_at: replace::due_at(model, &model.record.seats[pod])
+                replaced_at: replacement::due_at(model, &model.record.seats[pod])
                     .map(calendar),
             }
         };

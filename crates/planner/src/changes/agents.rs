@@ -10,8 +10,8 @@ pub use deletion::{HostNeeded, judge_deletion};
 
 use etcd_launch::PodIndex;
 
-use crate::changes::replace::ReplaceRefusal;
-use crate::changes::{pause, replace, replacement};
+use crate::changes::replacement::ReplaceRefusal;
+use crate::changes::{pause, replacement};
 use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
@@ -168,7 +168,12 @@ pub fn judge_drain(
         return Err(AgentRefusal::NotItsTurn(busy));
     }
     let drained = pods.map(|pod| {
-        let judged = replace::judge(model, pod, HOW_TO_DRAIN);
+        let judged = replacement::validate(
+            &assess(model),
+            pod,
+            HOW_TO_DRAIN,
+            ReplaceCause::Operator,
+        );
         if matches!(
             judged,
             Ok(_)
@@ -224,7 +229,13 @@ pub(super) const HOW_TO_DRAIN: HowToReplace = HowToReplace {
 pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp) {
     let drained = judge_drain(model, host).unwrap_or_default();
     for (index, drained) in drained {
-        let is_new = replace::judge(model, index, HOW_TO_DRAIN).is_ok();
+        let is_new = replacement::validate(
+            &assess(model),
+            index,
+            HOW_TO_DRAIN,
+            ReplaceCause::Operator,
+        )
+        .is_ok();
         let Some(seat) = model.record.seats.get_mut(index) else {
             continue;
         };

@@ -8,7 +8,7 @@ use etcd_launch::PodIndex;
 use crate::changes::agents::{self, AgentRefusal, Drained, HostNeeded};
 use crate::changes::defragment::{self, MaintenanceRefusal};
 use crate::changes::pause::{self, PauseRefusal};
-use crate::changes::replace::{self, CancelRefusal, ReplaceRefusal};
+use crate::changes::replacement::{CancelRefusal, ReplaceRefusal};
 use crate::changes::restore::retained::{ReleaseError, release};
 use crate::changes::restore::{self, RestoreRefusal};
 use crate::changes::{replacement, restart};
@@ -331,7 +331,7 @@ fn judge(
             ));
         }
         Event::ReplaceCanceled { pod } => {
-            let judged = replace::judge_cancel(model, *pod);
+            let judged = replacement::validate_cancel(model, *pod);
             judged.map_err(|why| R::CancelReplace(*pod, why))?;
         }
         Event::AgentGone { host } => {

@@ -17,7 +17,8 @@ pub(crate) const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// A member that keeps failing and returning counts as down once its replacement has waited this long.
 const STABILITY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn assess(model: &Model) -> Assessment<'_> {
+/// Derives the health of all members from what was seen of them.
+pub fn assess(model: &Model) -> Assessment<'_> {
     let seats = model.record.seats.iter();
     let members = seats.map(|(pod, seat)| (pod, health(model, pod, seat)));
     let members = members.collect();

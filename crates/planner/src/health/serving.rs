@@ -1,4 +1,4 @@
-//! Whether clients are served, as released types. The planner itself reads its assessment.
+//! Whether clients are served, for the API. The planner itself reads its assessment.
 
 use etcd_launch::PodIndex;
 use etcd_launch::health::ProcessState;
@@ -87,31 +87,4 @@ pub(crate) fn process_state(model: &Model, pod: PodIndex) -> Option<&'static str
 pub(crate) fn probe_error(model: &Model, pod: PodIndex) -> Option<&str> {
     let error = model.seen(pod).probe.as_ref()?.answer.as_ref().err()?;
     Some(&error.why)
-}
-
-/// Proof that the cluster serves no client, so no write is acknowledged that is not on the members'
-/// disks. Only [`NobodyIsServed::seen`] makes one.
-#[derive(Debug)]
-pub struct NobodyIsServed(());
-
-impl NobodyIsServed {
-    /// Looks whether so many voters were seen not to serve that the others have no majority. The hosts
-    /// of fenced pods are off, as an operator says.
-    ///
-    /// # Errors
-    ///
-    /// The members that serve, or may serve, and what is known of them.
-    pub fn seen(
-        model: &Model,
-        fenced: &[PodIndex],
-    ) -> Result<Self, Vec<(PodIndex, Serving)>> {
-        let pods = quorum::possible_quorum(&assess(model), fenced);
-        if pods.is_empty() {
-            return Ok(NobodyIsServed(()));
-        }
-        Err(pods
-            .iter()
-            .map(|pod| (*pod, of_member(model, *pod)))
-            .collect())
-    }
 }

@@ -20,7 +20,7 @@ pub(crate) struct MemberHealth {
 }
 
 /// A model with its members' health. It borrows the model, so it cannot become outdated.
-pub(crate) struct Assessment<'m> {
+pub struct Assessment<'m> {
     pub(crate) model: &'m Model,
     pub(crate) members: Vec<(PodIndex, MemberHealth)>,
 }

@@ -120,14 +120,14 @@ pub enum Event {
         /// Which pod.
         pod: PodIndex,
     },
-    /// An operator asks to replace a pod's member. `replace::judge` has allowed it.
+    /// An operator asks to replace a pod's member. `replacement::validate` has allowed it.
     ReplaceAsked {
         /// The pod.
         pod: PodIndex,
         /// Where to, and who leaves first.
         how: HowToReplace,
     },
-    /// An operator cancels a replacement. `replace::judge_cancel` has allowed it.
+    /// An operator cancels a replacement. `replacement::validate_cancel` has allowed it.
     ReplaceCanceled {
         /// The pod.
         pod: PodIndex,

@@ -5,13 +5,15 @@ use std::fmt::Write;
 
 use etcd_launch::PodIndex;
 use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
-use etcd_planner::changes::replace;
+use etcd_planner::changes::replacement;
+use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::observed::{MemberSeen, Probe};
 use etcd_planner::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
 use etcd_planner::programs::{EtcdVersion, ExecutorProgram};
+use etcd_planner::record::ReplaceCause;
 use etcd_planner::record::{HowToReplace, Membership, Record, TargetId};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 
@@ -391,7 +393,12 @@ fn a_service_that_was_taken_over_goes_on() {
     let decision = plan(&model, &turn_at(NOW));
     let effects: Vec<&str> = decision.effects.iter().map(|it| it.name()).collect();
     assert_eq!(effects, ["reconcile-all", "reconcile"], "{decision}");
-    let replaced = replace::judge(&model, PodIndex(1), HowToReplace::default());
+    let replaced = replacement::validate(
+        &assess(&model),
+        PodIndex(1),
+        HowToReplace::default(),
+        ReplaceCause::Operator,
+    );
     assert!(replaced.is_ok(), "{replaced:?}");
     // A record that has begun is never exchanged.
     let begun = model.record.clone();

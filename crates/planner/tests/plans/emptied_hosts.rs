@@ -4,7 +4,8 @@
 use etcd_planner::changes::agents::{
     AgentRefusal, HostNeeded, judge_deletion, judge_drain,
 };
-use etcd_planner::changes::replace;
+use etcd_planner::changes::replacement;
+use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::{AgentFacts, Bundle};
 use etcd_planner::record::{
@@ -301,7 +302,10 @@ fn an_old_member_that_stays_down_makes_way() {
 fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
     let mut run = with_new_voter();
     answers(&mut run, TWO, 3, true);
-    assert_eq!(replace::judge_cancel(&run.model, TWO), Ok(()));
+    assert_eq!(
+        replacement::validate_cancel(&assess(&run.model), TWO),
+        Ok(())
+    );
     run.model
         .apply(Event::ReplaceCanceled { pod: TWO }, run.now);
     super::changes::drained(&mut run.model, TWO);
@@ -314,8 +318,8 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
     // With one voter less, the cluster would have no quorum.
     let mut run = with_new_voter();
     answers(&mut run, ONE, 1, false);
-    let refused = replace::judge_cancel(&run.model, TWO);
-    assert_eq!(refused, Err(replace::CancelRefusal::TooLate));
+    let refused = replacement::validate_cancel(&assess(&run.model), TWO);
+    assert_eq!(refused, Err(replacement::CancelRefusal::TooLate));
 }
 
 /// The data of the old member may be needed again.

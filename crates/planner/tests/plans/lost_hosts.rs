@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
-use etcd_planner::changes::{replace, restore};
+use etcd_planner::changes::{replacement, restore};
+use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::{
     AgentFacts, Bundle, Offer, OfferId, PortRange, ReservedBundle, ReservedFor,
     ReservedPorts,
 };
 use etcd_planner::overrides::ForcedStep;
+use etcd_planner::record::ReplaceCause;
 use etcd_planner::record::{AbandonedPlacement, Duty, Fate, HowToReplace, NewPlace};
 
 use super::resizing::{Run, whole};
@@ -150,7 +152,15 @@ fn the_agent_of_the_old_member_is_lost_in_the_end() {
     assert!(!run.model.record.seats.has(TWO.leaving()));
     // Its volume is known, and is given back if the agent returns.
     assert_eq!(run.model.record.abandoned.len(), 1);
-    assert!(replace::judge(&run.model, TWO, HowToReplace::default()).is_ok());
+    assert!(
+        replacement::validate(
+            &assess(&run.model),
+            TWO,
+            HowToReplace::default(),
+            ReplaceCause::Operator
+        )
+        .is_ok()
+    );
 }
 
 /// The search for yet another one has as much time as the first.

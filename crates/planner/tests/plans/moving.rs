@@ -1,8 +1,10 @@
 //! Members whose agents have no room, and that may move: they begin only when there is
 //! somewhere to move to.
 
-use etcd_planner::changes::{replace, rollout};
+use etcd_planner::changes::{replacement, rollout};
+use etcd_planner::health::assess;
 use etcd_planner::offer::{Bundle, Domain, Offer, OfferId};
+use etcd_planner::record::ReplaceCause;
 use etcd_planner::record::{
     Duty, Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
 };
@@ -164,7 +166,7 @@ fn a_request_outlasts_a_port_that_is_taken() {
             force: false,
         },
     );
-    replace::judge(&run.model, pod, how).unwrap();
+    replacement::validate(&assess(&run.model), pod, how, ReplaceCause::Operator).unwrap();
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let free = room(&run, 4096);
     for seconds in [1, 500] {

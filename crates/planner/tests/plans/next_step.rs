@@ -3,10 +3,11 @@
 use etcd_api::next_step::{most_urgent, slow_disk};
 use etcd_conditions::{Code, Pod, Verdict};
 use etcd_launch::Phase;
+use etcd_launch::PodIndex;
 use etcd_launch::health::CertificateError;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::health::serving::NobodyIsServed;
+use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::observed::TaskEnd;
 use etcd_planner::overrides::{PlanName, PlanPart};
@@ -50,7 +51,10 @@ fn a_wrong_key_is_no_lost_quorum() {
     );
     assert_eq!(service.faults(), [Code::CertificateUnusable]);
     service.assert_next_step(Code::CertificateUnusable, "/old.key on every agent");
-    assert!(NobodyIsServed::seen(&service.model, &[]).is_err());
+    let may_serve = |pod: &PodIndex| {
+        !matches!(serving::of_member(&service.model, *pod), Serving::Absent(_))
+    };
+    assert!(service.model.record.seats.names().filter(may_serve).count() >= 2);
 }
 
 #[test]

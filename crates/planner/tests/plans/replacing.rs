@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use etcd_planner::changes::replace::{self, CancelRefusal, ReplaceRefusal};
+use etcd_planner::changes::replacement::{self, CancelRefusal, ReplaceRefusal};
 use etcd_planner::changes::{pause, restart};
 use etcd_planner::commands::judging::Command;
+use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::offer::AgentFacts;
+use etcd_planner::record::ReplaceCause;
 use etcd_planner::record::{Duty, Exchange, HowToReplace, NewPlace};
 
 use super::changes::settle;
@@ -77,7 +79,7 @@ fn turn(model: &mut Model, pod: PodIndex, second: u64) -> (Vec<String>, String) 
 }
 
 fn replace(model: &mut Model, pod: PodIndex, how: HowToReplace) {
-    replace::judge(model, pod, how).unwrap();
+    replacement::validate(&assess(model), pod, how, ReplaceCause::Operator).unwrap();
     model.apply(Event::ReplaceAsked { pod, how }, NOW);
 }
 
@@ -85,7 +87,10 @@ fn replace(model: &mut Model, pod: PodIndex, how: HowToReplace) {
 #[test]
 fn in_place_at_once_where_each_agent_has_a_member() {
     let mut model = healthy(3, 3);
-    assert_eq!(replace::judge(&model, TWO, ANY), Ok(NewPlace::InPlace));
+    assert_eq!(
+        replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator),
+        Ok(NewPlace::InPlace)
+    );
     replace(&mut model, TWO, ANY);
     let (effects, why) = turn(&mut model, TWO, 0);
     assert!(effects.contains(&"kill etcd-2".to_owned()), "{effects:?}");
@@ -95,7 +100,10 @@ fn in_place_at_once_where_each_agent_has_a_member() {
 #[test]
 fn another_agent_has_a_minute_to_offer_room() {
     let mut model = healthy(3, 4);
-    assert_eq!(replace::judge(&model, TWO, ANY), Ok(NewPlace::Elsewhere));
+    assert_eq!(
+        replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator),
+        Ok(NewPlace::Elsewhere)
+    );
     replace(&mut model, TWO, ANY);
     for second in [0, 59] {
         let (effects, why) = turn(&mut model, TWO, second);
@@ -110,7 +118,8 @@ fn another_agent_has_a_minute_to_offer_room() {
 #[test]
 fn elsewhere_or_not_at_all() {
     let mut model = healthy(3, 3);
-    let refusal = replace::judge(&model, TWO, ELSEWHERE);
+    let refusal =
+        replacement::validate(&assess(&model), TWO, ELSEWHERE, ReplaceCause::Operator);
     assert_eq!(refusal, Err(ReplaceRefusal::NowhereElse));
     model = healthy(3, 4);
     replace(&mut model, TWO, ELSEWHERE);
@@ -136,15 +145,26 @@ fn the_only_voter_needs_another_agent() {
         force: true,
     };
     for how in [ANY, forced, in_place] {
-        let refusal = replace::judge(&healthy(1, 1), ZERO, how);
+        let refusal = replacement::validate(
+            &assess(&healthy(1, 1)),
+            ZERO,
+            how,
+            ReplaceCause::Operator,
+        );
         assert_eq!(refusal, Err(ReplaceRefusal::OnlyVoter));
         let mut down = healthy(1, 2);
         fail(&mut down, 0);
-        let refusal = replace::judge(&down, ZERO, how);
+        let refusal =
+            replacement::validate(&assess(&down), ZERO, how, ReplaceCause::Operator);
         assert_eq!(refusal, Err(ReplaceRefusal::OnlyVoter));
     }
     assert_eq!(
-        replace::judge(&healthy(1, 2), ZERO, forced),
+        replacement::validate(
+            &assess(&healthy(1, 2)),
+            ZERO,
+            forced,
+            ReplaceCause::Operator
+        ),
         Ok(NewPlace::Elsewhere)
     );
 }
@@ -161,9 +181,13 @@ fn what_would_cost_quorum() {
     let said = |refusal: &dyn std::error::Error| refusal.to_string();
     assert_eq!(said(&pause::judge(&model, TWO).unwrap_err()), expected);
     assert_eq!(said(&restart::judge(&model, TWO).unwrap_err()), expected);
-    let refusal = replace::judge(&model, TWO, ANY).unwrap_err();
+    let refusal =
+        replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator)
+            .unwrap_err();
     assert_eq!(said(&refusal), expected);
-    let refusal = replace::judge(&model, ZERO, ANY).unwrap_err();
+    let refusal =
+        replacement::validate(&assess(&model), ZERO, ANY, ReplaceCause::Operator)
+            .unwrap_err();
     assert!(said(&refusal).contains("`debug pod resume etcd-0`"));
 
     let mut model = healthy(3, 3);
@@ -172,7 +196,9 @@ fn what_would_cost_quorum() {
     assert!(effects.contains(&"move leader from etcd-0 to 3".to_owned()));
     turn(&mut model, ZERO, 5);
     assert!(pause::judge(&model, TWO).is_ok());
-    assert!(replace::judge(&model, TWO, ANY).is_ok());
+    assert!(
+        replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator).is_ok()
+    );
 
     let mut model = healthy(3, 3);
     fail(&mut model, 0);
@@ -196,14 +222,14 @@ fn what_would_cost_quorum() {
 #[test]
 fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let canceled = |model: &mut Model| {
-        replace::judge_cancel(model, TWO).unwrap();
+        replacement::validate_cancel(&assess(model), TWO).unwrap();
         model.apply(Event::ReplaceCanceled { pod: TWO }, at(1));
         let pod = &model.record.seats[TWO];
         assert_eq!((pod.duty.request(), pod.duty.way()), (None, None));
         assert_eq!(pod.membership.member_id(), Some(member_id(2)));
     };
     let mut model = healthy(3, 4);
-    let refusal = replace::judge_cancel(&model, TWO);
+    let refusal = replacement::validate_cancel(&assess(&model), TWO);
     assert_eq!(refusal, Err(CancelRefusal::NotReplaced));
     replace(&mut model, TWO, ANY);
     turn(&mut model, TWO, 0);
@@ -228,7 +254,7 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let pod = model.record.seats.get_mut(TWO).unwrap();
     pod.membership = Membership::lost(member_id(2), String::new());
     pod.duty = Duty::Serve;
-    let refusal = replace::judge_cancel(&model, TWO);
+    let refusal = replacement::validate_cancel(&assess(&model), TWO);
     assert_eq!(refusal, Err(CancelRefusal::TooLate));
 }
 
@@ -350,7 +376,10 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
     // A repair takes the old volume.
     let mut model = excluding(3);
     fail(&mut model, 2);
-    assert_eq!(replace::judge(&model, TWO, ANY), Ok(NewPlace::InPlace));
+    assert_eq!(
+        replacement::validate(&assess(&model), TWO, ANY, ReplaceCause::Operator),
+        Ok(NewPlace::InPlace)
+    );
 
     // Another agent is allowed, but makes no offer.
     let mut model = excluding(4);

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use etcd_conditions::{Action, Code};
 use etcd_launch::health::{LinkState, ProcessState};
-use etcd_planner::changes::replace;
+use etcd_planner::changes::replacement;
+use etcd_planner::health::assess;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::programs::ExecutorProgram;
+use etcd_planner::record::ReplaceCause;
 use etcd_planner::record::{HowToReplace, MaintenanceRequest, Stage};
 
 use super::ticking::{
@@ -65,7 +67,8 @@ fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
     let mut service = with_policy();
     service.pass(20, only(ONE, serves_only_executor));
     let how = HowToReplace::default();
-    replace::judge(&service.model, ONE, how).unwrap();
+    replacement::validate(&assess(&service.model), ONE, how, ReplaceCause::Operator)
+        .unwrap();
     service.apply(Event::ReplaceAsked { pod: ONE, how });
     service.pass(3, only(ONE, serves_only_executor));
     assert_eq!(service.count("kill"), 1);

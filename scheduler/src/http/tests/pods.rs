@@ -1,7 +1,7 @@
 //! `/v1/pod`.
 
 use etcd_planner::changes::pause::PauseRefusal;
-use etcd_planner::changes::replace::{CancelRefusal, ReplaceRefusal};
+use etcd_planner::changes::replacement::{CancelRefusal, ReplaceRefusal};
 use etcd_planner::record::{Duty, HowToReplace, NewPlace, Paused};
 use etcd_planner::words::WouldLoseQuorum;
 

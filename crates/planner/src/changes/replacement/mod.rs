@@ -24,7 +24,7 @@ mod search;
 mod state;
 mod strategy;
 pub(crate) mod stuck_learner;
-pub(super) mod validation;
+mod validation;
 
 use std::time::Duration;
 
@@ -32,9 +32,11 @@ use etcd_launch::PodIndex;
 
 pub(crate) use self::join_first::{due_removals, update_slots};
 pub(crate) use self::leave_first::{has_begun, roll_back_without_quorum};
+pub use self::policy::due_at;
 pub(crate) use self::preview::preview;
 use self::state::Input;
-pub(crate) use self::validation::{can_move_only_by_force, validate, validate_cancel};
+pub(crate) use self::validation::can_move_only_by_force;
+pub use self::validation::{CancelRefusal, ReplaceRefusal, validate, validate_cancel};
 use crate::changes::{agents, pause};
 use crate::floor::priority::Priority;
 use crate::model::record::{

@@ -63,8 +63,13 @@ pub enum CancelRefusal {
     TooLate,
 }
 
-/// Another agent is checked against the constraints only; offers decide later.
-pub(crate) fn validate(
+/// Whether a pod's member may be replaced now, and where. Another agent is checked against the constraints only; offers
+/// decide later.
+///
+/// # Errors
+///
+/// Why the member cannot be replaced.
+pub fn validate(
     model: &Assessment<'_>,
     pod: PodIndex,
     how: HowToReplace,
@@ -142,7 +147,12 @@ pub(crate) fn can_move_only_by_force(model: &Assessment<'_>, pod: PodIndex) -> b
     may_move(true) && !may_move(false)
 }
 
-pub(crate) fn validate_cancel(
+/// Whether the replacement can be cancelled, so that the old member stays.
+///
+/// # Errors
+///
+/// Why the replacement cannot be cancelled.
+pub fn validate_cancel(
     model: &Assessment<'_>,
     pod: PodIndex,
 ) -> Result<(), CancelRefusal> {

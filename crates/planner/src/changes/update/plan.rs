@@ -5,7 +5,7 @@ use etcd_launch::PodIndex;
 
 use super::state::{self, Input};
 use super::{Method, differs, is_spared, method, moving, resize, trial};
-use crate::changes::replace::ReplaceRefusal;
+use crate::changes::replacement::ReplaceRefusal;
 use crate::changes::{authentication, replacement, upgrade};
 use crate::members::recipe;
 use crate::model::Model;

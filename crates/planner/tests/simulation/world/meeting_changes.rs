@@ -1,11 +1,14 @@
 //! Two changes that overlap, on no more agents than they need.
 
 use etcd_launch::PodIndex;
-use etcd_planner::changes::replace;
+use etcd_planner::Event;
+use etcd_planner::changes::replacement;
+use etcd_planner::health::assess;
+use etcd_planner::health::member_status;
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::record::HowToReplace;
-use etcd_planner::{Event, quorum};
+use etcd_planner::record::ReplaceCause;
 
 use super::World;
 
@@ -87,7 +90,7 @@ impl World {
         }
         self.run_until(600, |world| {
             world.replace_dead_members();
-            quorum::is_healthy_voter_seen(&world.model, pod)
+            member_status::of(&world.model, pod).is_serving()
         })
     }
 
@@ -135,7 +138,9 @@ impl World {
 
     fn request_replacement(&mut self, pod: PodIndex) {
         let how = HowToReplace::default();
-        if replace::judge(&self.model, pod, how).is_ok() {
+        if replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
+            .is_ok()
+        {
             self.inbox.push(Event::ReplaceAsked { pod, how });
         }
     }

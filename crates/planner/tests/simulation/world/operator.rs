@@ -2,12 +2,14 @@
 
 use etcd_conditions::{Action, Code, Condition};
 use etcd_planner::changes::restore::retained;
-use etcd_planner::changes::{agents, defragment, pause, replace, restart, restore};
+use etcd_planner::changes::{agents, defragment, pause, replacement, restart, restore};
 use etcd_planner::commands::judging::{Command, CommandRefusal};
+use etcd_planner::health::assess;
 use etcd_planner::model::retained::VolumeState;
 use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::programs::EtcdVersion;
+use etcd_planner::record::ReplaceCause;
 use etcd_planner::record::{
     EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Placement, Seat,
 };
@@ -240,8 +242,10 @@ impl World {
             since.is_some_and(|since| self.now.since(since) >= LONG_SILENT)
         });
         let pods = pods.chain(silent);
-        let resets =
-            pods.filter(|(pod, _)| replace::judge(&self.model, *pod, how).is_ok());
+        let resets = pods.filter(|(pod, _)| {
+            replacement::validate(&assess(&self.model), *pod, how, ReplaceCause::Operator)
+                .is_ok()
+        });
         let resets = resets.map(|(pod, _)| Event::ReplaceAsked { pod, how });
         self.inbox.extend(resets.collect::<Vec<_>>());
     }
@@ -268,7 +272,7 @@ impl World {
         let members = u64::from(self.model.target.members);
         let pod = PodIndex(u16::try_from(self.pick(members)).unwrap());
         if self.chance.once_in(5) {
-            let taken = replace::judge_cancel(&self.model, pod).is_ok();
+            let taken = replacement::validate_cancel(&assess(&self.model), pod).is_ok();
             self.note(|| format!("{pod} is not to be replaced: {taken}"));
             if taken {
                 self.inbox.push(Event::ReplaceCanceled { pod });
@@ -283,7 +287,9 @@ impl World {
         ][self.pick(4)];
         let force = self.chance.once_in(4);
         let how = HowToReplace { place, force };
-        let taken = replace::judge(&self.model, pod, how).is_ok();
+        let taken =
+            replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
+                .is_ok();
         self.note(|| format!("replace {pod}, {how:?}: {taken}"));
         if taken && self.model.record.seats.has(pod) {
             self.inbox.push(Event::ReplaceAsked { pod, how });
@@ -351,7 +357,8 @@ impl World {
             Event::PauseAsked { pod, .. } => pause::judge(model, *pod).is_err(),
             Event::RestartAsked { pod } => restart::judge(model, *pod).is_err(),
             Event::ReplaceAsked { pod, how } => {
-                replace::judge(model, *pod, *how).is_err()
+                replacement::validate(&assess(model), *pod, *how, ReplaceCause::Operator)
+                    .is_err()
             }
             Event::MaintenanceAsked(request) => {
                 defragment::judge(model, request).is_err()
