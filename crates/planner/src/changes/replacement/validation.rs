@@ -38,9 +38,21 @@ pub enum ReplaceRefusal {
     /// The same, and it is too late to cancel it.
     #[error("the pod is being replaced already, and the old member is being removed")]
     AlmostReplaced,
-    /// Another plan, or a part of a plan, is paused for this pod, or the placement constraint excludes its host.
+    /// Another plan, or a part of a plan, is paused for this pod.
     #[error("{0}")]
     PlanPaused(String),
+    /// The placement constraint excludes the member's host, and the new member has no other.
+    #[error("{cause}. {}", if *.needs_force {
+        "Another agent is allowed only once the old member has left, so use --force to move it"
+    } else {
+        "To move it, add an agent or correct node.placement_constraint"
+    })]
+    ExcludedHost {
+        /// Which constraint excludes which host.
+        cause: String,
+        /// Whether only the old member keeps the new one from another agent.
+        needs_force: bool,
+    },
     /// A paused recovery plan begins no replacement.
     #[error("the plan recovery is paused. Resume it first: `plan resume recovery`")]
     RecoveryPaused,
@@ -110,17 +122,13 @@ pub fn validate(
         {
             return Err(ReplaceRefusal::NowhereElse);
         }
-        // The released enum cannot gain a variant, and only this one carries a text.
         Choice::Refuse(
             Refusal::ExcludedHost | Refusal::NoOtherAgent | Refusal::NoCapacity,
         ) => {
-            let why = preview::excluded_host(model, record, pod);
-            let way_out = if can_move_only_by_force(model, pod) {
-                "Another agent is allowed only once the old member has left, so use --force to move it"
-            } else {
-                "To move it, add an agent or correct node.placement_constraint"
-            };
-            return Err(ReplaceRefusal::PlanPaused(format!("{why}. {way_out}")));
+            return Err(ReplaceRefusal::ExcludedHost {
+                cause: preview::excluded_host(model, record, pod),
+                needs_force: can_move_only_by_force(model, pod),
+            });
         }
         Choice::Use(_) | Choice::Wait(_) => {}
     }
