@@ -1,7 +1,5 @@
-//! The table of all codes. Those of 1.4.0 are in the order of urgency. Later ones follow them, so that no released
-//! variant changes its number, and name the code before which they rank.
+//! The table of all codes, in the order of urgency.
 
-use std::cmp::Ordering;
 use std::fmt;
 
 use schemars::JsonSchema;
@@ -72,6 +70,10 @@ pub struct Declaration {
 
 // No waiting reason compiles without a deadline.
 const _: () = {
+    assert!(
+        Code::Unknown as usize == Code::ALL.len(),
+        "`Unknown` is the last row"
+    );
     let mut index = 0;
     while index < Code::ALL.len() {
         let row = Code::ALL[index].declaration();
@@ -84,25 +86,17 @@ const _: () = {
 };
 
 macro_rules! codes {
-    ($($code:ident $(before $next:ident)? = $name:literal, $severity:expr, $impact:expr, $category:expr $(=> $deadline:expr)?, $meaning:literal;)+) => {
+    ($($code:ident = $name:literal, $severity:expr, $impact:expr, $category:expr $(=> $deadline:expr)?, $meaning:literal;)+) => {
         /// What a condition is about. The order is that of urgency.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-        #[non_exhaustive]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
         #[schemars(with = "String")]
         pub enum Code {
             $(#[doc = $meaning] #[serde(rename = $name)] $code,)+
         }
 
         impl Code {
-            const ROWS: &[Code] = &[$(Code::$code),+];
-
-            /// Lower is more urgent.
-            const fn rank(self) -> u32 {
-                match self {
-                    $($(Code::$code => (Code::$next as u32) << 16 | self as u32,)?)+
-                    _ => (self as u32) << 16 | 0xffff,
-                }
-            }
+            /// Every code of this release, the most urgent first. `Unknown`, the last row, is none.
+            pub const ALL: &[Code] = [$(Code::$code),+].split_last().unwrap().1;
 
             /// Its row of the table.
             #[must_use]
@@ -130,27 +124,6 @@ macro_rules! codes {
 }
 
 impl Code {
-    /// Every code of this release, the most urgent first.
-    pub const ALL: &[Code] = &{
-        let mut all = [Code::Unknown; Code::ROWS.len() - 1];
-        let (mut row, mut length) = (0, 0);
-        while row < Code::ROWS.len() {
-            let code = Code::ROWS[row];
-            row += 1;
-            if matches!(code, Code::Unknown) {
-                continue;
-            }
-            let mut index = length;
-            while index > 0 && all[index - 1].rank() > code.rank() {
-                all[index] = all[index - 1];
-                index -= 1;
-            }
-            all[index] = code;
-            length += 1;
-        }
-        all
-    };
-
     /// The faults that fail a health check although all pods are healthy, since release 1.2.0.
     pub const RISKS: [Code; 3] =
         [Code::UnmanagedMember, Code::PeerLinkDown, Code::DataDeleted];
@@ -184,19 +157,7 @@ impl Code {
     }
 }
 
-impl Ord for Code {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.rank().cmp(&other.rank())
-    }
-}
-
-impl PartialOrd for Code {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-/// serde's own fallback has to be the last variant.
+/// A name of another release is `Unknown`.
 impl<'de> Deserialize<'de> for Code {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer).map(|name| Code::named(&name))
@@ -215,6 +176,7 @@ codes! {
     SchedulerStalled = "scheduler_stalled", Some(Serious), Degraded, Health, "The scheduler's event loop hangs, so all that it reports is outdated";
     ClockSkew = "clock_skew", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The clocks of the scheduler and of a member's host differ";
     CertificateExpired = "certificate_expired", Some(Serious), Degraded, Health, "A member's certificate has expired, so clients cannot connect to it";
+    CertificateUnusable = "certificate_unusable", Some(Serious), Degraded, Health, "A pre-issued certificate is unreadable, or does not match its key or its host";
     CaExpired = "ca_expired", Some(Serious), Degraded, Health, "The CA of a member's certificate has expired, so no new client connects";
     Uninstalled = "uninstalled", Some(Info), Down, Waiting(Exceptional) => Operator, "The service was uninstalled";
     Uninstalling = "uninstalling", Some(Info), Down, Waiting(Working("uninstalling")) => AfterGrace(180), "The service is being uninstalled";
@@ -222,6 +184,8 @@ codes! {
     NotAdopted = "not_adopted", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The members of an earlier service have not been taken over yet";
     NotConnected = "not_connected", Some(Warning), Attention, Waiting(Pending) => Operator, "The scheduler has no connection to a Mesos master";
     UsersAreOn = "users_are_on", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "etcd's authentication rejects the scheduler";
+    OtherCluster = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks belong to a cluster or to members that the scheduler's state has never known, so that state may be out of date";
+    NoBackupToRestore = "no_backup_to_restore", Some(Serious), Down, Waiting(Exceptional) => Operator, "`backup.restore_from` is `latest`, and the backup store is empty, unreadable or ambiguous";
     ShutOut = "shut_out", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "The scheduler cannot reach or verify members that may be serving";
     QuorumMayReturn = "quorum_may_return", Some(Info), Down, Waiting(Exceptional) => BySize(180), "A starting member may bring the quorum back, which cancels the restore";
     NoQuorum = "no_quorum", Some(Serious), Down, Waiting(Exceptional) => Operator, "Too few voters are up";
@@ -231,6 +195,7 @@ codes! {
     ClientCheckFailed = "client_check_failed", Some(Serious), Degraded, Health, "A member takes part in Raft, but a new client cannot connect to it or commit a request";
     // Faults of members and hosts.
     MasterSilent = "master_silent", Some(Warning), Attention, Health, "The Mesos master has sent no heartbeat, although the connection is open";
+    MemberListDisputed = "member_list_disputed", Some(Warning), Attention, Health, "A member list lacks most voters and no second source confirms that, so the scheduler ignores it";
     UnmanagedMember = "unmanaged_member", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "A member that was added by hand is down";
     PeerLinkDown = "peer_link_down", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "One member cannot connect to another's peer port";
     AgentUnreachable = "agent_unreachable", Some(Warning), Attention, Waiting(Exceptional) => Operator, "Mesos cannot reach the pod's agent; its etcd may still run";
@@ -263,6 +228,10 @@ codes! {
     SettingDiffers = "setting_differs", None, Attention, Health, "Authentication, the password of `root` or a peer URL was changed by hand. Serious if authentication is off";
     ExecutorSilent = "executor_silent", Some(Warning), Attention, Health, "A member serves, but its executor or Mesos reports nothing about it";
     RepeatedCrashes = "repeated_crashes", Some(Warning), Attention, Health, "A member has crashed several times in the last minutes";
+    Flapping = "flapping", Some(Warning), Degraded, Health, "A member or the cluster has had repeated gaps in service, or elections, within two minutes";
+    SchedulerHost = "scheduler_host", Some(Warning), Attention, Health, "The scheduler pauses, lacks file descriptors or loses packets, so it cannot check the members reliably";
+    StateDeleted = "state_deleted", Some(Serious), Attention, Health, "The scheduler's state file was deleted or replaced, so the state is lost when the scheduler exits";
+    TaskCrashed = "task_crashed", Some(Serious), Attention, Health, "A background task of the scheduler has ended unexpectedly, and is being restarted";
     Overdue = "overdue", Some(Warning), Attention, Health, "A wait has passed its deadline without progress. The work continues";
     VolumeUnread = "volume_unread", Some(Warning), Attention, Waiting(Exceptional) => Operator, "A former volume may have data that is in no backup";
     VolumeUnwritable = "volume_unwritable", Some(Warning), Attention, Waiting(Exceptional) => Operator, "A former volume is unwritable, and deleting it would make the agent exit";
@@ -272,6 +241,7 @@ codes! {
     ClientsRenew = "clients_renew", Some(Info), Attention, Waiting(Exceptional) => Operator, "Clients need the new CA before its rotation continues";
     VolumeKept = "volume_kept", Some(Info), Healthy, Waiting(Exceptional) => Operator, "The volume of a removed pod is retained until an operator releases it";
     // Planned work.
+    NotManaged = "not_managed", Some(Info), Degraded, Health, "The scheduler has no state, and does not know whether earlier members serve";
     NoCluster = "no_cluster", Some(Info), Down, Health, "The cluster has not formed yet, or its members restart together";
     Subscribing = "subscribing", Some(Info), Healthy, Health, "The scheduler has just started, and connects to a Mesos master";
     MemberChanging = "member_changing", Some(Info), Changing, Health, "A member starts, stops, joins, leaves or has not been checked yet";
@@ -312,6 +282,7 @@ codes! {
     // Warnings of `status`.
     Alarm = "alarm", Some(Info), Healthy, Notice, "etcd reports an alarm or an error";
     OptionsRefused = "options_refused", Some(Warning), Healthy, Notice, "The scheduler has refused the options that it was started with";
+    OptionsIgnored = "options_ignored", Some(Info), Healthy, Notice, "The stored options have keys that this release does not know";
     OptionsOverridden = "options_overridden", Some(Info), Healthy, Notice, "`update start` has changed an option that the options file also sets";
     UnsavedData = "unsaved_data", Some(Warning), Healthy, Notice, "The data from before a restore is in no backup, and saving it has failed";
     MigrationIncomplete = "migration_incomplete", Some(Warning), Healthy, Notice, "`migrate` has begun to replace the data, and has not ended with an equal copy";
@@ -322,6 +293,8 @@ codes! {
     OptionsUnknown = "options_unknown", Some(Warning), Healthy, Notice, "Members were taken over after a loss of state, and their options are not known";
     UnknownReservation = "unknown_reservation", Some(Warning), Healthy, Notice, "A reservation has the service's labels, and the scheduler does not know it";
     NoSpareAgent = "no_spare_agent", Some(Warning), Healthy, Notice, "The agents cannot hold all members, so a lost one could not be replaced";
+    ExcludedHost = "excluded_host", Some(Warning), Healthy, Notice, "A member is on a host that `node.placement_constraint` excludes";
+    ReplacementOnHold = "replacement_on_hold", Some(Info), Healthy, Notice, "A member fails, but `service.replace_after` does not count that time, or cannot act";
     NotReplaced = "not_replaced", Some(Warning), Healthy, Notice, "A replacement was given up, and the old member stays";
     LeftUndone = "left_undone", Some(Warning), Healthy, Notice, "A step counts as complete although it was not done";
     VolumeLeft = "volume_left", Some(Info), Healthy, Notice, "A pod has left a volume that is not deleted yet";
@@ -342,6 +315,7 @@ codes! {
     StateCopyFails = "state_copy_fails", Some(Warning), Healthy, Notice, "The CAs and options cannot be copied to the backup store";
     BackupTrouble = "backup_trouble", Some(Warning), Healthy, Notice, "A backup may lack data, failed its verification, or cannot be deleted";
     BackupStoreChanged = "backup_store_changed", Some(Info), Healthy, Notice, "Older backups are in an earlier store";
+    RoleQuota = "role_quota", Some(Warning), Healthy, Notice, "The quota of the service's Mesos role allows no further member";
     DatabaseFillsUp = "database_fills_up", Some(Warning), Healthy, Notice, "The database nears its quota";
     ComparisonFailed = "comparison_failed", Some(Warning), Healthy, Notice, "The members' data could not be compared";
     PartialRestore = "partial_restore", Some(Info), Healthy, Notice, "A prefix restore runs or has failed";
@@ -365,6 +339,7 @@ codes! {
     RunsAsRoot = "runs_as_root", Some(Warning), Healthy, Setup, "etcd runs as root";
     OneMember = "one_member", Some(Serious), Healthy, Setup, "The cluster has a single member";
     OneZone = "one_zone", Some(Warning), Healthy, Setup, "A majority of members is, or may be, in one zone";
+    SharedRole = "shared_role", Some(Warning), Healthy, Setup, "Other frameworks have the service's role, and are offered its idle volumes";
     StateOnOneDisk = "state_on_one_disk", Some(Warning), Healthy, Setup, "The scheduler's state is not in ZooKeeper";
     NoStateCopy = "no_state_copy", Some(Warning), Healthy, Setup, "The CAs and options are in no backup, for lack of a store or a key";
     KeptFilesOutdated = "kept_files_outdated", Some(Warning), Healthy, Setup, "A rebuild needs files that have changed since you copied them";
@@ -376,42 +351,4 @@ codes! {
     SharedState = "shared_state", Some(Warning), Healthy, Setup, "Other ZooKeeper users have rights on the scheduler's state";
     DebugRequests = "debug_requests", Some(Serious), Healthy, Setup, "At the log level `debug`, etcd serves recent values without authentication";
     Unknown = "unknown", None, Healthy, Waiting(Exceptional), "A code of another release";
-    // Since 1.5.0.
-    MemberListDisputed before UnmanagedMember = "member_list_disputed", Some(Warning), Attention, Health, "A member list lacks most voters and no second source confirms that, so the scheduler ignores it";
-    NotManaged before NoCluster = "not_managed", Some(Info), Degraded, Health, "The scheduler has no state, and does not know whether earlier members serve";
-    CertificateUnusable before CaExpired = "certificate_unusable", Some(Serious), Degraded, Health, "A pre-issued certificate is unreadable, or does not match its key or its host";
-    Flapping before Overdue = "flapping", Some(Warning), Degraded, Health, "A member or the cluster has had repeated gaps in service, or elections, within two minutes";
-    RoleQuota before DatabaseFillsUp = "role_quota", Some(Warning), Healthy, Notice, "The quota of the service's Mesos role allows no further member";
-    SharedRole before StateOnOneDisk = "shared_role", Some(Warning), Healthy, Setup, "Other frameworks have the service's role, and are offered its idle volumes";
-
-    // Since 1.6.0.
-    SchedulerHost before Overdue = "scheduler_host", Some(Warning), Attention, Health, "The scheduler pauses, lacks file descriptors or loses packets, so it cannot check the members reliably";
-    StateDeleted before Overdue = "state_deleted", Some(Serious), Attention, Health, "The scheduler's state file was deleted or replaced, so the state is lost when the scheduler exits";
-    TaskCrashed before Overdue = "task_crashed", Some(Serious), Attention, Health, "A background task of the scheduler has ended unexpectedly, and is being restarted";
-    OptionsIgnored before OptionsOverridden = "options_ignored", Some(Info), Healthy, Notice, "The stored options have keys that this release does not know";
-
-    // Since 1.7.0.
-    OtherCluster before ShutOut = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks belong to a cluster or to members that the scheduler's state has never known, so that state may be out of date";
-    ExcludedHost before NotReplaced = "excluded_host", Some(Warning), Healthy, Notice, "A member is on a host that `node.placement_constraint` excludes";
-    ReplacementOnHold before NotReplaced = "replacement_on_hold", Some(Info), Healthy, Notice, "A member fails, but `service.replace_after` does not count that time, or cannot act";
-
-    // Since 2.0.0.
-    NoBackupToRestore before ShutOut = "no_backup_to_restore", Some(Serious), Down, Waiting(Exceptional) => Operator, "`backup.restore_from` is `latest`, and the backup store is empty, unreadable or ambiguous";
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_later_code_ranks_by_urgency_and_renumbers_no_released_one() {
-        let position = |code| Code::ALL.iter().position(|other| *other == code);
-        assert_eq!(
-            position(Code::MemberListDisputed).map(|index| index + 1),
-            position(Code::UnmanagedMember)
-        );
-        assert!(Code::ALL.is_sorted());
-        assert!(Code::MemberListDisputed as u32 > Code::Unknown as u32);
-        assert_eq!(position(Code::Unknown), None);
-    }
 }
