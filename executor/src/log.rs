@@ -1,14 +1,14 @@
 //! etcd's log. `pipeline` bounds and redacts each line, and parses it once into an `Entry`, which `messages` classifies.
 //! The other modules consume entries.
 
-pub mod data_signs;
+pub(crate) mod data_signs;
 pub(crate) mod entry;
 pub(crate) mod log_findings;
 pub(crate) mod log_level;
 mod log_redaction;
 pub(crate) mod log_rotation;
-pub mod log_tail;
+pub(crate) mod log_tail;
 pub(crate) mod messages;
 mod peer_links;
 pub(crate) mod pipeline;
-pub mod refused_connections;
+pub(crate) mod refused_connections;

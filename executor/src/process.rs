@@ -1,12 +1,12 @@
 //! etcd's process: its binaries, arguments and limits.
 
 pub(crate) mod closed_directory;
-pub mod container_limits;
-pub mod etcd_arguments;
-pub mod etcd_process;
-pub mod log_in_memory;
+pub(crate) mod container_limits;
+pub(crate) mod etcd_arguments;
+pub(crate) mod etcd_process;
+pub(crate) mod log_in_memory;
 pub(crate) mod notify_socket;
 pub(crate) mod process_state;
-pub mod program_check;
+pub(crate) mod program_check;
 pub(crate) mod reuse;
-pub mod run_etcd;
+pub(crate) mod run_etcd;

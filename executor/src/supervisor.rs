@@ -1,11 +1,11 @@
 //! Keeps one member running: checks before each start, restarts, certificates and reports.
 
-pub mod backoff;
+pub(crate) mod backoff;
 pub(crate) mod certificate_check;
-pub mod certificates;
-pub mod member;
-pub mod peer_comparison;
-pub mod progress;
-pub mod reporter;
-pub mod task_health;
-pub mod volume_room;
+pub(crate) mod certificates;
+pub(crate) mod member;
+pub(crate) mod peer_comparison;
+pub(crate) mod progress;
+pub(crate) mod reporter;
+pub(crate) mod task_health;
+pub(crate) mod volume_room;

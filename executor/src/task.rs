@@ -2,5 +2,5 @@
 
 pub(crate) mod agent_session;
 pub(crate) mod health_report;
-pub mod mesos_task;
-pub mod spec_reading;
+pub(crate) mod mesos_task;
+pub(crate) mod spec_reading;

@@ -1,8 +1,8 @@
 //! The volume: the guard file, the marker, and data that was set aside. Only data that
 //! was set aside or staged is ever deleted.
 
-pub mod aside_removal;
-pub mod data_gate;
+pub(crate) mod aside_removal;
+pub(crate) mod data_gate;
 pub(crate) mod directories;
 pub(crate) mod files;
 pub(crate) mod kept_data;
@@ -26,7 +26,7 @@ use self::files::{PathContext, sync_directory};
 /// The directory that etcd creates in its data directory.
 const MEMBER_DIRECTORY: &str = "member";
 /// Its database, in the data directory.
-pub const DATABASE: &str = "member/snap/db";
+pub(crate) const DATABASE: &str = "member/snap/db";
 /// The directory on the volume for restored data that is not finished.
 pub(crate) const UNFINISHED: &str = "restoring";
 /// The snapshot that it is made from.
@@ -35,7 +35,7 @@ const STAGED_PREFIX: &str = "staged-";
 
 /// Reads the guard file. A guard that cannot be read is an error, and does not count as
 /// missing.
-pub fn read_guard(data: &Path) -> io::Result<Option<Guard>> {
+pub(crate) fn read_guard(data: &Path) -> io::Result<Option<Guard>> {
     let path = data.join(GUARD_FILE);
     let text = match files::read(&path) {
         Ok(text) => text,
@@ -64,7 +64,7 @@ pub fn read_guard(data: &Path) -> io::Result<Option<Guard>> {
 }
 
 /// What the volume of a paused member holds.
-pub fn held(data: &Path, guard: &Guard) -> io::Result<Phase> {
+pub(crate) fn held(data: &Path, guard: &Guard) -> io::Result<Phase> {
     // The guard file is written at each start of etcd.
     let started = files::metadata(&data.join(GUARD_FILE))?.modified()?;
     let started = started.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -78,7 +78,7 @@ pub fn held(data: &Path, guard: &Guard) -> io::Result<Phase> {
 
 /// Writes the guard file. When this returns, it is complete and on disk. The directory
 /// must exist, since it is a volume from the agent.
-pub fn write_guard(data: &Path, guard: &Guard) -> io::Result<()> {
+pub(crate) fn write_guard(data: &Path, guard: &Guard) -> io::Result<()> {
     let text = serde_json::to_vec_pretty(guard)?;
     let new = data.join(format!("{GUARD_FILE}.new"));
     files::write_synced(&new, &text)?;
@@ -88,7 +88,7 @@ pub fn write_guard(data: &Path, guard: &Guard) -> io::Result<()> {
 
 /// Moves the data of a former member, guard file included, into a separate directory on
 /// the same volume.
-pub fn set_aside(data: &Path, owner: &SupersededIdentity) -> io::Result<PathBuf> {
+pub(crate) fn set_aside(data: &Path, owner: &SupersededIdentity) -> io::Result<PathBuf> {
     set_aside_marked(data, owner, None)
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn set_aside_marked(
 }
 
 /// Makes restored data the data of the member. Until then, etcd does not see it.
-pub fn put_in_place(data: &Path, restored: &Path) -> io::Result<()> {
+pub(crate) fn put_in_place(data: &Path, restored: &Path) -> io::Result<()> {
     files::rename(
         &restored.join(MEMBER_DIRECTORY),
         &data.join(MEMBER_DIRECTORY),
@@ -201,7 +201,7 @@ fn is_aside_name(name: &str) -> bool {
 }
 
 /// The newest data of a former member that was set aside.
-pub fn data_of(data: &Path, owner: &SupersededIdentity) -> Option<PathBuf> {
+pub(crate) fn data_of(data: &Path, owner: &SupersededIdentity) -> Option<PathBuf> {
     if *owner == SupersededIdentity::ANY {
         let all = directories_set_aside(data).ok()?.into_iter();
         let written = |it: &PathBuf| fs::metadata(it.join(DATABASE))?.modified();
@@ -240,7 +240,7 @@ fn directories_of(
 
 /// The directories that [`set_aside`] has created on this volume, in order. Symbolic
 /// links do not count, whatever their name.
-pub fn directories_set_aside(data: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn directories_set_aside(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in files::read_dir(data)? {
         let is_one = entry.file_name().to_str().is_some_and(is_aside_name);
@@ -254,14 +254,19 @@ pub fn directories_set_aside(data: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Deletes one of [`directories_set_aside`]. Links in it are deleted and not followed. If
 /// a crash leaves a part of it, the next call finds that.
-pub fn delete_set_aside(aside: &Path) -> io::Result<()> {
+pub(crate) fn delete_set_aside(aside: &Path) -> io::Result<()> {
     files::remove_dir_all(aside)
 }
 
 /// Deletes data that was set aside if the volume has no room for as much new data, or for what is
 /// needed. `limit` is the size of the volume in bytes, or 0 if only its disk limits it. The disk has
 /// to hold so many `copies`.
-pub fn make_room(data: &Path, limit: u64, needed: u64, copies: u64) -> io::Result<()> {
+pub(crate) fn make_room(
+    data: &Path,
+    limit: u64,
+    needed: u64,
+    copies: u64,
+) -> io::Result<()> {
     for aside in directories_set_aside(data)? {
         let free = free_space(data, limit, copies)?;
         if !kept_data::is_kept(&aside) && free < size_of(&aside)?.max(needed) {
@@ -282,7 +287,7 @@ pub(crate) fn free_space(data: &Path, limit: u64, copies: u64) -> io::Result<u64
 }
 
 /// The size of etcd's files, in bytes.
-pub fn size_of_member(data: &Path) -> io::Result<u64> {
+pub(crate) fn size_of_member(data: &Path) -> io::Result<u64> {
     size_of(&data.join(MEMBER_DIRECTORY))
 }
 
@@ -322,7 +327,7 @@ fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Marks the data as ready, for operators and their scripts.
-pub fn mark_initialized(data: &Path) -> io::Result<()> {
+pub(crate) fn mark_initialized(data: &Path) -> io::Result<()> {
     let marker = data.join(INITIALIZED_MARKER);
     File::options()
         .create(true)
@@ -333,12 +338,12 @@ pub fn mark_initialized(data: &Path) -> io::Result<()> {
 }
 
 /// Whether etcd has answered clients with this data.
-pub fn is_marked_initialized(data: &Path) -> bool {
+pub(crate) fn is_marked_initialized(data: &Path) -> bool {
     data.join(INITIALIZED_MARKER).exists()
 }
 
 /// Deletes etcd's files.
-pub fn remove_member(data: &Path) -> io::Result<()> {
+pub(crate) fn remove_member(data: &Path) -> io::Result<()> {
     files::remove_dir_all(&data.join(MEMBER_DIRECTORY))?;
     sync_directory(data)
 }

@@ -42,7 +42,7 @@ const AS_FOR_ETCD: [&str; 4] = [
 /// # Errors
 ///
 /// Why it cannot be restored.
-pub async fn restore(
+pub(crate) async fn restore(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
     sandbox: &Path,

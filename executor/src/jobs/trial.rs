@@ -48,7 +48,7 @@ const ENDED_FIRST: &str = "1000";
 /// Runs the check and removes its files.
 ///
 /// Must be awaited on the main thread, see [`etcd_process`].
-pub async fn try_options(
+pub(crate) async fn try_options(
     request: &TrialRequest,
     spec: &LaunchSpec,
     sandbox: &Path,
@@ -261,7 +261,7 @@ async fn unpack(archive: &Path, directory: &Path) -> Result<(), String> {
 /// The last check that has passed. If the answer is lost and the scheduler asks again, it
 /// does not run twice.
 #[derive(Debug)]
-pub struct Trials {
+pub(crate) struct Trials {
     directories: Directories,
     successor: Successor,
     last: Option<(TrialRequest, TrialVerdict)>,
@@ -269,7 +269,7 @@ pub struct Trials {
 
 impl Trials {
     /// Starts without a result.
-    pub fn new(sandbox: PathBuf) -> Self {
+    pub(crate) fn new(sandbox: PathBuf) -> Self {
         Trials::with_directories(Directories::resolve(&sandbox))
     }
 
@@ -290,7 +290,7 @@ impl Trials {
     }
 
     /// Answers a request, with a check or with the last result.
-    pub async fn answer(
+    pub(crate) async fn answer(
         &mut self,
         request: TrialRequest,
         spec: &LaunchSpec,

@@ -29,7 +29,7 @@ const PEER_URL: &str = "http://127.0.0.1:2380";
 /// Verifies it, and reports the result as the end of the task.
 ///
 /// Must be awaited on the main thread, see [`crate::etcd_process`].
-pub async fn run(
+pub(crate) async fn run(
     request: &VerifyBackup,
     task_id: v1::TaskId,
     handle: &ExecutorHandle,

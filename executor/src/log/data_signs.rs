@@ -8,7 +8,7 @@ use super::messages::Finding;
 
 /// A problem with the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DataSign {
+pub(crate) enum DataSign {
     /// The leader knows that the member has confirmed entries which its log lacks. After
     /// a change of the leader no member would know that any more, so etcd must not be
     /// started on this data again.
@@ -30,7 +30,7 @@ const WHO_IS_WRONG: &str =
     " (either may be the damaged one: compare the hashes of all members first)";
 
 /// Reads the last lines of etcd's log.
-pub fn read(last_log_lines: &[String]) -> Option<DataSign> {
+pub(crate) fn read(last_log_lines: &[String]) -> Option<DataSign> {
     let mut lines = last_log_lines.iter();
     lines.find_map(|line| of(&Entry::parse(line)))
 }

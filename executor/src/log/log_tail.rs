@@ -13,20 +13,20 @@ const LAST_LINES: usize = 12;
 const LINE_LIMIT: usize = 400;
 
 /// Whether this line reports why etcd ends.
-pub fn is_reason(line: &str) -> bool {
+pub(crate) fn is_reason(line: &str) -> bool {
     Entry::parse(line).is_fatal
 }
 
 /// The line that tells best why etcd ended: its reason, or else the last one. Other parts
 /// of etcd may still log something after the reason.
-pub fn why(lines: &[String]) -> &str {
+pub(crate) fn why(lines: &[String]) -> &str {
     let reason = lines.iter().find(|line| is_reason(line));
     reason.or(lines.last()).map_or("", String::as_str)
 }
 
 /// The last lines of a log, in limited memory.
 #[derive(Debug, Default)]
-pub struct LogTail {
+pub(crate) struct LogTail {
     /// The start of an incomplete line.
     line: Vec<u8>,
     last: VecDeque<Entry>,
@@ -37,7 +37,7 @@ pub struct LogTail {
 
 impl LogTail {
     /// Adds the next part of the log.
-    pub fn feed(&mut self, piece: &[u8]) {
+    pub(crate) fn feed(&mut self, piece: &[u8]) {
         for byte in piece {
             if *byte == b'\n' {
                 let line = std::mem::take(&mut self.line);
@@ -71,7 +71,7 @@ impl LogTail {
     }
 
     /// The lines for the report: the reason, then the last lines, oldest first.
-    pub fn into_lines(mut self) -> Vec<String> {
+    pub(crate) fn into_lines(mut self) -> Vec<String> {
         if !self.line.is_empty() {
             self.feed(b"\n");
         }

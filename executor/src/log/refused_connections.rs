@@ -11,11 +11,11 @@ const REMEMBERED: usize = 1000;
 
 /// Remembers who was refused, and why.
 #[derive(Debug, Default)]
-pub struct RefusedConnections(HashSet<(String, String)>);
+pub(crate) struct RefusedConnections(HashSet<(String, String)>);
 
 impl RefusedConnections {
     /// Whether an earlier line has told the same.
-    pub fn repeats(&mut self, line: &[u8]) -> bool {
+    pub(crate) fn repeats(&mut self, line: &[u8]) -> bool {
         self.is_repeat(&Entry::parse(&String::from_utf8_lossy(line)))
     }
 

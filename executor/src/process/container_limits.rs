@@ -22,7 +22,7 @@ const LEAST_PROCESSORS: u64 = 2;
 
 /// The limits of a container. `None` where there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ContainerLimits {
+pub(crate) struct ContainerLimits {
     /// In bytes.
     pub memory: Option<u64>,
     /// Full processors, rounded up.
@@ -52,7 +52,7 @@ pub(crate) fn set_task(task: &v1::TaskInfo) {
 
 impl ContainerLimits {
     /// Those of the container in which this process is.
-    pub fn read() -> Self {
+    pub(crate) fn read() -> Self {
         let of_task = OF_TASK.get().copied().unwrap_or_default();
         ContainerLimits::of(
             &own_groups(),
@@ -107,7 +107,7 @@ impl ContainerLimits {
     }
 
     /// The variables by which a program in Go learns of them.
-    pub fn variables_for_go(self) -> impl Iterator<Item = (&'static str, String)> {
+    pub(crate) fn variables_for_go(self) -> impl Iterator<Item = (&'static str, String)> {
         let memory = self.memory.map(|bytes| bytes / 100 * GO_MAY_USE_PERCENT);
         let processors = self.processors.map(|count| count.max(LEAST_PROCESSORS));
         let variables = [("GOMEMLIMIT", memory), ("GOMAXPROCS", processors)];
@@ -117,7 +117,7 @@ impl ContainerLimits {
 }
 
 /// The bytes that this container uses and that the kernel cannot take back, as it can cached files.
-pub fn memory_in_use() -> Option<u64> {
+pub(crate) fn memory_in_use() -> Option<u64> {
     memory_used_by(&own_groups(), Path::new(CONTROL_GROUPS))
 }
 

@@ -4,16 +4,16 @@
 use etcd_launch::{ClusterStart, EtcdVersion, LaunchSpec};
 
 /// The file in the certificate directory with the authority of the port for clients.
-pub const CA_FILE: &str = "ca.crt";
+pub(crate) const CA_FILE: &str = "ca.crt";
 /// The file with the authority of the port for peers.
-pub const PEER_CA_FILE: &str = "peer-ca.crt";
+pub(crate) const PEER_CA_FILE: &str = "peer-ca.crt";
 
 /// etcd never renews a certificate that it has signed itself.
 const SIGNED_FOR_YEARS: u32 = 10;
 
 /// The arguments for one start. `data_dir` is etcd's data directory. `compares` says
 /// whether etcd compares its data with its peers' before it serves.
-pub fn etcd_arguments(
+pub(crate) fn etcd_arguments(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
     data_dir: &str,

@@ -25,7 +25,7 @@ const THIS_PROGRAM: &str = "/proc/self/exe";
 
 /// A running etcd.
 #[derive(Debug)]
-pub struct EtcdProcess {
+pub(crate) struct EtcdProcess {
     child: Child,
     log: JoinHandle<LogTail>,
     /// Once it has ended: how, and what its log says of that.
@@ -35,7 +35,7 @@ pub struct EtcdProcess {
 
 /// How an etcd ended.
 #[derive(Clone, Debug)]
-pub struct EtcdEnd {
+pub(crate) struct EtcdEnd {
     /// For example `exited with code 1` or `killed by signal 9`.
     pub exit: String,
     /// The last lines of its log.
@@ -47,7 +47,7 @@ impl EtcdProcess {
     ///
     /// Must be called on the main thread. The signal at the parent's death is really sent
     /// at the end of the thread that created the child.
-    pub fn start(
+    pub(crate) fn start(
         program: &Path,
         arguments: &[String],
         sandbox: &Path,
@@ -105,12 +105,12 @@ impl EtcdProcess {
     }
 
     /// The id of the process. `None` once it has ended.
-    pub fn id(&self) -> Option<u32> {
+    pub(crate) fn id(&self) -> Option<u32> {
         self.child.id()
     }
 
     /// Waits until etcd has ended.
-    pub async fn ended(&mut self) -> EtcdEnd {
+    pub(crate) async fn ended(&mut self) -> EtcdEnd {
         let exit = match self.child.wait().await {
             Ok(status) => describe(*self.status.insert(status)),
             Err(error) => format!("its exit status is unknown: {error}"),
@@ -126,12 +126,12 @@ impl EtcdProcess {
     }
 
     /// Sends SIGTERM. etcd then hands over the leadership and ends.
-    pub fn terminate(&self) {
+    pub(crate) fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
     /// Sends SIGKILL.
-    pub fn kill(&self) {
+    pub(crate) fn kill(&self) {
         self.signal(Signal::KILL);
     }
 

@@ -58,7 +58,7 @@ const BESIDE_THE_LOG: u64 = 64 << 20;
 
 /// Refuses a start that the container's limit would end. The log may have been written with more memory,
 /// or where no limit was enforced.
-pub fn check_start(data: &Path) -> Result<(), Refusal> {
+pub(crate) fn check_start(data: &Path) -> Result<(), Refusal> {
     let Some(memory) = ContainerLimits::read().memory else {
         return Ok(());
     };
@@ -74,7 +74,7 @@ pub fn check_start(data: &Path) -> Result<(), Refusal> {
 
 /// Waits until the container's memory is nearly used up, and new entries of the log can be the reason.
 /// Any other reason would be there again after a start.
-pub async fn fills_the_memory(data: &Path) {
+pub(crate) async fn fills_the_memory(data: &Path) {
     let Some(memory) = ContainerLimits::read().memory else {
         return std::future::pending().await;
     };
@@ -147,7 +147,7 @@ impl Pressure {
 
 /// How many entries etcd may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeptEntries {
+pub(crate) struct KeptEntries {
     /// After so many, it writes a snapshot.
     pub until_snapshot: u64,
     /// For other members. `None` if this etcd cannot be told, or need not.
@@ -156,7 +156,7 @@ pub struct KeptEntries {
 
 impl KeptEntries {
     /// For the log that is there now.
-    pub fn of(data: &Path, version: Option<EtcdVersion>, tuning: &Tuning) -> Self {
+    pub(crate) fn of(data: &Path, version: Option<EtcdVersion>, tuning: &Tuning) -> Self {
         let bytes = wal::bytes_per_entry(data).ok().flatten();
         let memory = ContainerLimits::read().memory;
         KeptEntries::choose(memory, bytes.unwrap_or_default(), version, tuning)
@@ -180,7 +180,10 @@ impl KeptEntries {
     }
 
     /// What etcd is told of it.
-    pub fn flags(self, version: Option<EtcdVersion>) -> impl Iterator<Item = String> {
+    pub(crate) fn flags(
+        self,
+        version: Option<EtcdVersion>,
+    ) -> impl Iterator<Item = String> {
         let flag = version.and_then(EtcdVersion::catch_up_flag);
         let told = flag.zip(self.for_others);
         told.map(|(flag, count)| format!("--{flag}={count}"))
@@ -188,7 +191,7 @@ impl KeptEntries {
     }
 
     /// Waits until entries are so large that clearly fewer may be kept for others.
-    pub async fn are_too_many(
+    pub(crate) async fn are_too_many(
         self,
         data: &Path,
         version: Option<EtcdVersion>,
@@ -205,7 +208,7 @@ impl KeptEntries {
 }
 
 /// Waits for the turn of the member at this place among so many.
-pub async fn turn_of(place: usize, members: usize) {
+pub(crate) async fn turn_of(place: usize, members: usize) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let members = u32::try_from(members.max(1)).unwrap_or(1);
     let place = u32::try_from(place).unwrap_or(0);

@@ -21,7 +21,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Checks that all programs exist, are executable and have the right checksums. Then asks
 /// etcd for its version.
-pub async fn check_programs(
+pub(crate) async fn check_programs(
     spec: &LaunchSpec,
     sandbox: &Path,
 ) -> Result<Option<EtcdVersion>, Refusal> {
@@ -65,7 +65,7 @@ pub(crate) fn link_tools(spec: &LaunchSpec, sandbox: &Path) {
 
 /// Checks that this etcd supports the options. With an unknown flag it would end at once,
 /// with a less helpful message.
-pub fn check_options(
+pub(crate) fn check_options(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
 ) -> Result<(), Refusal> {
@@ -142,7 +142,7 @@ pub(crate) fn listen_host_behind_nat(
 }
 
 /// Waits until all ports are free.
-pub async fn wait_for_ports(spec: &LaunchSpec) -> Result<(), Refusal> {
+pub(crate) async fn wait_for_ports(spec: &LaunchSpec) -> Result<(), Refusal> {
     let started = tokio::time::Instant::now();
     for port in [spec.client_port, spec.peer_port]
         .into_iter()

@@ -12,7 +12,11 @@ use std::process::Command;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 /// Becomes etcd. Returns only if that fails, with the reason.
-pub fn become_etcd(parent: i32, program: &OsString, arguments: &[OsString]) -> String {
+pub(crate) fn become_etcd(
+    parent: i32,
+    program: &OsString,
+    arguments: &[OsString],
+) -> String {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
         return format!("cannot make etcd exit with its executor: {error}");
     }

@@ -9,10 +9,10 @@ use etcd_backoff::Backoff;
 const BACKOFF: Backoff = Backoff::from_secs(1, 20);
 
 /// After etcd has answered for this long, the next crash counts as the first.
-pub const STEADY_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
 
 /// The delay after this number of crashes in a row, counted from 1.
-pub fn pause(crashes: u32) -> Duration {
+pub(crate) fn pause(crashes: u32) -> Duration {
     BACKOFF.delay(crashes.max(1))
 }
 

@@ -65,13 +65,13 @@ const NOT_STARTED: &str = "etcd was not started";
 
 /// A request to stop the member, with the time that etcd may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StopAsked {
+pub(crate) struct StopAsked {
     /// From SIGTERM to SIGKILL.
     pub grace: Duration,
 }
 
 /// Runs the member until it is stopped or refused. The last report says which.
-pub async fn run(
+pub(crate) async fn run(
     spec: &LaunchSpec,
     sandbox: &Path,
     reporter: &impl Reporter,

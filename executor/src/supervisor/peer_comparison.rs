@@ -40,7 +40,7 @@ enum Peer {
 type Peers = BTreeMap<String, Peer>;
 
 /// Whether data can be compared with a peer, without waiting for another one or holding up its clients.
-pub async fn is_possible(spec: &LaunchSpec, data: &Path) -> bool {
+pub(crate) async fn is_possible(spec: &LaunchSpec, data: &Path) -> bool {
     // The peers have about the same database and the same limit.
     let database = data.join("member/snap/db").metadata().map(|it| it.len());
     let sizes = database.ok().zip(ContainerLimits::read().memory);

@@ -19,7 +19,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Follows the log of a member that answers, for as long as it is polled.
 ///
 /// Each look has a connection of its own, so that renewed certificates are used.
-pub async fn follow(
+pub(crate) async fn follow(
     connect: impl AsyncFn() -> Result<MemberClient, EtcdError>,
     note_serves: impl Fn(bool),
     reached: &mut Option<LogPosition>,

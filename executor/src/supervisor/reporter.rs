@@ -15,7 +15,7 @@ use crate::jobs::download;
 use crate::supervisor::task_health::TaskHealth;
 
 /// Accepts reports, and knows when they are stored.
-pub trait Reporter {
+pub(crate) trait Reporter {
     /// Sends a report without blocking. If the agent is away, it gets the report later.
     fn report(&self, phase: Phase) {
         self.report_with(phase, None, None);
@@ -49,7 +49,7 @@ pub trait Reporter {
 
 /// What a member's executor sees of its etcd, beside the phases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EtcdSeen {
+pub(crate) struct EtcdSeen {
     /// The id of its process.
     pub process: Option<u32>,
     /// Whether a quorum has just confirmed a read there.
@@ -59,7 +59,7 @@ pub struct EtcdSeen {
 /// Reports to the Mesos agent. The agent keeps the reports on disk until the scheduler
 /// has acknowledged them.
 #[derive(Debug)]
-pub struct MesosReporter {
+pub(crate) struct MesosReporter {
     /// The session with the agent.
     pub handle: ExecutorHandle,
     /// The task.
@@ -68,7 +68,7 @@ pub struct MesosReporter {
     pub pod: PodIndex,
     /// The pod's generation.
     pub generation: PodGeneration,
-    /// What etcd does, for [`crate::volume_room`].
+    /// What etcd does, for [`super::volume_room`].
     pub seen: watch::Sender<EtcdSeen>,
     /// What Mesos was last told.
     pub health: Mutex<TaskHealth>,
@@ -166,7 +166,7 @@ impl Reporter for MesosReporter {
 
 /// Writes reports as JSON lines to standard output, for tests without Mesos.
 #[derive(Debug)]
-pub struct LineReporter {
+pub(crate) struct LineReporter {
     /// The pod.
     pub pod: PodIndex,
     /// The pod's generation.

@@ -20,7 +20,7 @@ const MAX_READ_INTERVAL: Duration =
 
 /// The health of a member's task. Its methods return the status update to send, if any.
 #[derive(Debug, Default)]
-pub struct TaskHealth {
+pub(crate) struct TaskHealth {
     /// The last update, while etcd answers.
     answering: Option<v1::TaskStatus>,
     failures: u32,

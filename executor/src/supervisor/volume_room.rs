@@ -24,7 +24,7 @@ use crate::volume::files::{self, PathContext};
 const QUIET_AFTER: Duration = Duration::from_secs(10);
 
 /// Sends the reports, and never returns.
-pub async fn tell(
+pub(crate) async fn tell(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
     sandbox: &Path,

@@ -44,7 +44,7 @@ const TASK_WITHIN: Duration = Duration::from_secs(120);
 const IS_UNKNOWN: &str = "cannot be found";
 
 /// Runs the executor until its task has ended.
-pub async fn run() -> anyhow::Result<()> {
+pub(crate) async fn run() -> anyhow::Result<()> {
     let environment = ExecutorEnvironment::read(|name| std::env::var(name).ok())?;
     let shutdown_grace = environment
         .shutdown_grace_period

@@ -6,7 +6,7 @@ use serde_json::Value;
 /// A launch spec that cannot be used. It names the pod if possible, since the report has
 /// to reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnreadableSpec {
+pub(crate) struct UnreadableSpec {
     /// The pod. 0 if it is not known.
     pub pod: PodIndex,
     /// Its generation. 0 if it is not known.
@@ -21,7 +21,7 @@ pub struct UnreadableSpec {
 ///
 /// [`UnreadableSpec`] for a newer format, whatever else it contains, and for text that is
 /// not a launch spec.
-pub fn read_spec(
+pub(crate) fn read_spec(
     text: &[u8],
     task_name: &str,
 ) -> Result<LaunchSpec, Box<UnreadableSpec>> {

@@ -20,7 +20,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 ///
 /// Must only be called after etcd has answered with its own ids. If something cannot be
 /// deleted, the next start tries again. Until then it only uses disk space.
-pub async fn once_it_votes(data: &Path, client: &MemberClient) {
+pub(crate) async fn once_it_votes(data: &Path, client: &MemberClient) {
     let mut aside = match volume::directories_set_aside(data) {
         Ok(aside) if aside.is_empty() => return,
         Ok(aside) => aside,

@@ -21,7 +21,7 @@ use etcd_launch::{
 
 /// What must happen before etcd may start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Gate {
+pub(crate) enum Gate {
     /// The directory has no data of this member, and needs none. Write the guard file,
     /// report that etcd starts, and start it.
     StartFresh,
@@ -35,7 +35,7 @@ pub enum Gate {
 }
 
 /// Decides from the guard file and the data beside it.
-pub fn decide(
+pub(crate) fn decide(
     identity: &Identity,
     history: &DataHistory,
     guard: Option<&Guard>,
@@ -77,7 +77,10 @@ pub(crate) fn missing_directory() -> Refusal {
 /// [`Refusal::DataBehind`]. [`Refusal::DataDamaged`] if the log might continue, but
 /// cannot be read that far. A damaged log that goes far enough is left to etcd, which
 /// knows better what it can repair.
-pub fn check_age(reached: Option<LogPosition>, end: &LogEnd) -> Result<(), Refusal> {
+pub(crate) fn check_age(
+    reached: Option<LogPosition>,
+    end: &LogEnd,
+) -> Result<(), Refusal> {
     let ends_at = LogPosition {
         term: end.term,
         index: end.index,
@@ -106,7 +109,7 @@ pub fn check_age(reached: Option<LogPosition>, end: &LogEnd) -> Result<(), Refus
 /// # Errors
 ///
 /// [`Refusal::DataMissing`] if this member has answered clients: then its log was longer.
-pub fn is_unused(
+pub(crate) fn is_unused(
     start: ClusterStart,
     has_answered: bool,
     end: &LogEnd,
@@ -129,7 +132,7 @@ fn file_name(path: &Path) -> String {
 }
 
 /// The position that a log itself proves for its member.
-pub fn proven_by(end: &LogEnd) -> LogPosition {
+pub(crate) fn proven_by(end: &LogEnd) -> LogPosition {
     // Another leader may still replace the last entries. Committed entries stay.
     LogPosition {
         term: 0,
