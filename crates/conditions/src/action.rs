@@ -11,7 +11,6 @@ use crate::Pod;
 /// A command to a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum PlanCommand {
     /// `plan start`
     Start,
@@ -28,7 +27,6 @@ pub enum PlanCommand {
 /// A command that only shows something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Report {
     /// `status`
     Status,
@@ -49,7 +47,6 @@ pub enum Report {
 /// Something that an operator does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each variant documents its fields")]
 pub enum Action {
     /// `pod restart`

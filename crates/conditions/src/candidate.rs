@@ -7,7 +7,6 @@ use crate::{Action, Pod};
 
 /// One copy of the data: a member's volume, a retained volume, data that is set aside, or a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Candidate {
     /// Where the copy is, for people.
     pub name: String,

@@ -52,7 +52,6 @@ pub enum Progress {
 
 /// A row of the table.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Declaration {
     /// The stable name in JSON and metrics.
     pub name: &'static str,

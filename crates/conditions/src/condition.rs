@@ -89,7 +89,6 @@ impl Verdict {
 /// What a condition is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Subject {
     /// The whole service.
     Service,
@@ -141,7 +140,6 @@ impl fmt::Display for Subject {
 
 /// Something that holds now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Condition {
     /// A stable code, such as `no_quorum`.
     pub code: Code,

@@ -8,7 +8,6 @@ const SECONDS_PER_GIB: u64 = 120;
 
 /// When a waiting reason becomes a fault. Numbers are seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Deadline {
     /// Never: it is a fault already, or waits for an operator's decision.
     Operator,

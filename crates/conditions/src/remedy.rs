@@ -8,7 +8,6 @@ use crate::{Action, Pod};
 /// What only the operator can know, and has to be true before a remedy is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each variant documents its fields")]
 pub enum Precondition {
     /// The host never comes back.
@@ -34,7 +33,6 @@ pub enum Precondition {
 
 /// One sentence of advice, and the same as data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Remedy {
     /// For people, with the precondition. Commands stand between backticks.
     pub text: String,

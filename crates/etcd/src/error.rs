@@ -13,7 +13,6 @@ use tonic::Code;
 /// promote, move) check [`EtcdError::may_have_happened`]: without an answer, the change
 /// may still have been made.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EtcdError {
     /// No connection: nothing listens, the TLS handshake failed, or the
     /// connection broke.

@@ -15,7 +15,6 @@ const OF_HOST: [i32; 8] = [11, 12, 13, 23, 24, 27, 28, 122];
 /// Where the cause of a failure is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Fault {
     /// The same data would fail on any host.
     Data,

@@ -31,7 +31,6 @@ pub struct HealthReport {
 /// What may explain a failure of the member. None of it proves one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Diagnostics {
     /// The host's clock, in milliseconds since 1970.
     pub clock_ms: Option<u64>,
@@ -60,7 +59,6 @@ pub struct Diagnostics {
 /// A mistake in the files of `etcd.tls_certificate` and `etcd.tls_key`, which etcd reads at each handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct CertificateError {
     /// The paths of the certificate and the key.
     pub files: [String; 2],
@@ -73,7 +71,6 @@ pub struct CertificateError {
 /// Why a process does not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ProcessState {
     /// A thread is in uninterruptible sleep.
     BlockedOnIo,

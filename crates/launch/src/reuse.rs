@@ -13,7 +13,6 @@ pub const LINKED_VARIABLE: &str = "BINARIES_LINKED";
 
 /// What a stopping executor offers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReusableBinaries {
     /// See [`ID_VARIABLE`].
     pub id: String,

@@ -66,7 +66,6 @@ impl VolumeRequest {
 
 /// A fact about kept data. It stays true however late it arrives, and whichever disk is mounted then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Release {
     /// A backup, or the cluster of a reseed, has this cluster's log up to this entry.
     Through(ClusterId, LogPosition),

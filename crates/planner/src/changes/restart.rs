@@ -15,7 +15,6 @@ use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// Why a restart would never end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum RestartError {
     /// The other members are too few.
     #[error(transparent)]

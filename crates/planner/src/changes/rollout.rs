@@ -1,4 +1,4 @@
-//! What the rollout of a target will do, as released types. `update/preview.rs` finds it out.
+//! What the rollout of a target will do. `update/preview.rs` finds it out.
 
 use etcd_launch::PodIndex;
 
@@ -8,7 +8,6 @@ pub use crate::places::placing::fit::{AgentTotals, Misfit};
 
 /// What happens to one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberChange {
     /// Its pod.
     pub pod: PodIndex,
@@ -20,7 +19,6 @@ pub struct MemberChange {
 
 /// What a rollout waits for, besides healthy members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Prerequisite {
     /// Agents for added members.
     NewMembers,
@@ -59,7 +57,6 @@ impl Prerequisite {
 
 /// Whether clients go unserved during a rollout in which nothing fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Outage {
     /// A quorum serves throughout.
     #[default]
@@ -72,7 +69,6 @@ pub enum Outage {
 
 /// The work that a model's target leaves to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rollout {
     /// The members that restart or are replaced, including added ones. They are sorted by
     /// [`Circumstances::restart_order`], and then by pod.
@@ -112,7 +108,6 @@ pub const ORDER_RULE: &str =
 
 /// What a running scheduler knows besides the target, the persisted state and the list of agents.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Circumstances {
     /// The number of members in the target that is being replaced.
     pub previous_members: u16,
@@ -120,22 +115,6 @@ pub struct Circumstances {
     pub restart_order: Vec<PodIndex>,
     /// The total resources of the agents.
     pub totals: AgentTotals,
-}
-
-impl Circumstances {
-    /// Those of the running scheduler's model, before it gets the new target.
-    #[must_use]
-    pub fn new(
-        previous_members: u16,
-        restart_order: Vec<PodIndex>,
-        totals: AgentTotals,
-    ) -> Self {
-        Circumstances {
-            previous_members,
-            restart_order,
-            totals,
-        }
-    }
 }
 
 /// What the rollout of the model's target will do if nothing fails.
@@ -147,7 +126,11 @@ pub fn preview(model: &Model, circumstances: &Circumstances) -> Rollout {
 /// A [`preview`] without a running scheduler. It needs only the target and the persisted state, and has the members by pod.
 #[must_use]
 pub fn predict(model: &Model) -> Rollout {
-    let unknown = Circumstances::new(u16::MAX, Vec::new(), AgentTotals::new());
+    let unknown = Circumstances {
+        previous_members: u16::MAX,
+        restart_order: Vec::new(),
+        totals: AgentTotals::new(),
+    };
     Rollout {
         is_order_known: false,
         ..preview(model, &unknown)

@@ -6,7 +6,6 @@ use crate::model::time::Timestamp;
 
 /// Why a new client could not use a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClientCheckError {
     /// The member's certificate leads only to a CA that has expired.
     CaExpired,
@@ -18,7 +17,6 @@ pub enum ClientCheckError {
 
 /// etcd's authentication, as it was read back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AuthState {
     /// Any client may do anything.
     Disabled,

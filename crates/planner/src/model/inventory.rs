@@ -13,7 +13,6 @@ use super::time::Timestamp;
 
 /// The best backup of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredBackup {
     /// The cluster that it was taken of.
     pub cluster_id: ClusterId,
@@ -50,7 +49,6 @@ impl StoredBackup {
 
 /// What the backup store has of all clusters of the service. The scheduler looks only while no cluster serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StoredBackups {
     /// The store has not been listed yet.
     Pending,

@@ -33,7 +33,6 @@ pub enum MemberStatus {
 
 /// Planned work on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Operation {
     /// The cluster has not formed yet.
     Bootstrap,
@@ -53,7 +52,6 @@ pub enum Operation {
 
 /// How a member fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Symptom {
     /// Its data is gone.
     DataLost,
@@ -87,7 +85,6 @@ pub enum Symptom {
 
 /// Why it is not known whether a member serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Gap {
     /// The scheduler has just started, or was paused.
     NotProbedYet,

@@ -47,7 +47,6 @@ impl MonotonicTime {
 
 /// The input of [`Model::observe`](crate::Model::observe).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Observation {
     /// A member's answer to a probe, or why there was none.
     Probe(PodIndex, Result<MemberAnswer, NoAnswer>),

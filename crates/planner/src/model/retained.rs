@@ -15,7 +15,6 @@ const EXPORT_ATTEMPTS: u32 = 3;
 
 /// A backup of one copy of the data on a retained volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct VolumeBackup {
     /// Its ID in the catalog.
     pub id: String,
@@ -39,7 +38,6 @@ pub type BackupChecks = BTreeMap<String, Result<(), String>>;
 
 /// Where a retained volume stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum VolumeState {
     /// No save was requested, so its contents are not known.
     #[default]

@@ -132,7 +132,6 @@ pub(crate) struct MemberHistory {
 
 /// The unplanned restarts of a member that this scheduler has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Restarts {
     /// How many.
     pub count: u32,

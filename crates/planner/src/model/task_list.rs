@@ -9,7 +9,6 @@ use super::time::Timestamp;
 
 /// A member's task that has not ended, and whose label names its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LabelledTask {
     /// The task.
     pub task_id: TaskId,
@@ -51,7 +50,6 @@ impl LabelledTask {
 
 /// What the master has said about the service's tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TaskList {
     /// Nobody asks the master, or the master refuses the question. Nothing waits for a list then.
     #[default]

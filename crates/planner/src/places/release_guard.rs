@@ -25,7 +25,6 @@ use crate::model::target::Target;
 
 /// Why releasing a former reservation loses no write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReleaseGround {
     /// The reservation has no volume.
     NoVolume,

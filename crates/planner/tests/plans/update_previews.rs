@@ -25,8 +25,11 @@ fn preview(change: Change) -> (Run, Rollout) {
         };
         (facts(agent).id, total)
     });
-    let circumstances =
-        Circumstances::new(3, restart_order(&run.model), totals.collect());
+    let circumstances = Circumstances {
+        previous_members: 3,
+        restart_order: restart_order(&run.model),
+        totals: totals.collect(),
+    };
     let rollout = rollout::preview(&run.model, &circumstances);
     (run, rollout)
 }

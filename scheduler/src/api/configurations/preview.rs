@@ -105,7 +105,11 @@ fn predict(
         totals.clone_from(&list.totals);
     }
     let order = published.restart_order.clone();
-    let circumstances = Circumstances::new(published.target.members, order, totals);
+    let circumstances = Circumstances {
+        previous_members: published.target.members,
+        restart_order: order,
+        totals,
+    };
     rollout::preview(&model, &circumstances)
 }
 

@@ -28,7 +28,6 @@ use crate::places::release_guard;
 
 /// Why the retained volumes of a pod are not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SaveError {
     /// The pod has left no volume behind.
     #[error("{0} has no retained volume. `status` lists those that exist")]

@@ -27,10 +27,8 @@ pub(crate) const WIDEN_CONSTRAINT: &str =
 
 /// Why the agents cannot hold the members of a target, whatever they have free.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Misfit {
     /// The agents and the constraint allow fewer members than the target has.
-    #[non_exhaustive]
     TooFewAgents {
         /// How many members they allow.
         allowed: usize,
@@ -40,7 +38,6 @@ pub enum Misfit {
         is_due_to_constraint: bool,
     },
     /// Too few of the allowed agents have the resources and ports of a member.
-    #[non_exhaustive]
     AgentsTooSmall {
         /// How many members the other agents allow.
         allowed: usize,
@@ -48,7 +45,6 @@ pub enum Misfit {
         refusals: BTreeMap<OfferRefusal, usize>,
     },
     /// A member is to grow on an agent that is too small, while other agents are large enough.
-    #[non_exhaustive]
     OwnAgentTooSmall {
         /// The member's pod.
         pod: PodIndex,

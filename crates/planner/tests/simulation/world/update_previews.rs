@@ -153,7 +153,11 @@ impl World {
         let by_id = agents.into_iter().map(|agent| (agent.id.clone(), agent));
         model.observed.agents = Some(by_id.collect());
         let order = restart_order(&self.model);
-        let circumstances = Circumstances::new(self.model.target.members, order, totals);
+        let circumstances = Circumstances {
+            previous_members: self.model.target.members,
+            restart_order: order,
+            totals,
+        };
         rollout::preview(&model, &circumstances)
     }
 

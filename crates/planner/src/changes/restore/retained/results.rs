@@ -15,7 +15,6 @@ use crate::model::retained::{Saving, VolumeBackup, VolumeState};
 
 /// A volume that a pod has left, and that has not been deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RetainedVolume {
     /// The pod that had it.
     pub pod: PodIndex,
