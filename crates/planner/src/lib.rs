@@ -22,10 +22,6 @@ pub mod conditions;
 mod copies;
 pub mod cycle;
 mod floor;
-#[expect(
-    clippy::disallowed_fields,
-    reason = "it alone reads the answers of probes"
-)]
 pub mod health;
 mod members;
 pub mod model;

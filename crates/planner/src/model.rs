@@ -53,10 +53,6 @@ pub mod refusal;
 pub mod retained;
 pub(crate) mod retries;
 pub mod revisions;
-#[expect(
-    clippy::disallowed_fields,
-    reason = "the derived traits read every field"
-)]
 pub mod seen;
 pub mod target;
 pub mod task_list;

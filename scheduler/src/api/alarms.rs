@@ -83,7 +83,7 @@ mod tests {
         }
         let silent = model
             .seen_mut(PodIndex(2))
-            .and_then(|it| it.probe.as_mut())
+            .and_then(|it| it.probe_mut())
             .unwrap();
         silent.answer.as_mut().unwrap().errors = vec!["etcdserver: no leader".into()];
         let warnings = warnings(&samples::published(&model));

@@ -191,7 +191,7 @@ fn deploying() -> Service {
     let third = PodIndex(2);
     model.record.seats.remove(third);
     model.see(third, |it| it.task = None);
-    model.see(third, |it| it.probe = None);
+    model.see(third, |it| it.set_probe(None));
     let Cluster::Formed(incarnation) = model.record.cluster.clone() else {
         panic!("the sample is formed")
     };
@@ -218,7 +218,7 @@ fn recovering() -> Model {
         why: "TASK_FAILED: out of memory".into(),
     });
     model.see(pod, |it| it.task = None);
-    model.see(pod, |it| it.probe = None);
+    model.see(pod, |it| it.set_probe(None));
     model
 }
 

@@ -216,12 +216,19 @@ impl Published {
                     ..task
                 })
             }),
-            probes: model.seen_of_all(|seen| {
-                seen.probe.clone().map(|probe| Probe {
-                    at: calendar(probe.at),
-                    ..probe
+            probes: model
+                .probes_to_publish()
+                .into_iter()
+                .map(|(pod, probe)| {
+                    (
+                        pod,
+                        Probe {
+                            at: calendar(probe.at),
+                            ..probe
+                        },
+                    )
                 })
-            }),
+                .collect(),
             disk_room: model.seen_of_all(|seen| {
                 seen.disk_room.map(|room| DiskRoom {
                     at: calendar(room.at),

@@ -169,7 +169,7 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
         mark.served_in = model.history(pod).served_in;
         mark.copied = match model.readings(pod) {
             // One that keeps up applies entries too, which brings no wait nearer to its end.
-            _ if model.history(pod).unavailable_since.is_none() => 0,
+            _ if model.history(pod).unavailable_since().is_none() => 0,
             Some(answer) if member_status::lag(model, pod) > Some(BEHIND_BY) => {
                 answer.applied_index()
             }

@@ -126,7 +126,7 @@ fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
     if evidence.client_check_passed_at.is_some_and(is_current) {
         return None;
     }
-    let is_new = model.seen(pod).healthy_since.is_none_or(is_current);
+    let is_new = model.seen(pod).healthy_since().is_none_or(is_current);
     if is_new || is_current(model.observed.host.resumed_at()) {
         return Some(not_checked_yet(pod));
     }

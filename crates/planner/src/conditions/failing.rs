@@ -69,7 +69,7 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<Str
         return None;
     }
     // What etcd logged before the fault is not its cause.
-    logged_error(model, pod, model.history(pod).unavailable_since)
+    logged_error(model, pod, model.history(pod).unavailable_since())
         .or(probe_error.map(str::to_owned))
 }
 
@@ -103,7 +103,7 @@ fn has_not_served_since_crash(model: &Model, pod: PodIndex) -> bool {
     let has_crashed = model
         .restarts(pod)
         .last_at
-        .zip(model.history(pod).unavailable_since);
+        .zip(model.history(pod).unavailable_since());
     match phase {
         Some(Phase::Crashed { .. }) => true,
         Some(Phase::Answering { .. }) | None => false,

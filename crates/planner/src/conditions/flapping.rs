@@ -68,7 +68,7 @@ pub(super) fn of_agent(model: &Assessment<'_>, pod: PodIndex) -> Option<Conditio
         let lost_at = losses.recent_agent_loss(model.clock)?;
         model
             .seen(pod)
-            .healthy_since
+            .healthy_since()
             .filter(|since| *since <= lost_at)?;
         format!("Mesos had lost agent {host} until a moment ago. Its etcd {etcd}")
     };

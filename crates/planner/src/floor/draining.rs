@@ -19,7 +19,7 @@ pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
     }
     let answering = voters
         .iter()
-        .filter_map(|voter| model.seen(*voter).answering_since);
+        .filter_map(|voter| model.seen(*voter).answering_since());
     let Some(newest) = answering
         .max()
         .filter(|since| now.since(*since) < SETTLED_AFTER)

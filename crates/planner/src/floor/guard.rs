@@ -149,7 +149,7 @@ impl Witnesses {
                 .observed
                 .seats
                 .values()
-                .any(|seen| seen.silent_since > settled_at);
+                .any(|seen| seen.silent_since() > settled_at);
         member_list::is_changing(model) && !has_shown
     }
 

@@ -41,7 +41,7 @@ fn still_raised(model: &Model) -> Vec<Alarm> {
 
 fn reported_by(model: &Model, asked_at: impl Fn(Timestamp) -> bool) -> Vec<Alarm> {
     let answers = model.pods().filter(|index| {
-        let probe = model.seen(*index).probe.as_ref();
+        let probe = model.seen(*index).last_probe();
         probe.is_some_and(|probe| asked_at(probe.at))
     });
     let answers =
@@ -108,7 +108,7 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
     let has_room = |index: PodIndex| {
         let recipe = draft.seat(index).launched_recipe();
-        let probe = draft.model.seen(index).probe.as_ref();
+        let probe = draft.model.seen(index).last_probe();
         let answer = answers::current(draft.model, index);
         let is_new = probe.is_some_and(|probe| probe.at > asked);
         answer.zip(recipe).is_some_and(|(answer, recipe)| {

@@ -18,7 +18,7 @@ pub(super) fn current_with_time(
     model: &Model,
     pod: PodIndex,
 ) -> Option<(Timestamp, &MemberAnswer)> {
-    let probe = model.seen(pod).probe.as_ref()?;
+    let probe = model.seen(pod).last_probe()?;
     if Source::Probe.has_expired(model.clock.since(probe.at)) {
         return None;
     }
@@ -50,8 +50,7 @@ pub(crate) fn validate(model: &mut Model, pod: PodIndex, probe: &mut Probe) {
     });
     let before = model
         .seen(pod)
-        .probe
-        .as_ref()
+        .last_probe()
         .and_then(|before| before.answer.as_ref().ok());
     let has_new_list = probe.answer.as_ref().is_ok_and(|answer| {
         before.is_none_or(|before| !have_same_members(before, answer))

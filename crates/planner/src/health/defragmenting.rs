@@ -59,6 +59,6 @@ pub(crate) fn seen_after(
     index: PodIndex,
     at: Timestamp,
 ) -> Option<&MemberAnswer> {
-    let probe = model.seen(index).probe.as_ref()?;
+    let probe = model.seen(index).last_probe()?;
     answers::current(model, index).filter(|answer| probe.at > at && answer.linearizable)
 }

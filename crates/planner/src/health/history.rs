@@ -1,13 +1,17 @@
 //! The only writer of each member's history, from events and after each pass.
 //!
-//! The history includes the released fields that say since when a member has answered, been silent, been healthy or
-//! been down. Only the last is persisted.
+//! It includes since when a member has answered, been silent, been healthy or been down. Only the last is persisted.
+
+mod state;
+#[cfg(feature = "test-support")]
+mod test_support;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_launch::{MemberId, Phase, PodIndex};
 
+pub(crate) use self::state::{MemberHistory, ProbeHistory};
 use crate::health::{answers, assess, defragmenting, member_status, planned, quorum};
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::evidence::ClientCheckError;
@@ -34,20 +38,24 @@ pub(crate) fn record_probe(model: &mut Model, pod: PodIndex, probe: Probe) {
     let Some(seen) = model.seen_mut(pod) else {
         return;
     };
-    track(&mut seen.answering_since, answer.is_some(), at);
-    track(&mut seen.silent_since, answer.is_none(), at);
+    track(&mut seen.probes.answering_since, answer.is_some(), at);
+    track(&mut seen.probes.silent_since, answer.is_none(), at);
     if let Some(in_use) = answer.map(|answer| answer.db_size_in_use_bytes) {
         seen.in_use.take_if(|(before, _)| *before != in_use);
         seen.in_use.get_or_insert((in_use, at));
     }
-    let before = seen.probe.replace(probe).and_then(|old| old.answer.ok());
+    let before = seen
+        .probes
+        .last
+        .replace(probe)
+        .and_then(|old| old.answer.ok());
     record_progress(model, pod, before.map(|answer| answer.raft_applied_index));
     let status = member_status::of(model, pod);
     record_status(model, pod, status, at);
     // On a busy machine some answers come too late, which is no break.
     if status.gap() != Some(Gap::MissedProbe) {
         model.see(pod, |seen| {
-            track(&mut seen.healthy_since, status.is_serving(), at)
+            track(&mut seen.probes.healthy_since, status.is_serving(), at)
         });
     }
 }
@@ -59,7 +67,8 @@ fn track(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
 
 /// The etcd process has ended, so its answers are outdated.
 fn forget_answers(seen: &mut Seen) {
-    (seen.probe, seen.answering_since, seen.healthy_since) = (None, None, None);
+    let probes = &mut seen.probes;
+    (probes.last, probes.answering_since, probes.healthy_since) = (None, None, None);
 }
 
 fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>) {
@@ -126,7 +135,7 @@ pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
     pauses.retain(|pause| now.since(pause.end) <= interruptions::WINDOW);
     pauses.push(since..now);
     for seen in model.observed.seats.values_mut() {
-        seen.probe = None;
+        seen.probes.last = None;
         let history = &mut seen.history;
         history.interruptions.record(None, since);
         history.counted_downtime.stop(since);
@@ -153,7 +162,7 @@ pub(crate) fn record_task_end(
     reason: &str,
 ) {
     model.see(pod, forget_answers);
-    model.see(pod, |seen| seen.silent_since = None);
+    model.see(pod, |seen| seen.probes.silent_since = None);
     let seat = model.record.seats.get(pod);
     if kind != EndKind::Asked && !seat.is_some_and(planned::was_never_sent) {
         record_crash(model, pod, reason);

@@ -63,8 +63,7 @@ fn has_outlived_link(model: &Model, from: PodIndex, to: PodIndex) -> bool {
     };
     let answered = model
         .seen(to)
-        .probe
-        .as_ref()
+        .last_probe()
         .filter(|probe| probe.answer.is_ok());
     let reported = report(model, to).map(|(at, _)| at);
     let sign = reported.max(answered.map(|probe| probe.at));
@@ -237,7 +236,7 @@ pub(crate) fn restart_remedy(
 ) -> Option<Remedy> {
     let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
     let silent =
-        pods.filter(|pod| model.seen(*pod).silent_since.is_some_and(is_long_ago));
+        pods.filter(|pod| model.seen(*pod).silent_since().is_some_and(is_long_ago));
     // An adoption does not know which pods are members, so a second restart helps no more than the first.
     let is_restarted = |pod: &PodIndex| {
         let launch = model.running(*pod).filter(|launch| launch.follows_stop);
@@ -276,7 +275,7 @@ pub(crate) fn unconfirmed(model: &Assessment<'_>, to: PodIndex) -> Option<Cause>
         let is_overdue =
             |since| Source::HealthReport.has_expired(model.clock.since(since));
         let is_old_executor =
-            seen.health.is_none() && seen.answering_since.is_some_and(is_overdue);
+            seen.health.is_none() && seen.answering_since().is_some_and(is_overdue);
         !is_old_executor && state(model, *from, to, launched) != Some(&LinkState::Up)
     })?;
     Some(match failed_link(model, from, to) {

@@ -38,7 +38,7 @@ pub(crate) struct MemberList<'m> {
 pub(crate) fn member_list<'m>(model: &'m Assessment<'_>) -> Option<MemberList<'m>> {
     let asked = model.observed.membership_asked;
     let answers = model.pods().filter_map(|index| {
-        let at = model.seen(index).probe.as_ref()?.at;
+        let at = model.seen(index).last_probe()?.at;
         Some((index, at, answers::current(model, index)?))
     });
     let (index, at, answer) = answers
@@ -77,7 +77,7 @@ pub(crate) fn last_change_has_shown(model: &Model) -> bool {
         .observed
         .seats
         .values()
-        .filter_map(|seen| seen.probe.as_ref())
+        .filter_map(|seen| seen.last_probe())
         .filter(|probe| probe.answer.is_ok())
         .map(|probe| probe.at)
         .max();

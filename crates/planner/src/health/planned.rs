@@ -159,7 +159,7 @@ fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
     let (seen, evidence) = (model.seen(pod), model.history(pod));
     let is_inherited = model.started.is_none_or(|started| launch.issued < started);
     if evidence.served_in == Some(launch.generation)
-        || is_inherited && seen.probe.is_none()
+        || is_inherited && seen.last_probe().is_none()
     {
         return false;
     }

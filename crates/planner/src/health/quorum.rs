@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, PodIndex};
 
-use crate::health::{answers, assess, member_status, tolerance};
+use crate::health::{answers, assess, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::record::Record;
@@ -17,19 +17,13 @@ pub(crate) fn has_answered_for(
     index: PodIndex,
     time: Duration,
 ) -> bool {
-    let since = draft.model.seen(index).answering_since;
+    let since = draft.model.seen(index).answering_since();
     since.is_some_and(|since| draft.now().since(since) >= time)
 }
 
 /// How many healthy voters the cluster needs to accept writes.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
-}
-
-/// Whether a pod's member is a healthy voter by its newest answer. It has the recorded
-/// ids, follows a leader, answers reads that need a quorum, and has no corruption alarm.
-pub fn is_healthy_voter_seen(model: &Model, index: PodIndex) -> bool {
-    member_status::of(model, index).is_serving()
 }
 
 /// Whether some member's newest answer was confirmed by a quorum.

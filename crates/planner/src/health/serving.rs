@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 use etcd_launch::health::ProcessState;
 
 use super::witness_table::WitnessTable;
-use super::{assess, finding, links, quorum};
+use super::{finding, links};
 use crate::model::Model;
 use crate::model::finding::{Doubt, Finding, Reason, Standing};
 use crate::model::observed::TaskState;
@@ -85,6 +85,6 @@ pub(crate) fn process_state(model: &Model, pod: PodIndex) -> Option<&'static str
 
 /// How the last probe has failed, for operators.
 pub(crate) fn probe_error(model: &Model, pod: PodIndex) -> Option<&str> {
-    let error = model.seen(pod).probe.as_ref()?.answer.as_ref().err()?;
+    let error = model.seen(pod).last_probe()?.answer.as_ref().err()?;
     Some(&error.why)
 }

@@ -169,8 +169,8 @@ impl WitnessTable {
 /// Since when this scheduler has not seen the member as a healthy voter.
 pub(super) fn unavailable_since(model: &Model, pod: PodIndex) -> Timestamp {
     let known = [
-        model.history(pod).unavailable_since,
-        model.seen(pod).silent_since,
+        model.history(pod).unavailable_since(),
+        model.seen(pod).silent_since(),
     ];
     known.into_iter().flatten().min().unwrap_or(model.clock)
 }
@@ -185,7 +185,7 @@ fn said_at<T>(model: &Model, at: Timestamp, answer: T) -> Statement<T> {
 }
 
 fn probe(model: &Model, pod: PodIndex) -> Option<Statement<ProbeAnswer>> {
-    let Some(probe) = &model.seen(pod).probe else {
+    let Some(probe) = model.seen(pod).last_probe() else {
         return is_first_probe_due(model, pod)
             .then(|| said_at(model, model.clock, ProbeAnswer::Due));
     };
@@ -224,7 +224,7 @@ fn executor(model: &Model, pod: PodIndex) -> Option<Statement<ExecutorAnswer>> {
     let report = seen.disk_room?;
     if report.etcd?.serves {
         // A report from before the silence may be the last one of a host that has died.
-        let is_since_silence = seen.silent_since <= Some(report.at);
+        let is_since_silence = seen.silent_since() <= Some(report.at);
         return is_since_silence
             .then(|| said_at(model, report.at, ExecutorAnswer::Served));
     }

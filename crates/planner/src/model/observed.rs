@@ -133,14 +133,6 @@ impl Observed {
             session.reconciled = None;
         }
     }
-
-    /// The newest probes of all members.
-    #[expect(clippy::disallowed_fields, reason = "for outside callers")]
-    pub fn probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
-        self.seats
-            .values_mut()
-            .filter_map(|seen| seen.probe.as_mut())
-    }
 }
 
 /// The connection to the master.

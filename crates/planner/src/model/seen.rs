@@ -3,33 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use etcd_launch::PodIndex;
 use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
-use etcd_launch::{MemberId, PodGeneration, PodIndex};
 
+use crate::health::history::{MemberHistory, ProbeHistory};
 use crate::model::Model;
-use crate::model::evidence::ClientCheckError;
-use crate::model::interruptions::Interruptions;
 use crate::model::observed::{
-    CertificatesSeen, DiskRoom, LearnerProgress, Probe, TaskSeen, Trial,
+    CertificatesSeen, DiskRoom, LearnerProgress, TaskSeen, Trial,
 };
 use crate::model::record::Reached;
-use crate::model::time::{Stopwatch, Timestamp};
+use crate::model::time::Timestamp;
 
 /// The observations of one seat.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     /// The newest status of its task.
     pub task: Option<TaskSeen>,
-    /// The newest answer, or silence, of its etcd.
-    pub probe: Option<Probe>,
-    /// Since when etcd has answered without a break.
-    pub answering_since: Option<Timestamp>,
-    /// Since when the member has been a healthy voter. On a busy machine some answers come too
-    /// late, which is no break.
-    pub healthy_since: Option<Timestamp>,
-    /// Since when etcd has not answered.
-    pub silent_since: Option<Timestamp>,
+    /// The answers of its etcd.
+    pub(crate) probes: ProbeHistory,
     /// How far the log has come. The record is not written anew for every entry.
     pub reached: Option<Reached>,
     /// How many bytes of the database file are in use, and since when.
@@ -94,42 +86,6 @@ impl Model {
     }
 }
 
-/// What is known of one member beyond its newest observations.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct MemberHistory {
-    /// The member that this is about.
-    pub(crate) member_id: Option<MemberId>,
-    /// Since when it has not been seen to serve.
-    pub(crate) unavailable_since: Option<Timestamp>,
-    /// When planned work last explained that.
-    pub(crate) excused_at: Option<Timestamp>,
-    /// The last launch in which it has served.
-    pub(crate) served_in: Option<PodGeneration>,
-    /// When its start last made progress.
-    pub(crate) progress_at: Option<Timestamp>,
-    /// Since when its task is told to stop.
-    pub(crate) stopping_since: Option<Timestamp>,
-    /// Since when it is behind, and has applied nothing.
-    pub(crate) stalled_since: Option<Timestamp>,
-    pub(crate) client_check_passed_at: Option<Timestamp>,
-    /// Of the newest check.
-    pub(crate) client_check_error: Option<ClientCheckError>,
-    pub(crate) restarts: Restarts,
-    pub(crate) interruptions: Interruptions,
-    /// The last term in which its current task had a leader.
-    pub(crate) term: Option<u64>,
-    /// Whether the newest probe has reached another cluster.
-    pub(crate) other_cluster_answers: bool,
-    /// Whether the member list in its newest answer differs from that in the one before.
-    pub(crate) has_new_list: bool,
-    /// The last pass in which Mesos did not reach its agent.
-    pub(crate) unreachable_at: Option<Timestamp>,
-    /// The times in which Mesos did not reach the agent of its current task.
-    pub(crate) agent_losses: Interruptions,
-    /// The part of its downtime that counts for `service.replace_after`.
-    pub(crate) counted_downtime: Stopwatch,
-}
-
 /// The unplanned restarts of a member that this scheduler has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restarts {
@@ -148,23 +104,5 @@ impl Model {
     #[must_use]
     pub fn restarts(&self, pod: PodIndex) -> &Restarts {
         &self.history(pod).restarts
-    }
-
-    pub(crate) fn history(&self, pod: PodIndex) -> &MemberHistory {
-        &self.seen(pod).history
-    }
-
-    /// `None` for a pod without a reservation.
-    pub(crate) fn history_mut(&mut self, pod: PodIndex) -> Option<&mut MemberHistory> {
-        let member_id = self.record.seats.get(pod)?.membership.member_id();
-        let history = &mut self.seen_mut(pod)?.history;
-        // A member that has left is stopped before its successor is added.
-        if member_id.is_some() && history.member_id != member_id {
-            *history = MemberHistory {
-                member_id,
-                ..MemberHistory::default()
-            };
-        }
-        Some(history)
     }
 }

@@ -176,7 +176,7 @@ pub(crate) fn unproved(draft: &Draft<'_>) -> Option<Cause> {
 
 /// Whether a member has been a healthy voter for some time without a break.
 pub(crate) fn has_proved_itself(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let since = draft.model.seen(index).healthy_since;
+    let since = draft.model.seen(index).healthy_since();
     draft.status(index).is_serving()
         && since.is_some_and(|since| draft.now().since(since) >= PROVED_AFTER)
 }

@@ -383,7 +383,7 @@ fn step_status(model: &Assessment<'_>, index: PodIndex) -> Status {
             false => Status::Complete,
         };
     }
-    let answers = model.seen(index).answering_since.is_some();
+    let answers = model.seen(index).answering_since().is_some();
     if answers {
         Status::Started
     } else {

@@ -8,7 +8,7 @@ use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::{MemberSeen, Probe};
+use etcd_planner::observed::MemberSeen;
 use etcd_planner::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
@@ -34,7 +34,7 @@ fn found() -> Found {
         answers: Vec::new(),
     };
     (0..3).for_each(|index| add_place(&mut found, index, index, true));
-    let answers = model.seen_of_all(|it| it.probe.clone()).into_values();
+    let answers = model.seen_of_all(|it| it.probe().cloned()).into_values();
     found.answers = answers.map(|probe| probe.answer.clone().unwrap()).collect();
     found
 }

@@ -1,6 +1,6 @@
 //! What has to be before the first member gets another etcd, and who gets which.
 
-use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
+use etcd_launch::{Phase, PodGeneration, Report};
 use etcd_planner::effect::{Effect, EffectId, InFlight, Outcome};
 use etcd_planner::programs::{EtcdVersion, Programs};
 use etcd_planner::record::{SnapshotTaken, Updating};
@@ -39,10 +39,7 @@ fn wanting(version: &str, running: [&str; 3]) -> Model {
 const OLD: [&str; 3] = ["3.4.23"; 3];
 
 fn says(model: &mut Model, index: PodIndex, change: impl FnOnce(&mut MemberAnswer)) {
-    let probe = model
-        .seen_mut(index)
-        .and_then(|it| it.probe.as_mut())
-        .unwrap();
+    let probe = model.seen_mut(index).and_then(|it| it.probe_mut()).unwrap();
     change(probe.answer.as_mut().unwrap());
 }
 
@@ -50,7 +47,7 @@ fn says(model: &mut Model, index: PodIndex, change: impl FnOnce(&mut MemberAnswe
 fn loses_leader_for_long(model: &mut Model, pod: PodIndex) {
     says(model, pod, |answer| answer.leader = None);
     model.see(pod, |seen| {
-        seen.silent_since = Some(Timestamp(NOW.0 - 9_000))
+        seen.set_silent_since(Some(Timestamp(NOW.0 - 9_000)))
     });
 }
 
@@ -228,7 +225,7 @@ fn other_changes_need_no_snapshot() {
 
 fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
     for index in pods.iter().copied().map(PodIndex) {
-        model.see(index, |it| it.probe = None);
+        model.see(index, |it| it.set_probe(None));
         let crashed = Phase::Crashed {
             exit: "exit status 2".into(),
             last_log_lines: Vec::new(),
@@ -265,7 +262,7 @@ fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
     says(&mut model, PodIndex(0), |answer| answer.leader = None);
     assert_eq!(kills(&model), 1);
     // Nothing shows that the new etcd does better than the old one.
-    model.see(PodIndex(0), |seen| seen.probe = None);
+    model.see(PodIndex(0), |seen| seen.set_probe(None));
     assert_eq!(kills(&model), 0);
 }
 

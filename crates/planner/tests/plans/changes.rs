@@ -49,8 +49,8 @@ pub(super) fn drained(model: &mut Model, pod: PodIndex) {
 pub(super) fn settle(model: &mut Model) {
     let since = Timestamp(NOW.0 - 60_000);
     for index in model.record.seats.clone().names() {
-        model.see(index, |it| it.answering_since = Some(since));
-        model.see(index, |it| it.healthy_since = Some(since));
+        model.see(index, |it| it.set_answering_since(Some(since)));
+        model.see(index, |it| it.set_healthy_since(Some(since)));
         let pod = &model.record.seats[index];
         let launch = pod.launch.as_ref().unwrap();
         let seen = TaskSeen {
@@ -159,7 +159,7 @@ fn a_change_supersedes_the_last_one() {
 #[test]
 fn an_update_waits_for_whoever_is_not_well() {
     let mut model = changed(service(Parallel, 3), Serial);
-    model.see(PodIndex(2), |it| it.answering_since = Some(NOW));
+    model.see(PodIndex(2), |it| it.set_answering_since(Some(NOW)));
     check(
         model,
         "forceComplete update agents etcd-0",

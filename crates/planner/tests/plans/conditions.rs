@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition};
-use etcd_launch::{FORMAT, Phase, PodGeneration, Report};
+use etcd_launch::{Phase, PodGeneration, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
@@ -165,7 +165,7 @@ fn deleted_files_can_be_copied_only_from_a_member_that_answers() {
     let advises_copy =
         |run: &mut Run| format!("{:?}", conditions(run)).contains("can still be copied");
     assert!(advises_copy(&mut run));
-    run.model.see(PodIndex(1), |seen| seen.probe = None);
+    run.model.see(PodIndex(1), |seen| seen.set_probe(None));
     assert!(!advises_copy(&mut run));
 }
 

@@ -40,7 +40,7 @@ fn a_voter_that_has_been_silent_for_ten_seconds_does_not_count() {
         let at = Timestamp(NOW.0 - age_ms);
         model
             .seen_mut(PodIndex(2))
-            .and_then(|it| it.probe.as_mut())
+            .and_then(|it| it.probe_mut())
             .unwrap()
             .at = at;
         let stops = effects(&mut model, NOW).contains(&"kill etcd-1".to_owned());
@@ -116,7 +116,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
         };
         let at = if index == 3 { ONE } else { PodIndex(index) };
         let answer = Ok(answer);
-        model.see(at, |it| it.probe = Some(Probe { at: NOW, answer }));
+        model.see(at, |it| it.set_probe(Some(Probe { at: NOW, answer })));
     }
     let of_old = Ok(MemberAnswer {
         members,
@@ -126,7 +126,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
         at: NOW,
         answer: of_old,
     };
-    model.see(ONE.leaving(), |it| it.probe = Some(probe));
+    model.see(ONE.leaving(), |it| it.set_probe(Some(probe)));
     settle(&mut model);
     super::changes::drained(&mut model, ONE.leaving());
     let removed = effects(&mut model, NOW);
@@ -141,7 +141,7 @@ fn failures_are_forgotten_after_a_minute_of_health() {
         let pod = model.record.seats.get_mut(ONE).unwrap();
         pod.failures.in_a_row = 3;
         let since = Timestamp(NOW.0 - healthy_for_s * 1_000);
-        model.see(ONE, |it| it.answering_since = Some(since));
+        model.see(ONE, |it| it.set_answering_since(Some(since)));
         effects(&mut model, NOW);
         let status = TaskStatus {
             task_id: TaskId("task-1".into()),

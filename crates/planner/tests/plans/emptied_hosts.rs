@@ -182,12 +182,12 @@ fn silence_does_not_prove_that_a_host_is_empty() {
     check(disconnect, HostNeeded::NothingReported);
 
     // The host is empty, and the others may not do without the next one.
-    let silence = |run: &mut Run| run.model.see(TWO, |it| it.probe = None);
+    let silence = |run: &mut Run| run.model.see(TWO, |it| it.set_probe(None));
     let why = Cause::NotHealthy(TWO);
     check(silence, HostNeeded::OthersNotHealthy(why));
     let young = |run: &mut Run| {
         let since = Timestamp(run.now.0 - 9_000);
-        run.model.see(TWO, |it| it.healthy_since = Some(since));
+        run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
     };
     let why = Cause::Unproved(TWO);
     check(young, HostNeeded::OthersNotHealthy(why));
@@ -209,7 +209,7 @@ fn with_new_voter() -> Run {
         .observed
         .seats
         .values_mut()
-        .for_each(|it| it.healthy_since = None);
+        .for_each(|it| it.set_healthy_since(None));
     run
 }
 
@@ -277,7 +277,7 @@ fn an_old_member_that_stays_down_makes_way() {
         let old = seats.get_mut(TWO.leaving()).unwrap();
         old.down_since = Some(Timestamp(run.now.0 - 1000 * down_for));
         old.launch = None;
-        run.model.see(TWO.leaving(), |it| it.probe = None);
+        run.model.see(TWO.leaving(), |it| it.set_probe(None));
         for probe in run.model.observed.probes_mut() {
             probe
                 .answer
@@ -329,7 +329,7 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
         let mut run = on_six_agents();
         run.model.record.abandoned.push(old_place(3, TWO));
         let since = Timestamp(run.now.0 - healthy_for_ms);
-        run.model.see(TWO, |it| it.healthy_since = Some(since));
+        run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
         take_turn(&mut run);
         let old = &run.model.record.abandoned[0];
         assert_eq!(

@@ -66,7 +66,7 @@ fn founders_begin_with_the_same_data() {
             .observed
             .seats
             .values_mut()
-            .for_each(|it| it.probe = None);
+            .for_each(|it| it.set_probe(None));
         run.model
             .observed
             .seats

@@ -81,7 +81,7 @@ fn only_a_learner_that_receives_nothing_is_replaced() {
     let silent = Err("it receives the database".into());
     run.model
         .seen_mut(TWO)
-        .and_then(|it| it.probe.as_mut())
+        .and_then(|it| it.probe_mut())
         .unwrap()
         .answer = silent;
     let mut is_replaced = |bytes| {
@@ -112,7 +112,7 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
         }
         if has_changed {
             // etcd exits when its member is removed.
-            run.model.see(PodIndex(1), |seen| seen.probe = None);
+            run.model.see(PodIndex(1), |seen| seen.set_probe(None));
         }
         let launch = run.model.record.seats[TWO].launch.clone().unwrap();
         let status = TaskStatus {
@@ -149,7 +149,7 @@ fn no_learner_is_added_on_an_agent_that_is_away() {
         let mut run = Run::new(|_| {});
         let seat = run.model.record.seats.get_mut(TWO).unwrap();
         (seat.membership, seat.launch) = (Membership::Absent, None);
-        run.model.see(TWO, |seen| seen.probe = None);
+        run.model.see(TWO, |seen| seen.set_probe(None));
         for probe in run.model.observed.probes_mut() {
             probe.answer.as_mut().unwrap().members.truncate(2);
         }

@@ -322,7 +322,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     let left = run
         .model
         .seen_mut(PodIndex(0))
-        .and_then(|it| it.probe.as_mut())
+        .and_then(|it| it.probe_mut())
         .unwrap();
     let answer = left.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);
@@ -382,7 +382,7 @@ fn a_forced_step_ends_with_its_pod() {
         let plan = PlanName::Recovery;
         forced.insert(ForcedStep { plan, pod });
     }
-    run.model.see(TWO, |it| it.probe = None);
+    run.model.see(TWO, |it| it.set_probe(None));
     take_turn(&mut run);
     let forced = &run.model.record.overrides.forced;
     let pods: Vec<PodIndex> = forced.iter().map(|step| step.pod).collect();

@@ -1,10 +1,6 @@
 //! What plan commands do, as a table: a service that deploys, what is told to its
 //! plans, and what the plans show then.
 
-#![expect(
-    clippy::disallowed_fields,
-    reason = "tests arrange the answers of probes"
-)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod adopting;
@@ -183,7 +179,7 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
             members: members.clone(),
             ..answer(index)
         });
-        model.see(index, |it| it.probe = Some(Probe { at: NOW, answer }));
+        model.see(index, |it| it.set_probe(Some(Probe { at: NOW, answer })));
     }
     model
 }
@@ -278,7 +274,7 @@ fn answer(index: PodIndex) -> MemberAnswer {
 /// A member that was up has ended by itself.
 fn fail(model: &mut Model, index: u16) {
     let index = PodIndex(index);
-    model.see(index, |it| it.probe = None);
+    model.see(index, |it| it.set_probe(None));
     let launch = model.record.seats.get_mut(index).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: NOW,

@@ -65,7 +65,7 @@ impl Cared {
 
     /// Every member answers now, with this changed about its last answer.
     pub(super) fn all_say(&mut self, change: impl Fn(&mut MemberAnswer)) {
-        for (pod, probe) in self.model.seen_of_all(|it| it.probe.clone()) {
+        for (pod, probe) in self.model.seen_of_all(|it| it.probe().cloned()) {
             let mut answer = probe.answer.unwrap();
             change(&mut answer);
             let answer = Ok(answer);
@@ -238,13 +238,13 @@ fn what_comes_first() {
     let pod = PodIndex(2);
     check(
         |cared| {
-            cared.model.see(pod, |it| it.probe = None);
+            cared.model.see(pod, |it| it.set_probe(None));
         },
         others,
     );
     check(
         |cared| {
-            cared.model.see(pod, |it| it.answering_since = Some(NOW));
+            cared.model.see(pod, |it| it.set_answering_since(Some(NOW)));
         },
         others,
     );
@@ -253,13 +253,13 @@ fn what_comes_first() {
             let probe = cared
                 .model
                 .seen_mut(pod)
-                .and_then(|it| it.probe.as_mut())
+                .and_then(|it| it.probe_mut())
                 .unwrap();
             probe.answer.as_mut().unwrap().raft_applied_index = 0;
             let probe = cared
                 .model
                 .seen_mut(PodIndex(0))
-                .and_then(|it| it.probe.as_mut())
+                .and_then(|it| it.probe_mut())
                 .unwrap();
             probe.answer.as_mut().unwrap().raft_applied_index = 1_000_000;
         },

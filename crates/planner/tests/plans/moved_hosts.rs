@@ -170,7 +170,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
 
     // If its volume fails meanwhile, `plan stop restore` goes on with one of the others.
     let mut reseeded = model.clone();
-    reseeded.see(PodIndex(0), |seen| seen.probe = None);
+    reseeded.see(PodIndex(0), |seen| seen.set_probe(None));
     let (pod, fenced, by) = (PodIndex(1), Vec::new(), String::new());
     reseeded.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
     let restore = plan(&reseeded, &turn_at(NOW)).record.restore;
@@ -206,7 +206,7 @@ fn founders_that_have_moved_begin_anew_only_if_few_were_launched() {
             .observed
             .seats
             .values_mut()
-            .for_each(|it| it.probe = None);
+            .for_each(|it| it.set_probe(None));
         model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
         let cluster = plan(&model, &turn_at(NOW)).record.cluster;
         matches!(cluster, Cluster::Abandoning { .. })

@@ -274,7 +274,8 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
     seat.launch.as_mut().unwrap().generation = seat.generation;
     seat.membership = Membership::Learner(seat.membership.enrolled().unwrap().clone());
     run.model.see(pod, |seen| {
-        (seen.probe, seen.silent_since) = (None, Some(NOW))
+        seen.set_probe(None);
+        seen.set_silent_since(Some(NOW));
     });
     // The others tell of its vote before it answers itself.
     let mut has_failed_after = |seconds, is_learner| {

@@ -64,7 +64,7 @@ fn with_stray(recorded: Reply) -> Run {
         let answer = reply(member, recorded).ok_or("no answer".into());
         let probe = Probe { at: NOW, answer };
         run.model
-            .see(PodIndex(member), |seen| seen.probe = Some(probe));
+            .see(PodIndex(member), |seen| seen.set_probe(Some(probe)));
     }
     list(&mut run, TaskList::Pending);
     report_stray(&mut run, TaskVerdict::Alive(TaskState::Running));

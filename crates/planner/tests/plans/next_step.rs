@@ -292,7 +292,7 @@ fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
             Membership::Founder(seat.membership.enrolled().unwrap().clone());
     }
     for pod in (0..3).map(PodIndex) {
-        service.model.see(pod, |seen| seen.probe = None);
+        service.model.see(pod, |seen| seen.set_probe(None));
         let phase = if pod == ONE {
             Phase::EtcdStarted
         } else {

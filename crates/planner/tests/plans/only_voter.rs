@@ -63,7 +63,7 @@ fn it_goes_down_while_it_leaves() {
     model.apply(Event::Tick, NOW);
     let leaving = PodIndex(0).leaving();
     assert!(model.record.seats.has(leaving), "it leaves");
-    model.see(leaving, |it| it.probe = None);
+    model.see(leaving, |it| it.set_probe(None));
     let launch = model.record.seats.get_mut(leaving).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: NOW,

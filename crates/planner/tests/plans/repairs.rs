@@ -218,7 +218,7 @@ fn service_in(
     let mut service = Service::healthy(3);
     service.apply(Event::Agents((0..agents).map(agent).collect()));
     change(&mut service);
-    service.model.see(ONE, |seen| seen.probe = None);
+    service.model.see(ONE, |seen| seen.set_probe(None));
     service.pass(seconds, only(ONE, sources));
     let mut status = member_status::of(&service.model, ONE);
     if let MemberStatus::Failing { since, .. } | MemberStatus::Unobserved { since, .. } =

@@ -274,7 +274,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         fail(&mut model, 0);
         let left = model
             .seen_mut(PodIndex(1))
-            .and_then(|it| it.probe.as_mut())
+            .and_then(|it| it.probe_mut())
             .unwrap();
         let left = left.answer.as_mut().unwrap();
         left.linearizable = false;

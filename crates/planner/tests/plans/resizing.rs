@@ -83,8 +83,9 @@ impl Run {
         self.model.observed.mesos = before.observed.mesos;
         for (id, before) in before.observed.seats {
             let seen = self.model.observed.seats.entry(id).or_default();
-            (seen.probe, seen.task) = (before.probe, before.task);
-            seen.answering_since = before.answering_since;
+            seen.set_probe(before.probe().cloned());
+            seen.set_answering_since(before.answering_since());
+            seen.task = before.task;
         }
     }
 
@@ -499,15 +500,10 @@ fn a_reservation_that_nobody_asked_for() {
 #[test]
 fn a_member_that_was_not_asked_yet() {
     let mut run = Run::new(|target| target.needs.mem = Megabytes(512));
-    let probe = run
-        .model
-        .seen_mut(PodIndex(2))
-        .unwrap()
-        .probe
-        .take()
-        .unwrap();
+    let probe = run.model.seen(PodIndex(2)).probe().cloned().unwrap();
+    run.model.see(PodIndex(2), |it| it.set_probe(None));
     run.turn(2, "etcd-2: waiting for the first answer of etcd-2");
-    run.model.see(PodIndex(2), |it| it.probe = Some(probe));
+    run.model.see(PodIndex(2), |it| it.set_probe(Some(probe)));
     run.turn(1, "kill etcd-1\netcd-1: etcd is stopping");
 }
 

@@ -29,7 +29,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         .observed
         .seats
         .values_mut()
-        .for_each(|it| it.probe = None);
+        .for_each(|it| it.set_probe(None));
     // The scheduler has restarted, and knows no more than that their tasks run.
     assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
     let task = model
@@ -111,7 +111,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
         .observed
         .seats
         .values_mut()
-        .for_each(|it| it.probe = None);
+        .for_each(|it| it.set_probe(None));
     for index in [1, 2] {
         model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None;
     }
@@ -223,7 +223,7 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
             let id = run.model.record.reservation_of(pod).unwrap().clone();
             let faults = &mut run.model.record.volume_faults;
             faults.insert(id, VolumeFault::Missing);
-            run.model.see(pod, |seen| seen.probe = None);
+            run.model.see(pod, |seen| seen.set_probe(None));
             let seat = run.model.record.seats.get_mut(pod).unwrap();
             seat.launch.as_mut().unwrap().issued = run.now;
         }
@@ -397,7 +397,7 @@ fn the_loss_of_all_data_names_the_way_back() {
         .observed
         .seats
         .values_mut()
-        .for_each(|it| it.probe = None);
+        .for_each(|it| it.set_probe(None));
     let told = |model: &Model| {
         let waiting = plan(model, &turn_at(NOW)).service_waiting;
         waiting.map(|it| it.to_string()).unwrap_or_default()
@@ -534,7 +534,7 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     for index in [1, 2] {
         let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
         pod.launch = None;
-        run.model.see(PodIndex(index), |it| it.probe = None);
+        run.model.see(PodIndex(index), |it| it.set_probe(None));
     }
     let task = run
         .model
@@ -546,7 +546,7 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
         PodGeneration::default(),
         Phase::EtcdStarted,
     ));
-    let mut probe = run.model.seen(PodIndex(0)).probe.clone().unwrap();
+    let mut probe = run.model.seen(PodIndex(0)).probe().cloned().unwrap();
     let answer = probe.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);
     let by = |run: &mut Run, seconds: u64| {

@@ -102,7 +102,7 @@ fn no_member_is_two_stages_ahead_of_a_learner() {
         pod.membership = Membership::Learner(enrolled);
         let answer = model
             .seen_mut(PodIndex(1))
-            .and_then(|it| it.probe.as_mut())
+            .and_then(|it| it.probe_mut())
             .unwrap();
         answer.answer.as_mut().unwrap().members[1].is_learner = true;
         fail(&mut model, 0);
@@ -119,7 +119,7 @@ fn an_only_voter_gets_its_url_before_it_is_succeeded() {
     model.record.seats.remove(PodIndex(2));
     let next = model.record.seats.get_mut(PodIndex(0)).unwrap();
     (next.membership, next.launch) = (Membership::Absent, None);
-    model.see(PodIndex(0), |it| it.probe = None);
+    model.see(PodIndex(0), |it| it.set_probe(None));
     let only = model.record.seats.get_mut(one).unwrap();
     only.wish.recipe.as_mut().unwrap().tls = Peers;
     for probe in model.observed.probes_mut() {
@@ -146,7 +146,7 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
         fail(&mut model, 2);
         let left = model
             .seen_mut(PodIndex(1))
-            .and_then(|it| it.probe.as_mut())
+            .and_then(|it| it.probe_mut())
             .unwrap();
         let left = left.answer.as_mut().unwrap();
         left.linearizable = false;

@@ -31,7 +31,7 @@ fn a_member_that_ran_before_is_not_starting() {
     let mut model = reconciled(TaskState::Running);
     let mut probe = |answer| {
         let probe = Probe { at: NOW, answer };
-        model.see(TWO, |it| it.probe = Some(probe));
+        model.see(TWO, |it| it.set_probe(Some(probe)));
         reason(&model)
     };
     let dead = probe(Err("no route to host".into()));
@@ -49,7 +49,7 @@ fn a_member_that_ran_before_is_not_starting() {
 #[test]
 fn the_agent_of_a_member_that_was_just_launched_is_not_unreachable() {
     let mut model = reconciled(TaskState::Unreachable);
-    model.see(TWO, |it| it.probe = None);
+    model.see(TWO, |it| it.set_probe(None));
     assert!(reason(&model).contains("agent 10.0.0.2 is unreachable"));
     let launch = model.record.seats.get_mut(TWO).unwrap().launch.as_mut();
     launch.unwrap().task_id = TaskId("task-new".into());

@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn who_may_wait() {
-        let probes = samples::healthy_model().seen_of_all(|seen| seen.probe.clone());
+        let probes = samples::healthy_model().seen_of_all(|seen| seen.probe().cloned());
         let well = &probes[&PodIndex(0)];
         let mut silent = well.clone();
         silent.answer = Err("connection refused".into());

@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn a_rollout_waits_for_an_unhealthy_member() {
         let mut model = samples::healthy_model();
-        model.see(etcd_launch::PodIndex(1), |seen| seen.probe = None);
+        model.see(etcd_launch::PodIndex(1), |seen| seen.set_probe(None));
         let published = samples::published(&model);
         assert!(waits(&published, &Rollout::default()).is_empty());
         model.target.tuning.heartbeat_interval_ms += 1;

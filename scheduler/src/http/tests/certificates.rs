@@ -127,11 +127,12 @@ async fn the_ca_bundle_has_the_self_signed_certificate_of_every_serving_member()
     assert!(!refusal.contains("etcd-1"), "{refusal}");
 
     // A member that is down does not keep clients from the others.
-    let third_is_down = |model: &mut Model| model.see(PodIndex(2), |it| it.probe = None);
+    let third_is_down =
+        |model: &mut Model| model.see(PodIndex(2), |it| it.set_probe(None));
     assert_eq!(bundle(one_missing, third_is_down).await, (200, two));
 
     let all_are_down = |model: &mut Model| {
-        (0..3).for_each(|pod| model.see(PodIndex(pod), |it| it.probe = None));
+        (0..3).for_each(|pod| model.see(PodIndex(pod), |it| it.set_probe(None)));
     };
     let (status, refusal) = bundle([UNREACHABLE; 3], all_are_down).await;
     assert_eq!(status, 409, "an empty bundle is no answer: {refusal}");

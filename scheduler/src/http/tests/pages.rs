@@ -120,7 +120,7 @@ async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
 
     let mut model = recovering();
     assert_eq!(Service::of(&model).get("/v1/quorum").await.status, 200);
-    model.see(PodIndex(2), |observed| observed.probe = None);
+    model.see(PodIndex(2), |observed| observed.set_probe(None));
     let answer = Service::of(&model).get("/v1/quorum").await;
     assert_eq!(answer.status, 503, "{}", answer.body);
 }
@@ -146,9 +146,12 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
         .end;
     let seat = without_quorum.record.seats.get_mut(PodIndex(2)).unwrap();
     seat.launch.as_mut().unwrap().end = end;
-    without_quorum.see(PodIndex(2), |seen| (seen.task, seen.probe) = (None, None));
+    without_quorum.see(PodIndex(2), |seen| {
+        seen.task = None;
+        seen.set_probe(None);
+    });
     without_quorum.see(PodIndex(0), |seen| {
-        let answer = seen.probe.as_mut().unwrap().answer.as_mut().unwrap();
+        let answer = seen.probe_mut().unwrap().answer.as_mut().unwrap();
         (answer.leader, answer.linearizable) = (None, false);
     });
     without_quorum.observed.without_quorum_since =
@@ -272,10 +275,10 @@ async fn the_status_page_of_trouble() {
         why: "connection refused".into(),
     };
     model.see(PodIndex(0), |it| {
-        it.probe = Some(Probe {
+        it.set_probe(Some(Probe {
             at: Timestamp(1),
             answer: Err("deadline exceeded".into()),
-        })
+        }))
     });
     model.observed.unknown_reservations = ["r-9".to_owned()].into();
     let value = Service::of(&model).get("/v1/status").await.json();

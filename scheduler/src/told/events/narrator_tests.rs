@@ -1,6 +1,6 @@
 //! Events between two published states of the sample service.
 
-use etcd_launch::{FORMAT, Phase, Report};
+use etcd_launch::{Phase, Report};
 use etcd_planner::observed::{CertificateSeen, CertificatesSeen, TaskState};
 use etcd_planner::offer::{ReservationId, TaskId};
 use etcd_planner::record::{
@@ -179,7 +179,7 @@ fn members() {
         move |model: &mut Model| {
             if matches!(membership, Membership::Learner(_)) {
                 // The new member has not been probed.
-                model.seen_mut(ONE).unwrap().probe = None;
+                model.seen_mut(ONE).unwrap().set_probe(None);
             }
             pod(model).membership = membership;
         }
@@ -301,8 +301,9 @@ fn a_restart_and_who_asked_for_it() {
     turn(&mut journal, &model);
     let (seen, probe) = (
         model.seen_mut(ONE).unwrap().task.take().unwrap(),
-        model.seen_mut(ONE).unwrap().probe.take().unwrap(),
+        model.seen(ONE).probe().cloned().unwrap(),
     );
+    model.see(ONE, |it| it.set_probe(None));
     launch(&mut model).end = Some(LaunchEnd {
         at: samples::NOW,
         kind: EndKind::Asked,
@@ -319,7 +320,7 @@ fn a_restart_and_who_asked_for_it() {
         ..seen
     };
     model.see(ONE, |it| it.task = Some(seen));
-    model.see(ONE, |it| it.probe = Some(probe));
+    model.see(ONE, |it| it.set_probe(Some(probe)));
     turn(&mut journal, &model);
     // What comes later is nobody's wish.
     launch(&mut model).stop_asked = Some(StopCause::Restart);

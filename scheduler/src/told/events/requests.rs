@@ -143,7 +143,10 @@ mod tests {
     fn without(pods: &[u16]) -> Model {
         let mut model = samples::healthy_model();
         for pod in pods {
-            model.see(PodIndex(*pod), |it| (it.task, it.probe) = (None, None));
+            model.see(PodIndex(*pod), |it| {
+                it.task = None;
+                it.set_probe(None);
+            });
         }
         model
     }

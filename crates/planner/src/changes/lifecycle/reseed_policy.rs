@@ -123,7 +123,7 @@ fn quorum_may_return(record: &Record) -> bool {
 fn standing_since(model: &Model, pod: PodIndex) -> Option<Timestamp> {
     let seen = model.seen(pod);
     let with_wal = seen.disk_room.filter(|report| report.log_end.is_some());
-    seen.answering_since
+    seen.answering_since()
         .or(with_wal.map(|report| report.log_since))
 }
 

@@ -99,7 +99,7 @@ fn is_outdated(draft: &Draft<'_>, pod: PodIndex, asked: Timestamp) -> bool {
     uploads
         .map(|upload| upload.since)
         .chain(draft.record.staging.as_ref().map(|staging| staging.since))
-        .chain(draft.model.seen(pod).answering_since)
+        .chain(draft.model.seen(pod).answering_since())
         .any(|begun| asked < begun && begun <= draft.now())
 }
 

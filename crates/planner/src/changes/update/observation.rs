@@ -23,7 +23,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
     if member_list::is_settled(draft, pod) {
         return finish_once_peers_connect(draft, pod);
     }
-    if let Some(since) = draft.model.seen(pod).answering_since {
+    if let Some(since) = draft.model.seen(pod).answering_since() {
         let settles_at = since.plus(member_list::SETTLED_AFTER);
         if settles_at > draft.now() {
             draft.wake_at(settles_at);

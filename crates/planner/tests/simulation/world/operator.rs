@@ -238,7 +238,7 @@ impl World {
         });
         // Or those that are silent while the others serve.
         let silent = self.model.record.seats.iter().filter(|(name, _)| {
-            let since = self.model.seen(*name).silent_since;
+            let since = self.model.seen(*name).silent_since();
             since.is_some_and(|since| self.now.since(since) >= LONG_SILENT)
         });
         let pods = pods.chain(silent);

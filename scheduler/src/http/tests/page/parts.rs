@@ -55,7 +55,7 @@ async fn a_cause_is_shown_once() {
     let mut model = samples::healthy_model();
     model.see(PodIndex(1), |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Unreachable;
-        seen.probe.as_mut().unwrap().answer = Err("no answer".into());
+        seen.probe_mut().unwrap().answer = Err("no answer".into());
     });
     let page = overview_after_a_pass(&model).await;
     assert!(page.contains("Next step"), "{page}");
@@ -88,11 +88,11 @@ async fn an_outage_has_one_count_of_voters_and_each_remedy_once() {
     for pod in [PodIndex(1), PodIndex(2)] {
         model.see(pod, |seen| {
             seen.task.as_mut().unwrap().state = TaskState::Unreachable;
-            seen.probe.as_mut().unwrap().answer = Err("no answer".into());
+            seen.probe_mut().unwrap().answer = Err("no answer".into());
         });
     }
     model.see(PodIndex(0), |seen| {
-        let answer = seen.probe.as_mut().unwrap().answer.as_mut().unwrap();
+        let answer = seen.probe_mut().unwrap().answer.as_mut().unwrap();
         (answer.leader, answer.linearizable) = (None, false);
     });
     let page = overview_after_a_pass(&model).await;

@@ -7,7 +7,7 @@ use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_launch::{FORMAT, Phase, PodIndex, Refusal, Report};
 use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::observed::{MemberAnswer, MemberSeen, Probe, TaskEnd, TaskState};
+use etcd_planner::observed::{MemberAnswer, MemberSeen, TaskEnd, TaskState};
 use etcd_planner::offer::{
     AgentFacts, Bundle, FrameworkId, Offer, OfferId, ReservedBundle, ReservedFor,
     ReservedPorts,
@@ -137,7 +137,7 @@ impl Scenario {
         change: impl Fn(&mut MemberAnswer),
     ) {
         for &pod in pods {
-            let last = self.model.seen(pod).probe.clone();
+            let last = self.model.seen(pod).probe().cloned();
             if let Some(mut answer) = last.and_then(|probe| probe.answer.ok()) {
                 change(&mut answer);
                 self.observe(Observation::Probe(pod, Ok(answer)));
