@@ -87,13 +87,8 @@ pub(crate) fn write_guard(data: &Path, guard: &Guard) -> io::Result<()> {
 }
 
 /// Moves the data of a former member, guard file included, into a separate directory on
-/// the same volume.
-pub(crate) fn set_aside(data: &Path, owner: &SupersededIdentity) -> io::Result<PathBuf> {
-    set_aside_marked(data, owner, None)
-}
-
-/// The same for data that may have to be kept.
-pub(crate) fn set_aside_marked(
+/// the same volume. `kept` marks data that may have to be kept.
+pub(crate) fn set_aside(
     data: &Path,
     owner: &SupersededIdentity,
     kept: Option<KeptData>,
@@ -381,7 +376,7 @@ mod tests {
         let set_aside_database = || {
             fs::create_dir_all(data.join("member/snap")).unwrap();
             fs::write(data.join(DATABASE), "db").unwrap();
-            set_aside(data, &owner).unwrap()
+            set_aside(data, &owner, None).unwrap()
         };
         let empty = data.join(aside_name(owner.cluster_id, owner.member_id, 1));
         fs::create_dir(&empty).unwrap();
@@ -469,7 +464,7 @@ mod tests {
             fs::create_dir(data.join("member")).unwrap();
             fs::write(data.join("member/x"), "data").unwrap();
             write_guard(data, &sample()).unwrap();
-            let aside = set_aside(data, &owner).unwrap();
+            let aside = set_aside(data, &owner, None).unwrap();
             assert_eq!(aside, data.join(format!("aside-1-2-{round}")));
             assert_eq!(fs::read_to_string(aside.join("member/x")).unwrap(), "data");
             assert_eq!(read_guard(&aside).unwrap(), Some(sample()));

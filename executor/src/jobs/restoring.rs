@@ -35,26 +35,6 @@ const AS_FOR_ETCD: [&str; 4] = [
     "--initial-advertise-peer-urls=",
 ];
 
-/// Restores a snapshot and deletes it, or the data of a former member.
-///
-/// Must be awaited on the main thread, see [`EtcdProcess`].
-///
-/// # Errors
-///
-/// Why it cannot be restored.
-pub(crate) async fn restore(
-    spec: &LaunchSpec,
-    version: Option<EtcdVersion>,
-    sandbox: &Path,
-) -> Result<(), String> {
-    let directories = Directories::resolve(sandbox);
-    let prepared = prepare(spec, version, &directories).await;
-    let data = directories.data;
-    prepared
-        .and_then(|()| Ok(volume::put_in_place(&data, &data.join(UNFINISHED))?))
-        .map_err(|error| error.to_string())
-}
-
 /// A file with clients' data. It is deleted on every way out, also if its task is stopped.
 struct TemporaryFile(PathBuf);
 

@@ -269,11 +269,7 @@ pub(crate) struct Trials {
 
 impl Trials {
     /// Starts without a result.
-    pub(crate) fn new(sandbox: PathBuf) -> Self {
-        Trials::with_directories(Directories::resolve(&sandbox))
-    }
-
-    pub(crate) fn with_directories(directories: Directories) -> Self {
+    pub(crate) fn new(directories: Directories) -> Self {
         Trials {
             directories,
             successor: Successor::default(),

@@ -29,12 +29,6 @@ pub(crate) enum DataSign {
 const WHO_IS_WRONG: &str =
     " (either may be the damaged one: compare the hashes of all members first)";
 
-/// Reads the last lines of etcd's log.
-pub(crate) fn read(last_log_lines: &[String]) -> Option<DataSign> {
-    let mut lines = last_log_lines.iter();
-    lines.find_map(|line| of(&Entry::parse(line)))
-}
-
 pub(crate) fn of(entry: &Entry) -> Option<DataSign> {
     let words = match entry.finding.filter(|_| entry.is_fatal)? {
         Finding::Behind if let Some(sign) = behind(&entry.message) => return Some(sign),
@@ -64,7 +58,7 @@ mod tests {
     #[track_caller]
     fn check(lines: &[&str], expected: &str) {
         let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
-        let text = match read(&lines) {
+        let text = match lines.iter().find_map(|line| of(&Entry::parse(line))) {
             None => "nothing".to_owned(),
             Some(DataSign::Behind { acknowledged, last }) => {
                 format!("behind: {last} of {acknowledged}")

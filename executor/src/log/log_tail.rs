@@ -12,18 +12,6 @@ const LAST_LINES: usize = 12;
 /// kilobytes. Agent and master keep some hundred reports in memory.
 const LINE_LIMIT: usize = 400;
 
-/// Whether this line reports why etcd ends.
-pub(crate) fn is_reason(line: &str) -> bool {
-    Entry::parse(line).is_fatal
-}
-
-/// The line that tells best why etcd ended: its reason, or else the last one. Other parts
-/// of etcd may still log something after the reason.
-pub(crate) fn why(lines: &[String]) -> &str {
-    let reason = lines.iter().find(|line| is_reason(line));
-    reason.or(lines.last()).map_or("", String::as_str)
-}
-
 /// The last lines of a log, in limited memory.
 #[derive(Debug, Default)]
 pub(crate) struct LogTail {
@@ -115,9 +103,12 @@ mod tests {
 
     #[test]
     fn the_reason_may_not_be_the_last_line() {
-        let check = |given: &[&str], expected| {
-            let given: Vec<String> = given.iter().map(|it| (*it).to_owned()).collect();
-            assert_eq!(why(&given), expected, "{given:?}");
+        let check = |given: &[&str], expected: &str| {
+            let mut tail = LogTail::default();
+            for line in given {
+                tail.push(Entry::parse(line));
+            }
+            assert_eq!(tail.cause().line, expected, "{given:?}");
         };
         let reason = r#"{"level":"fatal","msg":"discovery failed"}"#;
         let other = r#"{"level":"info","msg":"updated storage version"}"#;

@@ -159,7 +159,7 @@ mod tests {
             let line = format!(
                 r#"{{"level":"fatal","msg":"failed to read WAL, cannot be repaired","error":"read 0.wal: {error}"}}"#
             );
-            assert_eq!(crate::data_signs::read(&[line]), None);
+            assert_eq!(crate::log::data_signs::of(&Entry::parse(&line)), None);
         }
     }
 

@@ -15,10 +15,6 @@ pub(crate) struct RefusedConnections(HashSet<(String, String)>);
 
 impl RefusedConnections {
     /// Whether an earlier line has told the same.
-    pub(crate) fn repeats(&mut self, line: &[u8]) -> bool {
-        self.is_repeat(&Entry::parse(&String::from_utf8_lossy(line)))
-    }
-
     pub(super) fn is_repeat(&mut self, entry: &Entry) -> bool {
         let (Some(Rejected | PeerRejected), Some(address)) =
             (entry.finding, &entry.client)
@@ -46,7 +42,7 @@ mod tests {
                 "msg": "rejected connection on client endpoint", "remote-addr": client,
                 "error": why,
             });
-            let repeats = known.repeats(line.to_string().as_bytes());
+            let repeats = known.is_repeat(&Entry::parse(&line.to_string()));
             assert_eq!(repeats, expected, "{client} {why}");
         };
         check("10.0.0.1:50000", "tls: bad certificate", false);
@@ -56,7 +52,7 @@ mod tests {
         let reset = "read tcp 10.0.0.9:2380->10.0.0.2:50001: connection reset by peer";
         check("10.0.0.2:50001", reset, false);
         check("10.0.0.2:50002", &reset.replace("50001", "50002"), true);
-        assert!(!known.repeats(b"rejected connection, in words"));
-        assert!(!known.repeats(b"{\"msg\": \"serving client traffic\"}"));
+        assert!(!known.is_repeat(&Entry::parse("rejected connection, in words")));
+        assert!(!known.is_repeat(&Entry::parse("{\"msg\": \"serving client traffic\"}")));
     }
 }

@@ -24,16 +24,6 @@ use crate::volume::files::{self, PathContext};
 const QUIET_AFTER: Duration = Duration::from_secs(10);
 
 /// Sends the reports, and never returns.
-pub(crate) async fn tell(
-    handle: ExecutorHandle,
-    spec: Option<&LaunchSpec>,
-    sandbox: &Path,
-    seen: watch::Receiver<EtcdSeen>,
-) {
-    send_reports(handle, spec, &Directories::resolve(sandbox), seen).await;
-}
-
-/// Sends the reports for a volume whose path is resolved already, and never returns.
 pub(crate) async fn send_reports(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,

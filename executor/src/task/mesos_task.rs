@@ -214,7 +214,7 @@ async fn answer_requests(
     directories: &Directories,
     mut requests: mpsc::Receiver<TrialRequest>,
 ) {
-    let mut trials = Trials::with_directories(directories.clone());
+    let mut trials = Trials::new(directories.clone());
     while let Some(request) = requests.recv().await {
         let Some(spec) = spec else {
             continue;

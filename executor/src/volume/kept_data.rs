@@ -99,7 +99,7 @@ pub(crate) fn set_aside_for_export(
     copy: &KeptData,
 ) -> io::Result<()> {
     if in_place(spec, data)? == Some(*copy) {
-        volume::set_aside_marked(data, &copy.owner, Some(*copy))?;
+        volume::set_aside(data, &copy.owner, Some(*copy))?;
     }
     Ok(())
 }
