@@ -36,12 +36,13 @@ pub(crate) struct Inventory {
 impl Inventory {
     /// `None` under an older scheduler, and in a container image, whose sandbox has another path than on the agent.
     pub(crate) fn take(etcd: &EtcdProgram, sandbox: &Path) -> Option<Self> {
-        let mut offer = ReusableBinaries::default();
-        offer.id = std::env::var(ID_VARIABLE).ok()?;
-        offer.sandbox = std::env::var("MESOS_DIRECTORY")
-            .ok()
-            .filter(|on_agent| Path::new(on_agent) == sandbox)?;
-        offer.checksums.clone_from(&etcd.checksums);
+        let mut offer = ReusableBinaries {
+            id: std::env::var(ID_VARIABLE).ok()?,
+            sandbox: std::env::var("MESOS_DIRECTORY")
+                .ok()
+                .filter(|on_agent| Path::new(on_agent) == sandbox)?,
+            checksums: etcd.checksums.clone(),
+        };
         let directory = sandbox.join(&etcd.directory);
         let files = ETCD_FILES
             .iter()

@@ -224,6 +224,7 @@ impl Catalog {
     }
 
     /// The catalog after retention has run.
+    #[cfg(test)]
     pub(crate) fn pruned(&self) -> Catalog {
         let expired: BTreeSet<_> = self
             .expired_backups()

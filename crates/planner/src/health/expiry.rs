@@ -65,8 +65,4 @@ impl AnswerAge {
     pub fn has_expired_after(self, elapsed: Duration) -> bool {
         Source::Probe.has_expired(self.0.saturating_add(elapsed))
     }
-
-    pub(crate) fn remaining(self) -> Duration {
-        Source::Probe.lifetime().saturating_sub(self.0)
-    }
 }

@@ -109,15 +109,16 @@ fn host(model: &Model, task: &LabelledTask) -> String {
 }
 
 fn row(model: &Model, task: &LabelledTask) -> Candidate {
-    let mut row = Candidate::default();
-    row.name = format!("{} on {}", task.pod, host(model, task));
-    row.pod = Some(Pod(task.pod));
-    row.cluster_id = Some(task.cluster_id.to_string());
     let obstacle = if task.is_reachable {
         "running, not managed"
     } else {
         "unreachable"
     };
-    row.obstacle = Some(obstacle.to_owned());
-    row
+    Candidate {
+        name: format!("{} on {}", task.pod, host(model, task)),
+        pod: Some(Pod(task.pod)),
+        cluster_id: Some(task.cluster_id.to_string()),
+        obstacle: Some(obstacle.to_owned()),
+        ..Candidate::default()
+    }
 }

@@ -67,7 +67,7 @@ impl<R: Reporter> Member<'_, R> {
                         return Ok(false);
                     }
                     let kept = kept_data::wanted(self.spec, self.data(), owner)?;
-                    let aside = volume::set_aside_marked(self.data(), &owner, kept)?;
+                    let aside = volume::set_aside(self.data(), &owner, kept)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
                     wal_reserve::remove_spare_files(&aside);
                     let is_failed_restore = self.spec.reseed_from.is_some_and(|source| {

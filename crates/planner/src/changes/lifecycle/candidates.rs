@@ -72,8 +72,7 @@ fn shown(ranking: &Ranking) -> Vec<&KnownCopy> {
 const MAX_EARLIER_CLUSTERS: usize = 3;
 
 fn describe(copy: &KnownCopy) -> Candidate {
-    let mut row = Candidate::default();
-    row.name = match &copy.location {
+    let name = match &copy.location {
         Location::Backup(id) => format!("backup {id}"),
         Location::SetAside(volume) => {
             format!("{} on {}, set aside", volume.pod, volume.host)
@@ -83,11 +82,7 @@ fn describe(copy: &KnownCopy) -> Candidate {
         }
         Location::InPlace(volume) => format!("{} on {}", volume.pod, volume.host),
     };
-    row.pod = copy.volume().map(|volume| Pod(volume.pod));
-    row.cluster_id = copy.cluster.map(|cluster| cluster.to_string());
-    row.term = copy.position.map(|position| position.term);
-    row.index = copy.position.map(|position| position.index);
-    row.obstacle = match &copy.access {
+    let obstacle = match &copy.access {
         Access::Readable => None,
         Access::NotRead if copy.position.is_some() => None,
         Access::NotRead => Some("not read".to_owned()),
@@ -96,7 +91,15 @@ fn describe(copy: &KnownCopy) -> Candidate {
         Access::Gone => Some("host gone".to_owned()),
         Access::Unreadable(why) => Some(why.clone()),
     };
-    row
+    Candidate {
+        name,
+        pod: copy.volume().map(|volume| Pod(volume.pod)),
+        cluster_id: copy.cluster.map(|cluster| cluster.to_string()),
+        term: copy.position.map(|position| position.term),
+        index: copy.position.map(|position| position.index),
+        obstacle,
+        ..Candidate::default()
+    }
 }
 
 fn action(model: &Model, ranking: &Ranking, copy: &KnownCopy) -> Option<Action> {

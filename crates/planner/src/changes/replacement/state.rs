@@ -66,6 +66,7 @@ pub(super) fn apply(seat: &mut Seat, input: Input) {
     }
 }
 
+#[cfg(feature = "test-support")]
 impl Duty {
     /// Lets the member leave in this way, unless it has a successor already.
     pub fn choose(&mut self, way: Exchange) {

@@ -259,9 +259,8 @@ pub(crate) fn note_received(
     let has_turned_up = data.replaced_by.is_none() && former.any(|source| matches!(source, RestoreSource::Member { identity, .. } if identity.cluster_id == cluster_id));
     let end = |release: &Release| match release {
         Release::Through(_, end) | Release::Copy(KeptData { log_end: end, .. }) => {
-            Some((end.term, end.index))
+            (end.term, end.index)
         }
-        _ => None,
     };
     let (earlier, added) = data.releases.split_at(before);
     let is_newer = added.iter().map(end).max() > earlier.iter().map(end).max();

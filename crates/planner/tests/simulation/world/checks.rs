@@ -55,7 +55,7 @@ impl World {
         }
         let voters = quorum::voters(&self.stored);
         let is_well =
-            |voter: &&PodIndex| quorum::is_healthy_voter_seen(&self.model, **voter);
+            |voter: &&PodIndex| member_status::of(&self.model, **voter).is_serving();
         // A patch for members that cannot run without it.
         if voters.iter().filter(is_well).count() < quorum::majority(voters.len()) {
             return Ok(());
@@ -217,7 +217,7 @@ impl World {
                                 && placement.resize.is_none()
                                 && placement.over_since.is_none()
                         })
-                }) && quorum::is_healthy_voter_seen(&self.model, index)
+                }) && member_status::of(&self.model, index).is_serving()
             })
     }
 

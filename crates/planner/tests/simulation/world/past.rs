@@ -6,6 +6,7 @@
 
 use etcd_launch::PodIndex;
 use etcd_planner::commands::judging::Command;
+use etcd_planner::health::member_status;
 use etcd_planner::observed::TaskEnd;
 use etcd_planner::overrides::{PlanName, PlanPart};
 use etcd_planner::plan_command::PlanVerb;
@@ -233,7 +234,7 @@ impl World {
             && !is_restoring
             && record.seats.values().len() == usize::from(members)
             && (0..members)
-                .all(|pod| quorum::is_healthy_voter_seen(&self.model, PodIndex(pod)))
+                .all(|pod| member_status::of(&self.model, PodIndex(pod)).is_serving())
     }
 
     fn pass(&mut self, ticks: u64) -> Result<(), String> {

@@ -371,9 +371,11 @@ mod tests {
                 .unwrap()
         };
         let id = launch(&format!("printf ${}", etcd_launch::reuse::ID_VARIABLE)).stdout;
-        let mut offer = etcd_launch::reuse::ReusableBinaries::default();
-        offer.id = String::from_utf8(id).unwrap();
-        offer.sandbox = sandbox.path().join("deleted").display().to_string();
+        let offer = etcd_launch::reuse::ReusableBinaries {
+            id: String::from_utf8(id).unwrap(),
+            sandbox: sandbox.path().join("deleted").display().to_string(),
+            ..Default::default()
+        };
         reusable.offer(reservation.clone(), offer, any, now);
 
         let output = launch("true");
