@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod compare_decisions;
 mod coverage;
 #[path = "../system/mission.rs"]
 mod mission;
