@@ -18,6 +18,8 @@ pub enum PlanCommand {
     Resume,
     /// `plan force-restart`
     ForceRestart,
+    /// `plan stop`
+    Stop,
     /// One of a later release. The scheduler never sends it.
     #[serde(other)]
     #[schemars(skip)]
@@ -259,6 +261,7 @@ impl Action {
                     PlanCommand::Start => "start",
                     PlanCommand::Resume => "resume",
                     PlanCommand::ForceRestart => "force-restart",
+                    PlanCommand::Stop => "stop",
                     PlanCommand::Unknown => return Manual,
                 };
                 let phase = phase.iter().map(|phase| format!(" {phase}"));

@@ -287,44 +287,10 @@ pub fn capitalized(mut text: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde::de::DeserializeOwned;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
-    use crate::{Action, PlanCommand, Report};
-
-    /// The CLI of 1.3.0 fails on a status with any other value of these types.
-    #[test]
-    fn no_value_is_new_to_the_cli_of_1_3_0() {
-        #[track_caller]
-        fn check<T: JsonSchema + Serialize + DeserializeOwned>(values: Value) {
-            let values = values.as_array().unwrap();
-            let schema = json!(schemars::schema_for!(T));
-            assert_eq!(schema["oneOf"].as_array().unwrap().len(), values.len());
-            for value in values {
-                assert_eq!(json!(T::deserialize(value).unwrap()), *value);
-            }
-        }
-        check::<Severity>(json!(["info", "warning", "serious"]));
-        check::<Verdict>(json!([
-            "healthy",
-            "changing",
-            "attention",
-            "degraded",
-            "down"
-        ]));
-        check::<Subject>(
-            json!(["service", {"pod": "etcd-0"}, {"member": "a1"}, {"plan": "update"}]),
-        );
-        check::<PlanCommand>(json!(["start", "resume", "force_restart"]));
-        check::<Report>(json!([
-            "status",
-            "offers",
-            "certificates",
-            "authority",
-            "usage"
-        ]));
-    }
+    use crate::Action;
 
     #[test]
     fn unknown_values_are_read_cautiously() {

@@ -80,13 +80,6 @@ pub fn all(
         conditions.extend(
             held.filter_map(|(pod, reason)| waiting::of_pod(model, *pod, reason)),
         );
-        // The CLI of 1.6.0 would take a save without a condition for a success.
-        for former in &model.record.abandoned {
-            conditions.extend(kept_volumes::of_save(model, former).map(|mut save| {
-                save.remedies.clear();
-                save
-            }));
-        }
         conditions.sort_by_key(|condition| condition.code);
         return conditions;
     }
@@ -361,9 +354,9 @@ pub fn command_for(action: &Action) -> Option<Command> {
             verb: match command {
                 PlanCommand::Start => PlanVerb::Start,
                 PlanCommand::Resume => PlanVerb::Continue,
-
                 PlanCommand::ForceRestart => PlanVerb::Restart,
-                _ => return None,
+                PlanCommand::Stop => PlanVerb::Stop,
+                PlanCommand::Unknown => return None,
             },
             part: PlanPart {
                 plan: PlanName::parse(plan)?,

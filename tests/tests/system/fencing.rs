@@ -9,7 +9,7 @@ use etcd_local::Signal;
 use etcd_tests::scheduler::PATIENCE;
 use etcd_tests::service::task_ids;
 use etcd_tests::zookeeper::Release;
-use etcd_tests::{Scheduler, Service, ZooKeeper, previous_release, programs};
+use etcd_tests::{Scheduler, Service, ZooKeeper, programs};
 use serde_json::json;
 
 use crate::production::site::active_of;
@@ -81,7 +81,6 @@ async fn validate_standby(schedulers: &mut [Scheduler; 2], shell: &Shell) {
 
 #[tokio::test]
 async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
-    let released_cli = previous_release::binaries().unwrap().join("dcos-etcd");
     let service = Service::on_agents(1).await.unwrap();
     let mut zookeeper = ZooKeeper::start(Release::Dcos, service.root())
         .await
@@ -118,10 +117,7 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
     assert_eq!(active_of(&mut schedulers, PATIENCE).await, 1);
     let log = fs::read_to_string(schedulers[1].scheduler_log()).unwrap();
     assert!(!log.contains("has taken the framework over"), "{log}");
-    shell.run(&format!(
-        "for n in 1 2 3 4 5; do '{}' status; done",
-        released_cli.display()
-    ));
+    shell.run("for n in 1 2 3 4 5; do dcos-etcd status; done");
 
     zookeeper.kill().unwrap();
     for scheduler in &schedulers {

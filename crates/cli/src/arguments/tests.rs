@@ -338,6 +338,7 @@ fn every_action_is_the_command_that_it_names() {
             Action::plan(PlanCommand::ForceRestart, "update"),
             Id::PlanForceRestart,
         ),
+        (Action::plan(PlanCommand::Stop, "restore"), Id::PlanStop),
         (of_step, Id::PlanResume),
         (
             Action::set(&[("node.mem", "512"), ("node.cpus", "2")]),

@@ -15,8 +15,6 @@ pub(crate) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
 }
 
 /// The progress or the failure of `backup create --retained`, if it has named this volume.
-///
-/// The CLI of 1.6.0 reads these two codes, and takes the absence of both for a success.
 pub(crate) fn of_save(model: &Model, place: &AbandonedPlacement) -> Option<Condition> {
     let (record, pod, host) = (&model.record, place.pod, &place.placement.hostname);
     let VolumeState::Failed(failure) = retained::state(model, place) else {

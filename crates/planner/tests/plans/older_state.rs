@@ -156,7 +156,7 @@ fn an_earlier_task_on_a_retained_volume_is_killed() {
 }
 
 #[test]
-fn a_save_keeps_its_condition_during_the_hold() {
+fn the_hold_hides_a_save_like_all_other_conditions() {
     let mut run = with_stray(false);
     retain_volume_of_stray(&mut run);
     observe(&mut run, later());
@@ -166,9 +166,8 @@ fn a_save_keeps_its_condition_during_the_hold() {
         .iter()
         .map(|condition| condition.code)
         .collect();
-    assert!(
-        codes.contains(&Code::OtherCluster) && codes.contains(&Code::SavingReplacedData)
-    );
+    assert!(codes.contains(&Code::OtherCluster));
+    assert!(!codes.contains(&Code::SavingReplacedData), "{codes:?}");
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Restores with a host that is off, or with little space, and what they leave behind.
 
-use etcd_planner::Effect;
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::plans::Status;
 use etcd_planner::record::{AbandonedPlacement, Fate, Paused, RestoreSource, StopCause};
+use etcd_planner::{Effect, conditions};
 
 use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
 use super::resizing::Run;
@@ -81,6 +81,29 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     assert!(matches!(record.cluster, Cluster::Forming(_)));
     assert_eq!(record.reservation_of(AWAY), None);
     assert_eq!(record.unread_volumes, [volume].into());
+}
+
+#[test]
+fn the_remedy_for_a_member_that_cannot_stop_is_a_command() {
+    let mut run = Run::restoring(5000 * MB, |_| {});
+    drop(run.decides());
+    (0..2).for_each(|pod| run.ends(pod));
+    lose_agent_of(&mut run, AWAY);
+    silence(&mut run, AWAY);
+    let decision = run.decides();
+    let plans = plans(&run.model, &decision.waiting);
+    let service_waiting = decision.service_waiting.as_ref();
+    let conditions =
+        conditions::all(&run.model, &decision.waiting, service_waiting, &plans);
+    let stop = conditions
+        .iter()
+        .flat_map(|condition| &condition.remedies)
+        .flat_map(|remedy| &remedy.actions)
+        .find(|action| action.to_string() == "`plan stop restore`");
+    let stop = stop.unwrap_or_else(|| panic!("{conditions:?}"));
+    send(&mut run, conditions::command_for(stop).unwrap());
+    drop(run.decides());
+    assert_eq!(run.restore_plan().errors.len(), 1);
 }
 
 #[test]

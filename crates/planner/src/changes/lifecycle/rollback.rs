@@ -8,7 +8,7 @@
 
 use std::cmp::Reverse;
 
-use etcd_conditions::Remedy;
+use etcd_conditions::{Action, PlanCommand, Remedy};
 use etcd_launch::{ClusterId, PodIndex};
 
 use super::fencing;
@@ -17,6 +17,7 @@ use crate::changes::restore::saving;
 use crate::copies;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
+use crate::model::overrides::PlanName;
 use crate::model::record::{
     Cluster, Membership, Record, Restore, RestoreSource, RestoreStage, Seat, SwitchStep,
 };
@@ -253,8 +254,11 @@ pub(crate) fn remedy(model: &Model, seat: &Seat) -> Option<Remedy> {
     let usable = quorum::voters(record).into_iter().filter(|pod| {
         record.may_have_data(*pod) && !quorum_loss::is_host_away(model, *pod)
     });
-    (is_awaited && can_resume(record) && usable.count() >= quorum::majority(quorum::voter_count(record))).then(|| {
-        // It has no action: the CLI of 1.3.0 could not parse a new plan command.
-        Remedy::manual("The restore waits for this member to stop. To serve the previous data without it, run `plan stop restore`")
+    let has_majority = usable.count() >= quorum::majority(quorum::voter_count(record));
+    (is_awaited && can_resume(record) && has_majority).then(|| {
+        Remedy::command(
+            "The restore waits for this member to stop. To serve the previous data without it, run",
+            Action::plan(PlanCommand::Stop, PlanName::Restore),
+        )
     })
 }

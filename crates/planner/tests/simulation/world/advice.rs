@@ -4,8 +4,6 @@ use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::conditions::command_for;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
 use etcd_planner::record::VolumeFault;
 
 use super::shut_out::OBEDIENT;
@@ -98,10 +96,6 @@ impl World {
 
     /// Returns false if nothing was changed. Logs fix nothing.
     fn apply_remedy(&mut self, remedy: &Remedy, condition: &Condition) -> bool {
-        if remedy.text.ends_with("`plan stop restore`") {
-            self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
-            return true;
-        }
         for action in &remedy.actions {
             match action {
                 Action::RepairHost { host }

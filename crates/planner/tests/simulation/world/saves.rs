@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_conditions::{Code, Condition, Pod, Subject};
 use etcd_launch::{PodIndex, SupersededIdentity};
 use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveResult};
 use etcd_planner::model::observation::Observation;
@@ -33,8 +32,6 @@ pub(super) struct Saves {
     uploads: Vec<(u64, String, Option<Backup>)>,
     /// The entry of the state store.
     stored: Vec<SaveResult>,
-    /// What a CLI of 1.6.0 waits for: the volumes of each pod that its request has named.
-    awaited: BTreeMap<PodIndex, BTreeSet<ReservationId>>,
     /// The volumes whose data is too damaged for any backup.
     unreadable: BTreeSet<ReservationId>,
     /// The kinds of results that the checks have seen.
@@ -51,11 +48,6 @@ impl World {
             return false;
         }
         self.note(|| format!("the volumes of {pod} are to be saved"));
-        let volumes = retained::volumes(&self.model).into_iter();
-        let named =
-            volumes.filter(|volume| volume.pod == pod && volume.state.is_in_progress());
-        let named = named.map(|volume| volume.reservation_id).collect();
-        self.saves.awaited.insert(pod, named);
         true
     }
 
@@ -109,11 +101,6 @@ impl World {
         if !self.stored.has_begun() {
             self.saves.stored.clear();
         }
-        // A request is answered only once its volumes are protected. No answer comes while the state is lost.
-        let protected = &self.stored.unread_volumes;
-        let awaited = &mut self.saves.awaited;
-        awaited
-            .retain(|_, volumes| volumes.iter().all(|volume| protected.contains(volume)));
         retained::resume(&mut self.model, self.saves.stored.clone());
     }
 
@@ -193,40 +180,6 @@ impl World {
             if let Some(wal) = self.unsaved_wal(&volume.reservation_id, &backups) {
                 let host = volume.host;
                 return Err(format!("the volume on {host} is {claim}, and has {wal:?}"));
-            }
-        }
-        Ok(())
-    }
-
-    /// The CLI of 1.6.0 reports a success as soon as `status` has neither of two codes for the pod.
-    pub(super) fn check_earlier_cli(
-        &mut self,
-        conditions: &[Condition],
-    ) -> Result<(), String> {
-        for (pod, volumes) in self.saves.awaited.clone() {
-            let has = |code| {
-                conditions.iter().any(|condition| {
-                    condition.code == code && condition.subject == Subject::Pod(Pod(pod))
-                })
-            };
-            if has(Code::SavingReplacedData) {
-                continue;
-            }
-            self.saves.awaited.remove(&pod);
-            if has(Code::VolumeUnread) {
-                continue;
-            }
-            let backups: Vec<&Backup> = self.saves.catalog.values().collect();
-            let retained = retained::volumes(&self.model).into_iter();
-            let mut still_retained = retained
-                .filter(|volume| volume.state != VolumeState::Released)
-                .filter(|volume| volumes.contains(&volume.reservation_id));
-            let unsaved = still_retained
-                .find_map(|volume| self.unsaved_wal(&volume.reservation_id, &backups));
-            if let Some(wal) = unsaved {
-                return Err(format!(
-                    "the save of {pod} seems to be done, without {wal:?}"
-                ));
             }
         }
         Ok(())

@@ -96,7 +96,6 @@ impl World {
         let conditions =
             self.conditions_of(&(decision.waiting, decision.service_waiting));
         self.check_symptoms(&conditions)?;
-        self.check_earlier_cli(&conditions)?;
         self.check_deadlines(&conditions)?;
         // With a source that fails, the others need some time. `check_symptoms` bounds it.
         let is_informed = self
