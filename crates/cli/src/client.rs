@@ -6,11 +6,13 @@ pub(crate) mod event_stream;
 pub(crate) mod marathon;
 mod proxy;
 pub(crate) mod refusal;
+mod release;
 pub(crate) mod request;
 mod tls;
 
 use std::error::Error;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{io, iter};
 
@@ -61,6 +63,8 @@ pub(crate) struct Client {
     http: reqwest::Client,
     base: Url,
     standbys: Vec<Url>,
+    /// The address whose scheduler is known to be new enough for changing requests.
+    checked_base: Arc<OnceLock<Url>>,
     authorization: Option<Secret>,
     through: Through,
     proxy: Option<Proxy>,
@@ -160,6 +164,7 @@ impl Client {
             proxy: Proxy::before(&address.base),
             base: address.base,
             standbys: address.standbys,
+            checked_base: Arc::default(),
             authorization: address.authorization,
             through: address.through,
             answer_within: common.timeout.unwrap_or(ANSWER_WITHIN),
@@ -293,9 +298,14 @@ impl Client {
     }
 
     async fn ask_once(&self, request: &Request) -> Result<Answer, Failure> {
-        let url = request.url(&self.base).to_string();
+        let base = self.destination(request).await?;
+        self.ask_at(&base, request).await
+    }
+
+    async fn ask_at(&self, base: &Url, request: &Request) -> Result<Answer, Failure> {
+        let url = request.url(base).to_string();
         let whole = async {
-            let response = self.send(request, None).await?;
+            let response = self.send(base, request, None).await?;
             self.success(request, response).await
         };
         match tokio::time::timeout(self.answer_within, whole).await {
@@ -339,7 +349,8 @@ impl Client {
         request: &Request,
         data: reqwest::Body,
     ) -> Result<T, Failure> {
-        let response = self.send(request, Some(data)).await?;
+        let base = self.destination(request).await?;
+        let response = self.send(&base, request, Some(data)).await?;
         self.success(request, response).await?.parse()
     }
 
@@ -356,9 +367,10 @@ impl Client {
     }
 
     async fn begin_once(&self, request: &Request) -> Result<Response, Failure> {
-        let url = request.url(&self.base).to_string();
+        let base = self.destination(request).await?;
+        let url = request.url(&base).to_string();
         let begun = async {
-            let response = self.send(request, None).await?;
+            let response = self.send(&base, request, None).await?;
             if response.status().is_success() {
                 return Ok(response);
             }
@@ -370,6 +382,15 @@ impl Client {
         }
     }
 
+    /// The address to which the request may be sent.
+    async fn destination(&self, request: &Request) -> Result<Url, Failure> {
+        let base = self.active().await;
+        if !request.is_for_any_release {
+            self.check_release(&base).await?;
+        }
+        Ok(base)
+    }
+
     /// The scheduler that passes its liveness check, or else a standby, or else the first one. A command is only ever sent to one.
     async fn active(&self) -> Url {
         let mut checks = tokio::task::JoinSet::new();
@@ -378,7 +399,7 @@ impl Client {
             let check = self
                 .http
                 .get(Request::get(&["v1", "livez"]).url(&base))
-                .timeout(CONNECT_WITHIN);
+                .timeout(CONNECT_WITHIN.min(self.answer_within));
             checks.spawn(async move {
                 check.send().await.map(|response| (response.status(), base))
             });
@@ -399,10 +420,11 @@ impl Client {
 
     async fn send(
         &self,
+        base: &Url,
         request: &Request,
         data: Option<reqwest::Body>,
     ) -> Result<Response, Failure> {
-        let url = request.url(&self.active().await);
+        let url = request.url(base);
         let mut sending = self.http.request(request.method.clone(), url.clone());
         if let Some(Secret(authorization)) = &self.authorization {
             let mut value = HeaderValue::from_str(authorization).map_err(|_| {

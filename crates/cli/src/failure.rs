@@ -16,7 +16,7 @@ pub(crate) mod exit {
     pub(crate) const OUTPUT: u8 = 74;
     /// The time to wait is over.
     pub(crate) const GAVE_UP: u8 = 75;
-    /// The answer has an unknown format, or is not from a scheduler.
+    /// The answer has an unknown format, is not from a scheduler, or is from one that is too old.
     pub(crate) const NOT_UNDERSTOOD: u8 = 76;
     /// The token is missing, wrong, or may only read.
     pub(crate) const NOT_PERMITTED: u8 = 77;
@@ -63,6 +63,16 @@ pub(crate) enum Failure {
         url: String,
         /// What is wrong with it.
         why: String,
+    },
+    /// The scheduler could misread a changing request.
+    #[error(
+        "the scheduler is release {version}, and this CLI is release {cli}, which sends no commands or dry runs to a \
+         scheduler before 2.0.0. Nothing was changed. Use the CLI of {version} until the scheduler is upgraded",
+        cli = env!("CARGO_PKG_VERSION")
+    )]
+    SchedulerTooOld {
+        /// The scheduler's version.
+        version: String,
     },
     /// The time to wait is over.
     #[error("{0}")]
@@ -158,7 +168,9 @@ impl Failure {
             | Failure::Paused(_)
             | Failure::NotRestored(_)
             | Failure::NoBackup { .. } => exit::REFUSED,
-            Failure::NotUnderstood { .. } => exit::NOT_UNDERSTOOD,
+            Failure::NotUnderstood { .. } | Failure::SchedulerTooOld { .. } => {
+                exit::NOT_UNDERSTOOD
+            }
             Failure::GaveUp(_) => exit::GAVE_UP,
             Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
             Failure::File { .. } | Failure::Output(_) => exit::OUTPUT,
@@ -217,6 +229,7 @@ impl Failure {
                 None => "refused",
             },
             Failure::NotUnderstood { .. } => "not_understood",
+            Failure::SchedulerTooOld { .. } => "scheduler_too_old",
             Failure::GaveUp(_) => "gave_up",
             Failure::NotHealthy => "not_healthy",
             Failure::PlanHasErrors(_) => "plan_has_errors",

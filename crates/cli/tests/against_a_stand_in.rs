@@ -13,6 +13,8 @@ mod events;
 mod failed_work;
 #[path = "against_a_stand_in/logs.rs"]
 mod logs;
+#[path = "against_a_stand_in/old_scheduler.rs"]
+mod old_scheduler;
 #[path = "fixtures/samples.rs"]
 mod samples;
 #[path = "against_a_stand_in/snapshot_save.rs"]
@@ -404,6 +406,18 @@ fn who_does_not_answer() {
     assert_eq!(ended.code, 69);
     let words = format!("pod restart etcd-0 --timeout 0.2 --url {silent}");
     let ended = run(&words, &[]);
+    assert_eq!(ended.code, 69);
+    // Without an answer to the check of its release, the command is not sent.
+    assert!(!ended.error.contains("may still"), "{}", ended.error);
+    let (done, is_done) = std::sync::mpsc::channel::<()>();
+    let hang = |_: &str| {
+        let _ = is_done.recv();
+        Vec::new()
+    };
+    let ended = stand_in::with_handler(hang, move |url| {
+        let _done = done;
+        run("pod restart etcd-0 --timeout 3", &[("ETCDFW_URL", &url)])
+    });
     assert!(
         ended.error.contains("may still carry out the command"),
         "{}",

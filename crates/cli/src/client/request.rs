@@ -22,6 +22,8 @@ pub(crate) struct Request {
     pub(crate) body: Option<String>,
     /// Headers beside those of all requests.
     pub(crate) headers: Vec<(HeaderName, String)>,
+    /// Whether a scheduler before 2.0.0 may get it. Not even a dry run may by default, since the parameter could be ignored.
+    pub(crate) is_for_any_release: bool,
 }
 
 /// With this in the query, the scheduler only tells what would change.
@@ -87,6 +89,7 @@ impl Request {
 
     fn new(method: Method, path: &[&str]) -> Self {
         Request {
+            is_for_any_release: method == Method::GET,
             method,
             path: path.iter().map(|part| (*part).to_owned()).collect(),
             query: Vec::new(),
@@ -104,6 +107,7 @@ impl Request {
         };
         Request {
             body: Some(body),
+            is_for_any_release: true,
             headers: vec![
                 (CONTENT_TYPE, media_type("request")),
                 (ACCEPT, media_type("response")),

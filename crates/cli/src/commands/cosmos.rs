@@ -332,7 +332,10 @@ impl Update<'_> {
     }
 
     fn dry_run(&self, options: &Value) -> Request {
-        update::request_with(self.given, options.to_string()).with(DRY_RUN, Some(true))
+        let mut request = update::request_with(self.given, options.to_string());
+        // The package's upgrade begins at the earlier release, and every release has this dry run.
+        request.is_for_any_release = self.given.optional(arg::PACKAGE_VERSION).is_some();
+        request.with(DRY_RUN, Some(true))
     }
 
     /// What the scheduler says about a start with all these options.

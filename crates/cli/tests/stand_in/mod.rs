@@ -15,6 +15,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two looks for a connection.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
+/// The release that the stand-in reports, unless a test names another.
+const CURRENT: &str = env!("CARGO_PKG_VERSION");
+
 /// The stand-in.
 pub(crate) struct StandIn {
     address: SocketAddr,
@@ -39,11 +42,11 @@ impl StandIn {
             .collect();
         let asked = std::thread::spawn(move || {
             let mut asked = Vec::new();
-            for answer in answers {
+            while let Some(answer) = answers.get(asked.len()) {
                 let Some(connection) = next_connection(&listener) else {
                     break;
                 };
-                asked.push(serve(connection, |_| answer));
+                asked.extend(serve(connection, CURRENT, |_| answer.clone()));
             }
             asked
         });
@@ -78,6 +81,15 @@ fn next_connection(listener: &TcpListener) -> Option<TcpStream> {
 
 /// Answers each request by its text while `client` runs against the URL that it is given.
 pub(crate) fn with_handler<T: Send>(
+    handler: impl FnMut(&str) -> Vec<u8>,
+    client: impl FnOnce(String) -> T + Send,
+) -> T {
+    with_release(CURRENT, handler, client)
+}
+
+/// Like [`with_handler`], for a scheduler that reports this version.
+pub(crate) fn with_release<T: Send>(
+    version: &str,
     mut handler: impl FnMut(&str) -> Vec<u8>,
     client: impl FnOnce(String) -> T + Send,
 ) -> T {
@@ -94,7 +106,7 @@ pub(crate) fn with_handler<T: Send>(
             };
             connection.set_nonblocking(false).unwrap();
             connection.set_read_timeout(Some(PATIENCE)).unwrap();
-            serve(connection, &mut handler);
+            serve(connection, version, &mut handler);
         }
         // A client that still waits gives up when nothing listens any more.
         drop(listener);
@@ -102,10 +114,16 @@ pub(crate) fn with_handler<T: Send>(
     })
 }
 
-fn serve(mut connection: TcpStream, answer: impl FnOnce(&str) -> Vec<u8>) -> String {
+/// Returns the request, unless it is the CLI's check of the release, which is answered with `version`.
+fn serve(
+    mut connection: TcpStream,
+    version: &str,
+    answer: impl FnOnce(&str) -> Vec<u8>,
+) -> Option<String> {
     let mut reader = BufReader::new(connection.try_clone().unwrap());
     let mut shown = String::new();
     let mut length = 0;
+    let mut is_release_check = false;
     for (place, line) in reader.by_ref().lines().enumerate() {
         let line = line.unwrap();
         if line.is_empty() {
@@ -115,6 +133,7 @@ fn serve(mut connection: TcpStream, answer: impl FnOnce(&str) -> Vec<u8>) -> Str
         if let Some(value) = lower.strip_prefix("content-length: ") {
             length = value.parse().unwrap();
         }
+        is_release_check |= lower == "cache-control: no-cache";
         let matters = ["authorization", "last-event-id", "content-type", "if-match"];
         if place == 0 {
             shown = line;
@@ -122,6 +141,12 @@ fn serve(mut connection: TcpStream, answer: impl FnOnce(&str) -> Vec<u8>) -> Str
             shown.push_str(" | ");
             shown.push_str(&line);
         }
+    }
+    if is_release_check {
+        let body = format!(r#"{{"version": "{version}"}}"#);
+        let _ = connection
+            .write_all(response("200 OK", "application/json", &body).as_bytes());
+        return None;
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).unwrap();
@@ -131,7 +156,7 @@ fn serve(mut connection: TcpStream, answer: impl FnOnce(&str) -> Vec<u8>) -> Str
     }
     // A reader that went away is part of some tests.
     let _ = connection.write_all(&answer(&shown));
-    shown
+    Some(shown)
 }
 
 /// An HTTP response.
