@@ -266,44 +266,42 @@ impl TargetChange {
     }
 }
 
-const ADDED_IN_1_5_0: &[&str] = &["replaced", "restart_rounds", "waits_for"];
-
 /// `PUT /v1/configurations/target`, when it was accepted or would be.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "TargetChange", transform = crate::openapi::optional(ADDED_IN_1_5_0))]
+#[schemars(rename = "TargetChange")]
 #[non_exhaustive]
 pub struct ChangePreview {
-    /// What every release answers.
+    /// What changes.
     #[serde(flatten)]
     pub change: TargetChange,
-    /// The pods in `order` that get a new member. Absent before 1.5.0.
+    /// The pods in `order` that get a new member.
     #[serde(default)]
     pub replaced: Vec<String>,
-    /// How often a member restarts in place, at most. Absent before 1.5.0.
+    /// How often a member restarts in place, at most.
     #[serde(default)]
     pub restart_rounds: usize,
-    /// What the change will wait for. Absent before 1.5.0.
+    /// What the change will wait for.
     #[serde(default)]
     pub waits_for: Vec<String>,
-    /// Whether DC/OS restarts the scheduler for the change. Absent otherwise, and before 1.6.0.
+    /// Whether DC/OS restarts the scheduler for the change. Absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_scheduler: bool,
     /// Whether it replaces stored options that cannot be read. On DC/OS, the scheduler then accepts the request itself,
     /// and has to get it before Cosmos does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_unreadable: bool,
-    /// The pods that join the cluster before a healthy member restarts. Absent if there are none, and before 1.7.0.
+    /// The pods that join the cluster before a healthy member restarts. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub added: Vec<String>,
-    /// The pods that leave the cluster. Absent if there are none, and before 1.7.0.
+    /// The pods that leave the cluster. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<String>,
     /// The pods whose member is about to be removed, so that they may or may not get a new one. Absent if there are
-    /// none, and before 1.7.0.
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undecided: Vec<String>,
     /// How the next member is chosen, if the order depends on what happens meanwhile. `order` and `replaced` then only
-    /// say which members change. Absent otherwise, and before 1.7.0.
+    /// say which members change. Absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order_rule: Option<String>,
 }

@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct DoctorReport {
     /// Serious ones first. Their commands work in this order.
     pub findings: Vec<Finding>,
-    /// The same findings as data. Absent before 1.3.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub conditions: Option<Vec<Condition>>,
+    /// The same findings as data.
+    pub conditions: Vec<Condition>,
 }
 
 impl DoctorReport {
@@ -25,7 +24,7 @@ impl DoctorReport {
                 .iter()
                 .filter_map(|condition| Finding::of(condition, cli))
                 .collect(),
-            conditions: Some(conditions),
+            conditions,
         }
     }
 

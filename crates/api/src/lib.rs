@@ -24,7 +24,6 @@ pub mod dcos_commands;
 pub mod debug;
 pub mod diagnostic;
 pub mod doctor;
-mod earlier_scheduler;
 pub mod endpoints;
 pub mod events;
 pub mod health;

@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Code, Condition, Pod, Remedy, accepted, advice};
 
-use crate::status::{PodStatus, ServiceStatus};
+use crate::status::ServiceStatus;
 
 /// The most urgent trouble, and what to do about it. Commands stand between backticks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl NextStep {
 impl ServiceStatus {
     /// What an operator should do first. `None` if the scheduler needs no help.
     pub fn next_step(&self) -> Option<NextStep> {
-        most_urgent(&self.all_conditions()).map(NextStep::of)
+        most_urgent(&self.conditions).map(NextStep::of)
     }
 }
 
@@ -53,22 +53,6 @@ pub fn most_urgent(conditions: &[Condition]) -> Option<&Condition> {
     })
 }
 
-impl PodStatus {
-    /// What to do if the pod's disk is slow.
-    pub fn slow_disk(&self) -> Option<NextStep> {
-        let condition = self.slow_disk_condition()?;
-        Some(NextStep {
-            advice: advice(&condition.remedies),
-            cause: condition.cause,
-        })
-    }
-
-    pub(crate) fn slow_disk_condition(&self) -> Option<Condition> {
-        let pod = Pod::try_from(self.name.clone()).ok()?;
-        Some(slow_disk(pod, self.host.as_ref()?, self.slow_write_ms?))
-    }
-}
-
 /// The condition of a member whose WAL fsyncs take this long.
 #[must_use]
 pub fn slow_disk(pod: Pod, host: &str, fsync_ms: u64) -> Condition {
@@ -92,7 +76,7 @@ mod tests {
             Condition::of_service(Code::NoTls, "").with([Remedy::manual("no step")]),
         ];
         let next = |conditions: &[Condition]| {
-            status(|status| status.conditions = Some(conditions.to_vec())).next_step()
+            status(|status| status.conditions = conditions.to_vec()).next_step()
         };
         assert_eq!(next(&conditions), None);
         for code in [

@@ -276,15 +276,6 @@ fn parameter(route: &Ask, argument: &Argument) -> Value {
     })
 }
 
-/// Marks fields as optional that this release always sends and an earlier one lacks, so that a generated client reads both.
-pub(crate) fn optional(fields: &'static [&'static str]) -> impl FnMut(&mut Schema) {
-    move |schema| {
-        if let Some(Value::Array(required)) = schema.get_mut("required") {
-            required.retain(|name| !fields.iter().any(|field| name == field));
-        }
-    }
-}
-
 /// Links between Rust's documentation lead nowhere from here.
 fn unlink(schema: &mut Value) {
     match schema {
@@ -304,21 +295,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-
-    #[test]
-    fn no_field_that_an_earlier_release_lacks_is_required() {
-        let document = document();
-        for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
-            for field in schema["required"].as_array().into_iter().flatten() {
-                let description =
-                    &schema["properties"][field.as_str().unwrap()]["description"];
-                assert!(
-                    !description.to_string().contains("Absent before"),
-                    "{field} of {name}"
-                );
-            }
-        }
-    }
 
     /// Each `$ref` leads to a schema, and each schema is explained.
     #[test]

@@ -34,9 +34,8 @@ pub struct ServiceStatus {
     /// Members of the etcd cluster that belong to no pod.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmanaged_members: Vec<UnmanagedMember>,
-    /// How many more voters may fail, given the links between them. Absent before 1.2.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tolerated_failures: Option<usize>,
+    /// How many more voters may fail, given the links between them.
+    pub tolerated_failures: usize,
     /// The plans in short.
     pub plans: Vec<PlanSummary>,
     /// The newest snapshot that was taken before members got another etcd.
@@ -56,12 +55,10 @@ pub struct ServiceStatus {
     /// What an operator should know although nothing is blocked: known data bugs of
     /// the etcd version, alarms, reservations that nobody knows.
     pub warnings: Vec<String>,
-    /// All that holds now, the most urgent first. Absent before 1.3.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub conditions: Option<Vec<Condition>>,
-    /// What follows from `conditions`. Absent before 1.3.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verdict: Option<Verdict>,
+    /// All that holds now, the most urgent first.
+    pub conditions: Vec<Condition>,
+    /// What follows from `conditions`.
+    pub verdict: Verdict,
 }
 
 /// A member that was added by hand.
@@ -84,7 +81,7 @@ pub struct StandbyStatus {
     pub name: String,
     /// The URL of its API.
     pub url: Option<String>,
-    /// Its version. Null until it has validated its setup, which releases before 1.2.0 never do.
+    /// Its version. Null until it has validated its setup.
     pub version: Option<String>,
     /// What would fail after a takeover.
     pub problems: Vec<String>,
@@ -255,7 +252,7 @@ pub struct PodStatus {
     /// From when on another member takes its place by itself if it stays down
     /// (`service.replace_after`), and the others can do without it.
     pub replaced_from_ms: Option<u64>,
-    /// The state of its member. Absent in 1.3.0 and before.
+    /// The state of its member. Absent until the pod is placed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberHealth>,
 }
@@ -276,10 +273,10 @@ pub struct MemberHealth {
     /// How many Raft entries it is behind.
     pub lag_entries: Option<u64>,
     /// Who has cancelled a replacement of the pod. The next `pod replace` or `pod reset` clears it, and so does a restart
-    /// of the scheduler. Absent before 1.7.0.
+    /// of the scheduler.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replacement_cancelled_by: Option<String>,
-    /// What the pod's executor does for a restore or reseed. Absent before 1.7.0.
+    /// What the pod's executor does for a restore or reseed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_phase: Option<RestorePhase>,
 }

@@ -88,11 +88,11 @@ impl ServiceStatus {
 
     /// How the cluster is, and what is under way.
     pub fn summary(&self) -> Summary {
-        let conditions = self.all_conditions();
-        let verdict = Verdict::of(&conditions);
+        let conditions = &self.conditions;
+        let verdict = Verdict::of(conditions);
         let voters = self.voters();
         let spare = voters.healthy.saturating_sub(voters.needed());
-        let spare = spare.min(self.tolerated_failures.unwrap_or(spare));
+        let spare = spare.min(self.tolerated_failures);
         let safety = match verdict {
             Verdict::Down => Safety::Down,
             Verdict::Healthy if spare > 0 => Safety::Safe,
@@ -145,7 +145,7 @@ impl ServiceStatus {
             }
             .to_owned()
         } else if verdict == Verdict::Down
-            && (healthy >= needed || is_planned(&conditions))
+            && (healthy >= needed || is_planned(conditions))
         {
             format!("Clients cannot write; {count}")
         } else if healthy >= needed {
@@ -170,7 +170,7 @@ impl ServiceStatus {
         } else {
             count
         };
-        let (activity, why) = self.under_way(&conditions, is_formed);
+        let (activity, why) = self.under_way(conditions, is_formed);
         Summary {
             safety,
             health,
@@ -359,9 +359,6 @@ impl ServiceStatus {
     /// The warnings, with one line for all known bugs of one etcd version. `details`
     /// says how to see them all.
     pub fn warnings_in_short(&self, details: &str) -> Vec<String> {
-        if self.conditions.is_none() {
-            return self.warnings.clone();
-        }
         let line = |notice: &Condition| match notice.severity {
             Severity::Serious => format!("[serious] {}", notice_text(notice, details)),
             _ => notice_text(notice, details),
@@ -372,7 +369,7 @@ impl ServiceStatus {
     /// The faults, and then what else the service, its pods and its plans wait for. Each with its advice.
     #[must_use]
     pub fn faults_and_waits(&self) -> (Vec<Condition>, Vec<Condition>) {
-        let conditions = self.all_conditions();
+        let conditions = &self.conditions;
         let has_cause = |symptom: &Condition| {
             conditions.iter().any(|cause| {
                 cause.is_fault()
@@ -467,7 +464,7 @@ pub(crate) mod tests {
                 plan("update", "COMPLETE", 3),
                 plan("rolling-restart", "WAITING", 0),
             ],
-            "warnings": []
+            "warnings": [], "conditions": [], "verdict": "healthy", "tolerated_failures": 1
         });
         whole["plans"][3]["waiting"] =
             serde_json::json!({"code": "not_started", "text": ""});
@@ -486,11 +483,62 @@ pub(crate) mod tests {
         wait(pod, code, text);
     }
 
+    /// Like [`status`], with a condition for each waiting reason and each member that is not healthy.
+    fn with_conditions(change: impl FnOnce(&mut ServiceStatus)) -> ServiceStatus {
+        let mut status = status(change);
+        let waits = |subject, waiting: &Waiting| {
+            Condition::new(waiting.condition_code(), subject, &waiting.text)
+        };
+        let conditions = &mut status.conditions;
+        conditions.extend(
+            status
+                .waiting
+                .iter()
+                .map(|waiting| waits(Subject::Service, waiting)),
+        );
+        for pod in &status.pods {
+            let subject = Subject::Pod(pod.name.clone().try_into().unwrap());
+            conditions.extend(
+                pod.waiting
+                    .iter()
+                    .map(|waiting| waits(subject.clone(), waiting)),
+            );
+            if !pod.healthy {
+                conditions.push(Condition::new(
+                    Code::MemberChanging,
+                    subject,
+                    "is not healthy",
+                ));
+            }
+        }
+        for plan in status.plans.iter().filter(|plan| plan.has_work()) {
+            let subject = Subject::Plan(plan.name.clone());
+            conditions.extend(
+                plan.waiting
+                    .iter()
+                    .map(|waiting| waits(subject.clone(), waiting)),
+            );
+        }
+        if status.cluster.state != ClusterState::Formed {
+            conditions.push(Condition::of_service(Code::NoCluster, "no cluster yet"));
+        }
+        conditions.sort_by_key(|condition| condition.code);
+        status
+    }
+
+    fn lose_quorum(status: &mut ServiceStatus) {
+        status.pods[0].healthy = false;
+        status.pods[1].healthy = false;
+        status
+            .conditions
+            .push(Condition::of_service(Code::NoQuorum, "no quorum"));
+    }
+
     #[test]
     fn headlines() {
         #[track_caller]
         fn check(change: impl FnOnce(&mut ServiceStatus), expected: &str) {
-            assert_eq!(status(change).headline(), expected);
+            assert_eq!(with_conditions(change).headline(), expected);
         }
         check(|_| {}, "3 of 3 voters healthy; tolerates 1 failure");
         check(
@@ -502,13 +550,7 @@ pub(crate) mod tests {
             "2 of 3 voters healthy; cannot tolerate another failure \
              (etcd-1: starting etcd, down for 12 s)",
         );
-        check(
-            |status| {
-                status.pods[0].healthy = false;
-                status.pods[1].healthy = false;
-            },
-            "No quorum: 1 of 3 voters healthy, 2 needed",
-        );
+        check(lose_quorum, "No quorum: 1 of 3 voters healthy, 2 needed");
         check(
             |status| {
                 for pod in &mut status.pods {
@@ -633,7 +675,7 @@ pub(crate) mod tests {
     fn how_much_may_fail() {
         #[track_caller]
         fn check(change: impl FnOnce(&mut ServiceStatus), expected: Safety) {
-            assert_eq!(status(change).summary().safety, expected);
+            assert_eq!(with_conditions(change).summary().safety, expected);
         }
         check(|_| {}, Safety::Safe);
         let cut_off_from_two = |status: &mut ServiceStatus| {
@@ -644,24 +686,24 @@ pub(crate) mod tests {
         check(cut_off_from_two, Safety::AtRisk);
         check(|status| status.pods[0].healthy = false, Safety::AtRisk);
         check(
-            |status| status.pods[0].alarms = vec!["NOSPACE".to_owned()],
+            |status| {
+                status
+                    .conditions
+                    .push(Condition::of_service(Code::NoSpace, "full"))
+            },
             Safety::Down,
         );
         check(
-            |it| {
-                (it.pods[0].host, it.pods[0].slow_write_ms) =
-                    (Some("a".into()), Some(200))
+            |status| {
+                let pod = "etcd-0".to_owned().try_into().unwrap();
+                status
+                    .conditions
+                    .push(crate::next_step::slow_disk(pod, "a", 200));
             },
             Safety::AtRisk,
         );
         check(|it| it.cluster.state = ClusterState::Forming, Safety::Down);
-        check(
-            |status| {
-                status.pods[0].healthy = false;
-                status.pods[1].healthy = false;
-            },
-            Safety::Down,
-        );
+        check(lose_quorum, Safety::Down);
     }
 
     #[test]
@@ -670,7 +712,7 @@ pub(crate) mod tests {
             let pod = etcd_conditions::Pod::try_from("etcd-1".to_owned()).unwrap();
             let cause = "agent b is unreachable; ".repeat(9);
             status.conditions =
-                Some(vec![Condition::new(Code::AgentUnreachable, pod.0, cause)]);
+                vec![Condition::new(Code::AgentUnreachable, pod.0, cause)];
         });
         let headline = status.headline();
         assert!(

@@ -188,7 +188,7 @@ fn answers_are_shown() {
         "POST /v1/pod/etcd-2/replace?force=true HTTP/1.1",
         "{\n  \"pod\": \"etcd-2\",\n  \"tasks\": [\n    \"etcd-2-node\"\n  ]\n}\n",
     );
-    let done = r#"{"host":"10.0.0.3","message":"etcd-2 moves."}"#;
+    let done = r#"{"dry_run":true,"host":"10.0.0.3","message":"etcd-2 moves."}"#;
     check(
         "agent drain 10.0.0.3 --dry-run",
         "200 OK",

@@ -30,6 +30,7 @@ fn a_plan_that_nobody_has_started_is_not_waited_for() {
         JSON,
         r#"{"service": "etcd", "version": "", "at_ms": 0, "mesos": {"state": "connected"},
             "cluster": {"state": "formed"}, "pods": [], "warnings": [],
+            "conditions": [], "verdict": "healthy", "tolerated_failures": 1,
             "plans": [{"name": "restore", "status": "WAITING", "complete_steps": 0, "total_steps": 0,
                        "waiting": {"code": "not_started", "text": ""}}]}"#,
     );
@@ -74,7 +75,8 @@ fn a_timeout_gets_a_hint_at_the_flag_that_limits_the_watch() {
 fn status(at_ms: u64, plan_status: &str, complete_steps: u8) -> String {
     let body = format!(
         r#"{{"service": "etcd", "version": "", "at_ms": {at_ms}, "mesos": {{"state": "connected"}},
-            "cluster": {{"state": "formed"}}, "pods": [], "warnings": [], "later": 1,
+            "cluster": {{"state": "formed"}}, "pods": [], "warnings": [],
+            "conditions": [], "verdict": "healthy", "tolerated_failures": 1, "later": 1,
             "plans": [{{"name": "update", "status": "{plan_status}", "complete_steps": {complete_steps},
                         "total_steps": 3}}]}}"#
     );

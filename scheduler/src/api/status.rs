@@ -74,7 +74,7 @@ pub(super) fn service_status(
         newest_backup_at_ms: None,
         recovery_point_ms: None,
         standbys: Vec::new(),
-        tolerated_failures: Some(published.tolerated_failures),
+        tolerated_failures: published.tolerated_failures,
         unmanaged_members: published
             .record
             .unmanaged
@@ -92,8 +92,8 @@ pub(super) fn service_status(
             .collect(),
         waiting: published.service_waiting.as_ref().map(waiting),
         warnings: warnings(&conditions),
-        verdict: Some(Verdict::of(&conditions)),
-        conditions: Some(conditions),
+        verdict: Verdict::of(&conditions),
+        conditions,
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn show(
     let published = state.published();
     let status = status::whole(&state);
     let mut summary = status.summary();
-    let mut conditions = status.all_conditions().into_owned();
+    let mut conditions = status.conditions.clone();
     let first_line = status.first_line();
     let outage = conditions
         .iter()
@@ -107,13 +107,13 @@ fn safety(
     remedies: &mut Remedies,
     scope: Who,
 ) -> Markup {
-    let conditions = status.all_conditions();
+    let conditions = &status.conditions;
     let is_safe = summary.safety == Safety::Safe
         && status
             .notices()
             .iter()
             .all(|notice| notice.severity < Severity::Serious);
-    let (tone, word) = match Verdict::of(&conditions) {
+    let (tone, word) = match Verdict::of(conditions) {
         Verdict::Healthy if is_safe => ("good", "Healthy"),
         Verdict::Healthy => ("busy", "At risk"),
         Verdict::Degraded => ("busy", "Degraded"),
@@ -141,7 +141,7 @@ fn safety(
             @if let Some(point) = status.recovery_point_ms {
                 p { "Continuous backup: RPO " (since(point, status.at_ms)) " (the writes that are lost if all members fail)." }
             }
-            @if let Some(condition) = most_urgent(&conditions) { (next_step::shown(condition, remedies, scope)) }
+            @if let Some(condition) = most_urgent(conditions) { (next_step::shown(condition, remedies, scope)) }
             (findings::all(report))
         }
     }
@@ -196,7 +196,7 @@ fn distinct_conditions(status: &ServiceStatus) -> Vec<Condition> {
     let (faults, waits) = status.faults_and_waits();
     let mut all = [faults, waits].concat();
     // The next step may be about a slow start, which is neither.
-    if let Some(next) = most_urgent(&status.all_conditions())
+    if let Some(next) = most_urgent(&status.conditions)
         && !all.contains(next)
     {
         all.push(next.clone());

@@ -51,7 +51,7 @@ struct Sample {
 
 impl Sample {
     fn faults(&self) -> Vec<Condition> {
-        let conditions = self.status.all_conditions();
+        let conditions = &self.status.conditions;
         conditions
             .iter()
             .filter(|condition| condition.is_fault())
@@ -75,7 +75,7 @@ impl Sample {
     fn check(&self, victims: &[usize]) {
         let takes_writes =
             |agent| self.before.contains(agent) || self.after.contains(agent);
-        let verdict = self.status.verdict.unwrap();
+        let verdict = self.status.verdict;
         if self.before.is_empty() && self.after.is_empty() {
             assert_eq!(verdict, Verdict::Down, "missed outage: {}", self.describe());
         }
@@ -145,7 +145,7 @@ async fn run(fault: Fault) {
             last = sample(&site, Some(last)).await;
             watch.observe(&site, &last);
             assert!(
-                !fault.only_cuts_off() || last.status.verdict > Some(Verdict::Changing),
+                !fault.only_cuts_off() || last.status.verdict > Verdict::Changing,
                 "the fault is no longer reported: {}",
                 last.describe()
             );

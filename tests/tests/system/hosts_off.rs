@@ -53,7 +53,7 @@ impl Site {
     async fn wait_for_conditions(&mut self, code: Code, count: usize) {
         let holds = |status: &ServiceStatus| {
             status
-                .all_conditions()
+                .conditions
                 .iter()
                 .filter(|condition| condition.code == code)
                 .count()

@@ -120,7 +120,7 @@ async fn no_command_uses_the_archive_of_another_backup() {
     }
     shell.wait_for("dcos-etcd status --json", |text| {
         let status: ServiceStatus = serde_json::from_str(text).unwrap();
-        let conditions = status.all_conditions();
+        let conditions = &status.conditions;
         (0..3).all(|number| {
             conditions.iter().any(|fault| {
                 fault.code == Code::DataMissing

@@ -11,7 +11,7 @@ impl ServiceStatus {
     #[must_use]
     pub fn condition_of(&self, pod: &PodStatus) -> Option<Condition> {
         let (faults, waits) = self.faults_and_waits();
-        let all = self.all_conditions();
+        let all = &self.conditions;
         let others = all.iter().filter(|condition| condition.is_current());
         let mut ranked = faults.iter().chain(&waits).chain(others);
         ranked
@@ -26,7 +26,7 @@ impl ServiceStatus {
     /// The conditions behind `warnings`, the most severe first, without those that repeat a fault.
     #[must_use]
     pub fn notices(&self) -> Vec<Condition> {
-        let mut notices = self.all_conditions().into_owned();
+        let mut notices = self.conditions.clone();
         let is_alarm_a_fault = notices.iter().any(|condition| {
             [Code::NoSpace, Code::CorruptAlarm].contains(&condition.code)
         });

@@ -28,8 +28,8 @@ impl ServiceStatus {
     /// The first line of `status`.
     #[must_use]
     pub fn first_line(&self) -> FirstLine {
-        let conditions = self.all_conditions();
-        let verdict = Verdict::of(&conditions);
+        let conditions = &self.conditions;
+        let verdict = Verdict::of(conditions);
         let Summary {
             health, activity, ..
         } = self.summary();
@@ -66,14 +66,14 @@ impl ServiceStatus {
             Verdict::Down => "Down",
         };
 
-        line.condition = outage(&conditions).cloned();
+        line.condition = outage(conditions).cloned();
         let voters = self.voters();
         let is_down =
             verdict == Verdict::Down && self.cluster.state == ClusterState::Formed;
         let stopped = self.pods.iter().find(|pod| !pod.healthy);
         let reason = if let Some(condition) = &line.condition {
             condition.cause.clone()
-        } else if let Some(pod) = stopped.filter(|_| is_down && is_planned(&conditions)) {
+        } else if let Some(pod) = stopped.filter(|_| is_down && is_planned(conditions)) {
             format!(
                 "clients cannot write while {} is out of service for planned work",
                 pod.name
@@ -82,8 +82,8 @@ impl ServiceStatus {
             "clients cannot write".to_owned()
         } else if self.has_quorum()
             && voters.healthy == voters.all
-            && let Some(fault) = deciding_fault(&conditions, verdict)
-                .or(most_urgent(&conditions).filter(|_| verdict == Verdict::Attention))
+            && let Some(fault) = deciding_fault(conditions, verdict)
+                .or(most_urgent(conditions).filter(|_| verdict == Verdict::Attention))
         {
             format!("{}; {health}", brief(fault))
         } else {
@@ -173,7 +173,7 @@ mod tests {
             code: "stopping".to_owned(),
             text: "etcd is stopping".to_owned(),
         });
-        status.conditions = Some(vec![of_pod(Code::MemberChanging, impact)]);
+        status.conditions = vec![of_pod(Code::MemberChanging, impact)];
     }
 
     #[test]
@@ -192,16 +192,13 @@ mod tests {
              etcd-0 is being replaced (step 4 of 4)",
         );
         check(
-            |status| {
-                status.conditions = Some(vec![of_pod(Code::Degraded, Verdict::Down)])
-            },
+            |status| status.conditions = vec![of_pod(Code::Degraded, Verdict::Down)],
             "Down: clients cannot write",
         );
         check(
             |status| {
                 let cause = "the database is full; ".repeat(9);
-                status.conditions =
-                    Some(vec![Condition::of_service(Code::NoSpace, cause)]);
+                status.conditions = vec![Condition::of_service(Code::NoSpace, cause)];
             },
             "Down: clients cannot write",
         );
@@ -211,7 +208,7 @@ mod tests {
                 let cause = "the only member that answers has no leader";
                 let mut shut_out = Condition::of_service(Code::ShutOut, cause);
                 shut_out.impact = Verdict::Down;
-                status.conditions = Some(vec![shut_out]);
+                status.conditions = vec![shut_out];
             },
             "Down: the only member that answers has no leader",
         );
@@ -234,7 +231,7 @@ mod tests {
             ),
             (vec![symptom], "Degraded: etcd-0: the pod's cause"),
         ] {
-            let status = status(|status| status.conditions = Some(conditions));
+            let status = status(|status| status.conditions = conditions);
             assert_eq!(
                 status.first_line().text,
                 format!("{start}; 3 of 3 voters healthy; tolerates 1 failure")

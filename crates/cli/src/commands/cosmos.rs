@@ -383,9 +383,9 @@ impl Update<'_> {
             .await
             .ok();
         let status = status.filter(|status| status.version == present.package.version);
-        let conditions = status.and_then(|status| status.conditions);
-        conditions.is_some_and(|conditions| {
-            conditions
+        status.is_some_and(|status| {
+            status
+                .conditions
                 .iter()
                 .all(|condition| condition.code != Code::OptionsRefused)
         })

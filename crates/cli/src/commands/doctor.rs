@@ -23,13 +23,11 @@ pub(crate) async fn run(
         .as_ref()
         .map(|name| format!(" --name={name}"))
         .unwrap_or_default();
-    if let Some(conditions) = report.conditions.clone() {
-        let local = DoctorReport::of(conditions, &format!("{typed}{name}"));
-        for (finding, local) in report.findings.iter_mut().zip(local.findings) {
-            // Only the scheduler knows the actions of a later release.
-            if finding.code == local.code {
-                finding.command = local.command;
-            }
+    let local = DoctorReport::of(report.conditions.clone(), &format!("{typed}{name}"));
+    for (finding, local) in report.findings.iter_mut().zip(local.findings) {
+        // Only the scheduler knows the actions of a later release.
+        if finding.code == local.code {
+            finding.command = local.command;
         }
     }
     let serious = report.serious();

@@ -67,7 +67,7 @@ fn place_of_gap(list: &EventList, after: u64) -> Option<usize> {
     if list.oldest.is_some_and(|oldest| after < oldest) {
         return Some(0);
     }
-    // They were lost with a scheduler. The next one gives that as the reason of its start, unless it is 1.3.0 or older.
+    // They were lost with a scheduler. The next one gives that as the reason of its start, if it knows.
     let is_start = |event: &Event| matches!(event.what, What::SchedulerStarted { .. });
     let events = &list.events;
     let after_crash = events

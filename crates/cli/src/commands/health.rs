@@ -36,7 +36,7 @@ struct MemberHealth {
 pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
     let members: Vec<MemberHealth> =
         status.pods.iter().map(|pod| member(status, pod)).collect();
-    let mut conditions = status.all_conditions().into_owned();
+    let mut conditions = status.conditions.clone();
     conditions.retain(Condition::is_current);
     let healthy = !conditions.iter().any(Condition::fails_health_check);
     let fault = conditions.iter().find(|condition| condition.is_fault());
@@ -188,11 +188,22 @@ cluster is healthy
         assert!(text.ends_with(". Not checked yet"), "{text}");
     }
 
+    fn take_down(status: &mut ServiceStatus, number: usize) {
+        let pod = &mut status.pods[number];
+        pod.healthy = false;
+        let subject = etcd_conditions::Subject::Pod(pod.name.clone().try_into().unwrap());
+        status.conditions.push(Condition::new(
+            Code::MemberChanging,
+            subject,
+            "is not healthy",
+        ));
+    }
+
     #[test]
     fn one_is_down() {
         check(
             |status| {
-                status.pods[1].healthy = false;
+                take_down(status, 1);
                 status.pods[1].probe_error = Some("connection\nrefused".to_owned());
             },
             false,
@@ -254,31 +265,44 @@ member a2 etcd-2 is healthy: http://10.0.0.3:2379
         }
         check(
             |status| {
-                status.pods[0].healthy = false;
-                status.pods[1].healthy = false;
+                take_down(status, 0);
+                take_down(status, 1);
+                status
+                    .conditions
+                    .insert(0, Condition::of_service(Code::NoQuorum, "no quorum"));
             },
             "No quorum: 1 of 3 voters healthy, 2 needed",
         );
         check(
             |status| {
-                status.pods[0].healthy = false;
+                take_down(status, 0);
                 status.pods[0].role = Role::Learner;
             },
             "2 of 2 voters healthy; cannot tolerate another failure",
         );
         check(
             |status| {
-                status.pods[0].healthy = false;
+                take_down(status, 0);
                 status.pods[0].role = Role::Lost;
             },
             "2 of 3 voters healthy; cannot tolerate another failure",
         );
         check(
-            |status| status.pods[0].alarms.push("NOSPACE".to_owned()),
+            |status| {
+                status.pods[0].alarms.push("NOSPACE".to_owned());
+                status
+                    .conditions
+                    .push(Condition::of_service(Code::NoSpace, "alarm NOSPACE"));
+            },
             "Clients cannot write; 3 of 3 voters healthy (alarm NOSPACE)",
         );
         check(
-            |status| status.cluster.state = ClusterState::Forming,
+            |status| {
+                status.cluster.state = ClusterState::Forming;
+                status
+                    .conditions
+                    .push(Condition::of_service(Code::NoCluster, "no cluster yet"));
+            },
             "No cluster yet",
         );
     }

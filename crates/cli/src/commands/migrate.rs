@@ -115,11 +115,12 @@ pub(crate) async fn run(
             "the copy differs from the source. Stop the clients of both, and repeat the command".to_owned()
         })));
     }
-    report_progress(
-        client,
-        &Request::of(&Given::to(CommandId::DebugDismissMigration.ask())),
-    )
-    .await
+    client
+        .ask(&Request::of(&Given::to(
+            CommandId::DebugDismissMigration.ask(),
+        )))
+        .await?;
+    Ok(())
 }
 
 async fn read_service(client: &Client) -> Result<Database, Failure> {
@@ -254,14 +255,6 @@ async fn end_heartbeats(client: &Client) {
     let _ = client.ask(&Request::delete(HEARTBEAT)).await;
 }
 
-/// Schedulers before 1.3.0 do not track migrations.
-async fn report_progress(client: &Client, request: &Request) -> Result<(), Failure> {
-    match client.ask(request).await {
-        Err(Failure::Refused(refusal)) if matches!(refusal.status, 404 | 405) => Ok(()),
-        answer => answer.map(drop),
-    }
-}
-
 async fn restore(
     client: &Client,
     import: &str,
@@ -269,11 +262,11 @@ async fn restore(
     mut waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    report_progress(client, &Request::post(&["v1", "migration"])).await?;
+    client.ask(&Request::post(&["v1", "migration"])).await?;
     let command = Given::to(CommandId::Restore.ask()).with_value(arg::BACKUP, import);
     let started = restore::start(client, &command, &mut waiting, output).await;
     let was_incomplete = before
-        .all_conditions()
+        .conditions
         .iter()
         .any(|condition| condition.code == Code::MigrationIncomplete);
     if !was_incomplete
@@ -281,11 +274,11 @@ async fn restore(
     {
         // Nothing has changed.
         end_heartbeats(client).await;
-        report_progress(
-            client,
-            &Request::of(&Given::to(CommandId::DebugDismissMigration.ask())),
-        )
-        .await?;
+        client
+            .ask(&Request::of(&Given::to(
+                CommandId::DebugDismissMigration.ask(),
+            )))
+            .await?;
     }
     started?;
     restore::print_restored_users(client).await;

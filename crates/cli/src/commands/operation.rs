@@ -12,7 +12,7 @@ use crate::client::request::Request;
 use crate::commands::wait::AWAY_FOR;
 use crate::failure::Failure;
 
-/// The request that a command has made. Schedulers before 1.2.0 do not identify theirs.
+/// The request that a command has made.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     Restore {
@@ -118,7 +118,7 @@ impl Operation {
                 old_target_id,
                 options,
             } => {
-                let conditions = status.all_conditions();
+                let conditions = &status.conditions;
                 if let Some(refusal) = conditions
                     .iter()
                     .find(|condition| condition.code == Code::OptionsRefused)

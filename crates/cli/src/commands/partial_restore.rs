@@ -6,7 +6,7 @@ use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{
     KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
-    PrefixPreview, Tally, restores_leased_keys,
+    PrefixPreview, Tally,
 };
 
 use super::backup::resolve_for_restore;
@@ -35,10 +35,6 @@ pub(crate) async fn run(
         return Err(Failure::Usage(why.to_owned()));
     }
     let mut given = given.clone();
-    if !restores_leased_keys(&given) {
-        // Schedulers before 2.0.0 have another default.
-        given = given.with_value(arg::SKIP_LEASED, "true");
-    }
     let wanted = given.required(arg::BACKUP).to_owned();
     if is_elsewhere(&wanted) {
         if given.is_set(arg::DRY_RUN) {
@@ -61,17 +57,6 @@ pub(crate) async fn run(
     let dry_run = Request::of(&given.clone().with_value(arg::DRY_RUN, "true"));
     let preview = key_lines::one(client, &dry_run, pick).await?;
     let order = &preview.order;
-    // Release 1.0.0 ignores parameters that it does not know.
-    if (order.only_missing, order.skip_leased)
-        != (
-            given.is_set(arg::ONLY_MISSING),
-            given.is_set(arg::SKIP_LEASED),
-        )
-    {
-        let why =
-            "--only-missing and --skip-leased need a scheduler of release 1.1.0 or later";
-        return Err(Failure::NotDone(why.to_owned()));
-    }
     let mut said = previewed(&preview);
     said.extend(notes.into_iter().map(|note| note + "\n"));
     if wanted == "latest" {

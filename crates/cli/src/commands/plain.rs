@@ -73,7 +73,7 @@ async fn ask(client: &Client, request: &Request) -> Result<Answer, Failure> {
 fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Failure> {
     let (ask, paint) = (given.ask, output.paint);
     Ok(match ask.id() {
-        _ if output.json => json(given, answer),
+        _ if output.json => laid_out(answer),
         Some(CommandId::PlanStatus | CommandId::UpdateStatus) => {
             tree::plan(given.required(arg::PLAN), &answer.parse()?, paint)
         }
@@ -113,20 +113,7 @@ fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Fail
         _ if output.is_terminal && !ask.said.is_empty() => {
             sentences(given, &answer.parse()?)
         }
-        _ => json(given, answer),
-    })
-}
-
-/// A scheduler before 1.7.0 answers a dry run as it does the command, so the JSON gets a field that tells them apart.
-fn json(given: &Given, answer: &Answer) -> String {
-    let fields = answer.parse::<serde_json::Map<_, _>>().unwrap_or_default();
-    if !given.is_set(arg::DRY_RUN) || fields.is_empty() || fields.contains_key("dry_run")
-    {
-        return laid_out(answer);
-    }
-    laid_out(&Answer {
-        url: answer.url.clone(),
-        body: answer.body.replacen('{', r#"{"dry_run":true,"#, 1),
+        _ => laid_out(answer),
     })
 }
 
@@ -180,7 +167,8 @@ mod tests {
             assert_eq!(drawn.trim_end(), expected);
         }
         let words = "pod replace etcd-1 --dry-run";
-        let body = r#"{"pod":"etcd-1","message":"The old member leaves first."}"#;
+        let body =
+            r#"{"dry_run":true,"pod":"etcd-1","message":"The old member leaves first."}"#;
         let sentences = "etcd-1 would be replaced. The old member leaves first.\n\
                          Dry run: nothing was changed.";
         check(words, body, [true, false], sentences);

@@ -26,8 +26,8 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let pod = given.required(arg::POD);
     let status: ServiceStatus = client.read(&status_request()).await?;
-    let conditions = status.all_conditions();
-    let copies = candidates::of(&conditions);
+    let conditions = &status.conditions;
+    let copies = candidates::of(conditions);
     let newer = newer_than(copies, pod);
 
     let mut consequences = String::new();

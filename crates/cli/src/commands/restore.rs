@@ -151,7 +151,7 @@ pub(crate) async fn restore(
         wait::until_complete(client, &waiting).await?;
         let status: ServiceStatus = client.read(&status_request()).await?;
         for unsaved in status
-            .all_conditions()
+            .conditions
             .iter()
             .filter(|condition| condition.code == etcd_conditions::Code::UnsavedData)
         {
@@ -281,10 +281,8 @@ async fn check(
     let checked = client.upload(&request, body).await;
     progress("");
     match checked {
-        Err(Failure::Refused(refusal)) if matches!(refusal.status, 401 | 403 | 405) => {
-            eprintln!(
-                "warning: the data was not checked, which needs a write token and a scheduler of release 1.2.0"
-            );
+        Err(Failure::Refused(refusal)) if matches!(refusal.status, 401 | 403) => {
+            eprintln!("warning: the data was not checked, which needs a write token");
             Ok(None)
         }
         checked => checked.map(Some),

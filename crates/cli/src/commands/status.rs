@@ -75,7 +75,7 @@ pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failur
 
 /// What counts as a change. Texts, ages, sizes and lag differ all the time.
 fn fingerprint(status: &ServiceStatus) -> Value {
-    let conditions = status.all_conditions();
+    let conditions = &status.conditions;
     let conditions = conditions.iter().map(|condition| {
         json!([
             condition.code,

@@ -126,7 +126,7 @@ impl Wish {
             }
             Change::Kept if !is_same => Err(format!("{pod} has another member already")),
             Change::Replaced if is_same => {
-                let conditions = status.all_conditions();
+                let conditions = &status.conditions;
                 let why = conditions.iter().find(|condition| {
                     condition.code == Code::NotReplaced
                         && condition.subject.to_string() == *pod
@@ -184,11 +184,11 @@ mod tests {
         let why = "etcd-1 was not replaced: no offer is suitable";
         let warned = |status: &mut ServiceStatus| {
             let pod = etcd_conditions::Pod::try_from("etcd-1".to_owned()).unwrap();
-            status.conditions = Some(vec![etcd_conditions::Condition::new(
+            status.conditions = vec![etcd_conditions::Condition::new(
                 Code::NotReplaced,
                 pod.0,
                 why,
-            )]);
+            )];
         };
         assert_eq!(judge(Change::Replaced, &warned), Err(why.to_owned()));
         let ill = |status: &mut ServiceStatus| {

@@ -30,7 +30,7 @@ pub(crate) fn status(
         Safety::AtRisk => Tone::Busy,
         Safety::Down => Tone::Bad,
     };
-    let conditions = status.all_conditions();
+    let conditions = &status.conditions;
     let first_line = status.first_line();
     let mut text = format!("{}\n", paint.tone(tone, &one_line(&first_line.text)));
     let mut said = Said {
@@ -44,7 +44,7 @@ pub(crate) fn status(
         advice: Vec::new(),
         has_outage: false,
     };
-    if let Some(next) = most_urgent(&conditions) {
+    if let Some(next) = most_urgent(conditions) {
         let advice = advice(accepted(&next.remedies));
         text.push_str(&format!("Next step: {}\n", one_line(&advice)));
         said.advice.push(advice);
@@ -52,7 +52,7 @@ pub(crate) fn status(
             && next.subject == Subject::Service
             && (next.impact == Verdict::Down || said.conditions.contains(next));
     }
-    let copies = candidates::of(&conditions);
+    let copies = candidates::of(conditions);
     let has_two_clusters = conditions
         .iter()
         .any(|condition| condition.code == Code::OtherCluster);
@@ -81,7 +81,7 @@ pub(crate) fn status(
 
     text.push('\n');
     // During trouble the screen is needed for its causes, a lost Mesos master included.
-    if verbose || Verdict::of(&conditions) == Verdict::Healthy {
+    if verbose || Verdict::of(conditions) == Verdict::Healthy {
         text.push_str(&format!(
             "{} (scheduler {})\n{}\n{}\n",
             status.service,

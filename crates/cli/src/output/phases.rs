@@ -39,7 +39,7 @@ pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
 
 /// A pod's waiting reason knows only the offers. Its condition also has the role's quota.
 fn under_quota(status: &ServiceStatus, pod: &PodStatus) -> Option<Row> {
-    let conditions = status.all_conditions();
+    let conditions = &status.conditions;
     let quota = conditions
         .iter()
         .find(|condition| condition.code == Code::RoleQuota)?;
@@ -63,10 +63,6 @@ fn member(pod: &PodStatus) -> Row {
         (Some(Exceptional | Queued), _) => kind,
         _ if restore.is_some() => restore.map(Working),
         (_, Role::Adding | Role::Learner) => Some(Working("copying data")),
-        // A scheduler before 1.7.0 names no phase.
-        (None, _) if pod.transfer_percent.is_some() => {
-            Some(Working("transferring a backup"))
-        }
         (None, _) if !pod.healthy => Some(Pending),
         _ => kind,
     };
@@ -128,7 +124,6 @@ mod tests {
                 Some("uploading the previous data"),
             ),
             (Some("of_a_later_release"), None, None, None),
-            (None, None, Some(5), Some("transferring a backup")),
         ] {
             let mut pod = crate::samples::status().pods.remove(0);
             (pod.role, pod.healthy, pod.transfer_percent) = (Role::Voter, true, percent);

@@ -85,7 +85,8 @@ fn status_with(member: &str, plan: &str, complete: u32, since_ms: u32) -> String
     let body = format!(
         r#"{{"service": "etcd", "version": "1", "at_ms": 0,
         "mesos": {{"state": "connected", "since_ms": {since_ms}}},
-        "cluster": {{"state": "formed"}}, "warnings": [], "pods": [{{"name": "etcd-0",
+        "cluster": {{"state": "formed"}}, "warnings": [],
+        "conditions": [], "verdict": "healthy", "tolerated_failures": 1, "pods": [{{"name": "etcd-0",
         "role": "voter", "healthy": true, "leader": true, "probed_at_ms": 0, "alarms": [],
         "member_id": "{member}", "task_id": "{member}", "failures": {{"in_a_row": 0}}}}], "plans": [{{"name": "{plan}",
         "status": "STARTING", "complete_steps": {complete}, "total_steps": 1}}]}}"#

@@ -340,7 +340,8 @@ mod tests {
         let status = serde_json::json!({
             "service": "etcd", "version": "0.1.0", "at_ms": 0,
             "mesos": {"state": "connected"}, "cluster": {"state": "formed"},
-            "pods": [pod], "plans": [], "warnings": []
+            "pods": [pod], "plans": [], "warnings": [],
+            "conditions": [], "verdict": "healthy", "tolerated_failures": 1
         });
         let root = tempfile::tempdir().unwrap();
         let layout = Layout::make(root.path(), Isolation::Posix.into()).unwrap();

@@ -174,7 +174,7 @@ impl Changing {
     async fn advice(&self) -> Option<String> {
         let status: etcd_api::ServiceStatus =
             serde_json::from_value(self.get("/v1/status").await.json()).unwrap();
-        let mut conditions = status.conditions.unwrap().into_iter();
+        let mut conditions = status.conditions.into_iter();
         let failure = conditions
             .find(|condition| condition.code == etcd_conditions::Code::UpdateFailed)?;
         Some(failure.remedies[0].text.clone())

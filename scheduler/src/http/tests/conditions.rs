@@ -27,7 +27,7 @@ async fn every_interface_gives_each_code_the_same_severity() {
         service.get("/v1/metrics/prometheus").await.body,
         service.get("/page/").await.body,
     );
-    assert_eq!(status.verdict, Some(Verdict::Down));
+    assert_eq!(status.verdict, Verdict::Down);
     for condition in &published.conditions {
         let Condition {
             code,
@@ -37,7 +37,7 @@ async fn every_interface_gives_each_code_the_same_severity() {
             ..
         } = condition;
         let name = severity.name();
-        assert!(status.all_conditions().contains(condition), "{code}");
+        assert!(status.conditions.contains(condition), "{code}");
         assert!(
             metrics.contains(&format!("reason=\"{code}\",severity=\"{name}\"")),
             "{code}"

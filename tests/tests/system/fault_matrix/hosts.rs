@@ -65,8 +65,7 @@ impl Site {
         }
         fault.prepare(&mut site);
         site.service.start_scheduler(None).unwrap();
-        let is_healthy =
-            |status: &ServiceStatus| status.verdict == Some(Verdict::Healthy);
+        let is_healthy = |status: &ServiceStatus| status.verdict == Verdict::Healthy;
         let status = site
             .service
             .wait_for("the verdict is healthy", is_healthy)

@@ -20,7 +20,7 @@ async fn run(advised_within: Duration, disturb: impl Fn(&Site, u64)) {
     for second in (0..).take_while(|_| began.elapsed() < advised_within + OBSERVED_FOR) {
         disturb(&site, second);
         let status = site.service.status().await.unwrap();
-        let is_reported = status.verdict >= Some(Verdict::Degraded);
+        let is_reported = status.verdict >= Verdict::Degraded;
         let is_advised = status.next_step().is_some();
         assert!(
             (is_reported || began.elapsed() < REPORTED_WITHIN)
@@ -31,7 +31,7 @@ async fn run(advised_within: Duration, disturb: impl Fn(&Site, u64)) {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     site.remove_filters();
-    let is_healthy = |status: &ServiceStatus| status.verdict == Some(Verdict::Healthy);
+    let is_healthy = |status: &ServiceStatus| status.verdict == Verdict::Healthy;
     site.service
         .wait_for("the fault clears", is_healthy)
         .await

@@ -20,8 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(40);
 
 /// The commands of the next step that change something, in their order.
 fn advised_commands(status: &ServiceStatus) -> Vec<String> {
-    let conditions = status.all_conditions();
-    let remedies = most_urgent(&conditions)
+    let conditions = &status.conditions;
+    let remedies = most_urgent(conditions)
         .into_iter()
         .flat_map(|step| &step.remedies);
     remedies
@@ -45,7 +45,7 @@ async fn run(fault: Fault) {
         fault.sustain(&mut site);
         let now = sample(&site, None).await;
         if !typed.is_empty()
-            && now.status.verdict == Some(Verdict::Healthy)
+            && now.status.verdict == Verdict::Healthy
             && now.after.len() == 3
         {
             break now.status;
@@ -101,7 +101,7 @@ async fn a_scheduler_that_is_cut_off_restarts_members_with_force() {
     let before = task_ids(&site.service.status().await.unwrap());
     Fault::SchedulerIsCutOff.inject(&mut site).await;
     let only_executors_see = |status: &ServiceStatus| {
-        status.verdict == Some(Verdict::Degraded)
+        status.verdict == Verdict::Degraded
             && status
                 .pods
                 .iter()

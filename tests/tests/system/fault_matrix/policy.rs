@@ -122,15 +122,15 @@ fn report(site: &Site) -> String {
 }
 
 fn is_on_hold(status: &ServiceStatus, name: &str) -> bool {
-    status.all_conditions().iter().any(|condition| {
+    status.conditions.iter().any(|condition| {
         condition.code == Code::ReplacementOnHold && condition.cause.contains(name)
     })
 }
 
 fn advises_stop(status: &ServiceStatus, name: &str) -> bool {
-    let conditions = status.all_conditions();
+    let conditions = &status.conditions;
     let stops = ["restart", "replace"].map(|verb| format!("pod {verb} {name}"));
-    most_urgent(&conditions)
+    most_urgent(conditions)
         .into_iter()
         .flat_map(|step| &step.remedies)
         .flat_map(|remedy| &remedy.actions)

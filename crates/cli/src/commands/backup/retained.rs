@@ -1,21 +1,17 @@
 //! `backup create --retained`: saves the retained volumes of a pod, and prints the results that the scheduler reports.
 
+use etcd_api::Message;
 use etcd_api::asks::{Given, arg};
-use etcd_api::backups::{Backup, BackupList};
+use etcd_api::backups::Backup;
 use etcd_api::retained_volumes::{RetainedVolume, RetainedVolumes, VolumeState};
-use etcd_api::{Message, ServiceStatus};
-use etcd_conditions::{Code, Condition};
 
 use crate::client::Client;
-use crate::client::request::{Request, status_request};
-use crate::commands::wait::{self, Look, SAME_LOOKS, Waiting};
+use crate::client::request::Request;
+use crate::commands::wait::{self, Look, Waiting};
 use crate::failure::Failure;
 use crate::output::progress::Row;
 use crate::output::{Output, one_line};
 
-const NOT_FOUND: u16 = 404;
-/// How release 1.6.0 begins the field `by` of a retained volume's backup. Its API has no other mark for those.
-const RETAINED_BY_1_6: &str = "the retained volume on ";
 const STILL_SAVING: &str = "the scheduler continues to save the volume. See `status`";
 
 pub(crate) async fn save(
@@ -31,19 +27,15 @@ pub(crate) async fn save(
         return Err(Failure::Usage(why.to_owned()));
     }
     let list = Request::get(&["v1", "pod", pod, "retained-volumes"]);
-    let before: RetainedVolumes = match client.read(&list).await {
-        Err(Failure::Refused(refusal)) if refusal.status == NOT_FOUND => {
-            return save_with_earlier_scheduler(client, pod, waiting, output).await;
-        }
-        listed => listed?,
-    };
+    let before: RetainedVolumes = client.read(&list).await?;
     let mut states = before.volumes.iter().map(|volume| volume.state);
     // The scheduler refuses a request that has nothing to do, but its earlier result still holds.
     let is_saved = states.clone().any(|state| state == VolumeState::Saved)
         && states
             .all(|state| matches!(state, VolumeState::Saved | VolumeState::Released));
     if !is_saved {
-        request_save(client, pod).await?;
+        let save = Request::post(&["v1", "pod", pod, "retained-volumes", "save"]);
+        client.read::<Message>(&save).await?;
     }
 
     let polling = client.for_polling();
@@ -70,11 +62,6 @@ pub(crate) async fn save(
         backups.push(client.read::<Backup>(&request).await?);
     }
     output.data(&backups, |_| lines.join("\n"))
-}
-
-async fn request_save(client: &Client, pod: &str) -> Result<Message, Failure> {
-    let request = Request::post(&["v1", "pod", pod, "retained-volumes", "save"]);
-    client.read(&request).await
 }
 
 /// The newest states. A volume that was deleted after its save keeps that result, while others are still being saved.
@@ -156,89 +143,6 @@ fn describe_backup(id: &str, is_database_only: bool) -> String {
         ""
     };
     format!("Saved as backup {id}.{limit} Compare it with `backup diff {id} now`.")
-}
-
-/// A scheduler of 1.6.0 reports no result. Only a new backup of a retained volume counts as a success there.
-///
-/// It shows the same condition for an empty volume as for one that was read and then not uploaded, and accepts
-/// another request for both. So an empty volume has to fail too, or its operator might delete an unsaved one.
-async fn save_with_earlier_scheduler(
-    client: &Client,
-    pod: &str,
-    waiting: &Waiting,
-    output: &Output,
-) -> Result<(), Failure> {
-    let list = Request::get(&["v1", "backups"]);
-    let before: BackupList = client.read(&list).await?;
-    request_save(client, pod).await?;
-
-    let polling = client.for_polling();
-    // The request shows in the status some milliseconds after its answer.
-    let mut idle_looks = 0;
-    let conditions = wait::until(waiting, STILL_SAVING, async || {
-        let status: ServiceStatus = polling.read(&status_request()).await?;
-        let conditions = status.all_conditions();
-        if let Some(saving) = find(&conditions, pod, Code::SavingReplacedData) {
-            idle_looks = 0;
-            let row = Row::working(pod, "saving", &one_line(&saving.cause));
-            return Ok(Look::Waits(vec![row]));
-        }
-        idle_looks += 1;
-        Ok(if idle_looks > SAME_LOOKS {
-            Look::Done(conditions.into_owned())
-        } else {
-            Look::Waits(Vec::new())
-        })
-    })
-    .await?;
-    if let Some(unread) = find(&conditions, pod, Code::VolumeUnread) {
-        return Err(Failure::NotDone(format!(
-            "not all data of {pod} is saved: {unread}"
-        )));
-    }
-    // This condition is about the service, so the failed upload may be that of another pod.
-    if let Some(unsaved) = conditions
-        .iter()
-        .find(|condition| condition.code == Code::UnsavedData)
-    {
-        return Err(Failure::NotDone(format!(
-            "the data of {pod} may not be saved, so keep its volume. {}",
-            unsaved.cause
-        )));
-    }
-
-    let mut added = client.read::<BackupList>(&list).await?.backups;
-    added.retain(|backup| {
-        let is_of_pod = backup
-            .content
-            .as_ref()
-            .is_some_and(|content| content.pod == pod);
-        // The pod's running member may have given a scheduled backup meanwhile.
-        let is_of_volume = backup.by.starts_with(RETAINED_BY_1_6);
-        is_of_pod
-            && is_of_volume
-            && before.backups.iter().all(|earlier| earlier.id != backup.id)
-    });
-    if added.is_empty() {
-        return Err(Failure::NotDone(format!(
-            "no new backup of {pod} was made. Either its retained volume has no data that needs one, or the save has \
-             failed: a scheduler before 1.7.0 reports both in the same way. Do not delete the volume. Upgrade the \
-             scheduler, and run `backup create --retained {pod}` again"
-        )));
-    }
-    output.data(&added, |added| {
-        let lines = added
-            .iter()
-            .map(|backup| describe_backup(&backup.id, false));
-        lines.collect::<Vec<_>>().join("\n")
-    })
-}
-
-fn find<'c>(conditions: &'c [Condition], pod: &str, code: Code) -> Option<&'c Condition> {
-    conditions.iter().find(|condition| {
-        condition.code == code
-            && condition.pod().is_some_and(|own| own.to_string() == pod)
-    })
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub(crate) async fn until_healthy(
         if is_deployed && is_serving && health::judge(&status).healthy {
             return Ok(Look::Done(status.headline()));
         }
-        let conditions = status.all_conditions();
+        let conditions = &status.conditions;
         // Refused options stay an error of the plan until an operator corrects them.
         if let Some(refusal) = conditions
             .iter()
@@ -44,7 +44,7 @@ pub(crate) async fn until_healthy(
         {
             return Ok(Look::Failed(Failure::NotDone(refusal.to_string())));
         }
-        match most_urgent(&conditions).filter(|next| has_command(next)) {
+        match most_urgent(conditions).filter(|next| has_command(next)) {
             None => blocked_since = None,
             Some(next) => {
                 let since = *blocked_since.get_or_insert_with(Instant::now);

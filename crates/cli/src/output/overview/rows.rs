@@ -83,11 +83,11 @@ fn state(status: &ServiceStatus, pod: &PodStatus, condition: Option<&Condition>)
         Some(MemberState::Serving) => Cell::toned(Tone::Good, "serving"),
         Some(MemberState::OutOfService) => Cell::toned(Tone::Busy, "changing"),
         Some(MemberState::Failing) => Cell::toned(Tone::Bad, "failing"),
-        Some(_) => Cell::toned(Tone::Busy, "unknown"),
-        // The scheduler is 1.3.0 or older.
-        None if pod.healthy => Cell::toned(Tone::Good, "serving"),
+        Some(MemberState::Unobserved | MemberState::Unknown) => {
+            Cell::toned(Tone::Busy, "unknown")
+        }
+        // The pod has no member yet.
         None if has_fault => Cell::toned(Tone::Bad, "failing"),
-        None if pod.probe_error.is_some() => Cell::toned(Tone::Busy, "unknown"),
         None => Cell::toned(Tone::Busy, "changing"),
     }
 }

@@ -39,7 +39,6 @@ fn serving() -> ServiceStatus {
         pod.member = Some(member);
         pod.host = Some(format!("192.168.100.10{number}"));
     }
-    service.conditions = Some(Vec::new());
     service.newest_backup_at_ms = Some(service.at_ms - 600_000);
     service.recovery_point_ms = Some(service.at_ms - 2000);
     service
@@ -59,10 +58,10 @@ fn silence(service: &mut ServiceStatus, number: usize, state: MemberState) {
 #[test]
 fn a_healthy_cluster_with_failing_backups() {
     let mut service = serving();
-    service.conditions = Some(vec![
+    service.conditions = vec![
         Condition::of_service(Code::NoStandby, "no standby runs"),
         Condition::of_service(Code::BackupsFail, "the last backup has failed"),
-    ]);
+    ];
     expect![[r#"
         3 of 3 voters healthy; tolerates 1 failure
 
@@ -95,10 +94,10 @@ fn one_fault_with_a_long_cause() {
                  /var/lib/mesos/slave/volumes/roles/etcd-role/5f0c/etcd-data/member/wal/0.wal: too many open \
                  files in the system; the same error was repeated 14 times since the last start of the member";
     let advice = "If `logs etcd-2 --executor` and `logs etcd-2` show no progress, run `pod restart etcd-2`";
-    service.conditions = Some(vec![
+    service.conditions = vec![
         of_pod(Code::Degraded, 2, cause).with([Remedy::manual(advice)]),
         of_pod(Code::NotHealthy, 2, TIMEOUT),
-    ]);
+    ];
     expect![[r#"
         Degraded: 2 of 3 voters healthy; cannot tolerate another failure
         Next step: If `logs etcd-2 --executor` and `logs etcd-2` show no progress, run
@@ -138,8 +137,7 @@ fn a_refusal_is_in_the_row_and_never_the_next_step() {
             Some("Next step: Read the log"),
         ),
     ] {
-        service.conditions =
-            Some(vec![of_pod(Code::Degraded, 1, "hangs").with(remedies)]);
+        service.conditions = vec![of_pod(Code::Degraded, 1, "hangs").with(remedies)];
         let page = screen(&service);
         assert_eq!(
             page.lines().find(|line| line.starts_with("Next step")),
@@ -177,7 +175,7 @@ fn a_lost_quorum() {
         "Bring back 1 of: etcd-1 (agent 192.168.100.101 is unreachable), etcd-2 (agent 192.168.100.102 is \
          unreachable). The cluster then continues by itself",
     );
-    service.conditions = Some(vec![
+    service.conditions = vec![
         Condition::of_service(
             Code::NoQuorum,
             "no quorum: 1 of 3 voters are up, and 2 are needed",
@@ -190,7 +188,7 @@ fn a_lost_quorum() {
         of_pod(Code::Degraded, 2, "does not answer"),
         of_pod(Code::NotHealthy, 0, "the member has no leader"),
         Condition::of_service(Code::Alarm, "etcd-0: etcdserver: no leader"),
-    ]);
+    ];
     expect![[r#"
         Down: no quorum: 1 of 3 voters are up, and 2 are needed
         Next step: Bring back 1 of: etcd-1 (agent 192.168.100.101 is unreachable),
@@ -226,7 +224,7 @@ fn a_scheduler_that_is_cut_off() {
         silence(&mut service, number, MemberState::Unobserved);
         conditions.push(of_pod(Code::NotHealthy, number, TIMEOUT));
     }
-    service.conditions = Some(conditions);
+    service.conditions = conditions;
     expect![[r#"
         Degraded: the scheduler reaches no member (timeout)
         Next step: Ask a member with `etcdctl endpoint health` before you restore
@@ -245,17 +243,24 @@ fn a_scheduler_that_is_cut_off() {
 }
 
 #[test]
-fn a_scheduler_of_1_2_0_that_has_just_started_after_a_restore() {
+fn a_scheduler_that_has_just_started_after_a_restore() {
     let mut service = samples::status();
     service.leader = None;
     for pod in &mut service.pods {
         (pod.healthy, pod.leader, pod.probed_at_ms) = (false, false, None);
         (pod.etcd_version, pod.db_size_bytes, pod.raft_index) = (None, None, None);
+        pod.member.as_mut().unwrap().state = MemberState::Unobserved;
         pod.waiting = Some(Waiting {
             code: "reconciling".to_owned(),
             text: "waiting for the task's status".to_owned(),
         });
     }
+    service.conditions = Vec::from_iter((0..3).map(|number| {
+        of_pod(Code::Reconciling, number, "waiting for the task's status")
+    }));
+    service
+        .conditions
+        .push(of_pod(Code::MemberChanging, 0, "is not healthy"));
     service.plans[0].name = "restore".to_owned();
     service.plans[0].operation = Some("1".to_owned());
     service.plans[1].status = "STARTING".to_owned();
@@ -263,11 +268,11 @@ fn a_scheduler_of_1_2_0_that_has_just_started_after_a_restore() {
         Changing: the scheduler has just started and is checking the members
 
         POD     ROLE   STATE  HOST     ETCD  DB SIZE  RESTARTS  LAG
-        etcd-0  voter  ?      agent-0  -     -        -         -
+        etcd-0  voter  ?      agent-0  -     -        0         -
           waiting for the task's status
-        etcd-1  voter  ?      agent-1  -     -        -         -
+        etcd-1  voter  ?      agent-1  -     -        0         -
           same as etcd-0
-        etcd-2  voter  ?      agent-2  -     -        -         -
+        etcd-2  voter  ?      agent-2  -     -        0         -
           same as etcd-0
 
         Newest backup: none since the restore
@@ -276,9 +281,10 @@ fn a_scheduler_of_1_2_0_that_has_just_started_after_a_restore() {
 }
 
 #[test]
-fn several_faults_from_a_scheduler_of_1_3_0() {
+fn several_faults() {
     let mut service = samples::status();
     service.pods[2].healthy = false;
+    service.pods[2].member.as_mut().unwrap().state = MemberState::Failing;
     service.pods[2].failures.in_a_row = 2;
     service.pods[2].failures.last = Some("exit\ncode 1".to_owned());
     service.pods[2].failures.retry_at_ms = Some(1_700_000_009_000);
@@ -293,7 +299,7 @@ fn several_faults_from_a_scheduler_of_1_3_0() {
     let pod = Pod::try_from("etcd-2".to_owned()).unwrap();
     let mut bugs = Condition::of_service(Code::EtcdBugs, "etcd 3.5.30 has 1 known bug");
     bugs.details.push(known_bug.to_owned());
-    service.conditions = Some(vec![
+    service.conditions = vec![
         Condition::new(Code::BackOff, pod.0, "launches failed")
             .with([Remedy::command("Run", Action::RestartPod { pod })]),
         Condition::new(Code::Degraded, pod.0, "does not run"),
@@ -305,15 +311,15 @@ fn several_faults_from_a_scheduler_of_1_3_0() {
             "it is not its turn",
         ),
         bugs,
-    ]);
+    ];
     expect![[r#"
         Degraded: 2 of 3 voters healthy; cannot tolerate another failure
         Next step: Run `pod restart etcd-2`
 
         POD     ROLE    STATE    HOST     ETCD    DB SIZE  RESTARTS  LAG
-        etcd-0  voter   serving  agent-0  3.5.30  1 MB     -         -
-        etcd-1  leader  serving  agent-1  3.5.30  1 MB     -         -
-        etcd-2  voter   failing  agent-2  3.5.30  1 MB     -         -
+        etcd-0  voter   serving  agent-0  3.5.30  1 MB     0         -
+        etcd-1  leader  serving  agent-1  3.5.30  1 MB     0         -
+        etcd-2  voter   failing  agent-2  3.5.30  1 MB     0         -
           launches failed (next launch in 9 s; replacement in 60 s)
 
         Faults:
@@ -333,9 +339,9 @@ fn several_faults_from_a_scheduler_of_1_3_0() {
         Next step: Run `pod restart etcd-2`
 
         POD     ROLE    STATE    HOST     ETCD    DB SIZE  RESTARTS  LAG  CAUSE
-        etcd-0  voter   serving  agent-0  3.5.30  1 MB     -         -
-        etcd-1  leader  serving  agent-1  3.5.30  1 MB     -         -
-        etcd-2  voter   failing  agent-2  3.5.30  1 MB     -         -    launches failed (next launch in 9 s; replacement in 60 s)
+        etcd-0  voter   serving  agent-0  3.5.30  1 MB     0         -
+        etcd-1  leader  serving  agent-1  3.5.30  1 MB     0         -
+        etcd-2  voter   failing  agent-2  3.5.30  1 MB     0         -    launches failed (next launch in 9 s; replacement in 60 s)
 
         PLAN      STATUS    STEPS
         deploy    COMPLETE  3 of 3
@@ -394,12 +400,12 @@ fn the_symptoms_of_a_members_cause_are_not_repeated() {
             "Correct the failure on agent 192.168.100.102",
         )]
     };
-    service.conditions = Some(vec![
+    service.conditions = vec![
         of_pod(Code::VolumeUnusable, 2, "volume unusable: a torn WAL").with(repair()),
         of_pod(Code::BackOff, 2, "3 launches have failed: a torn WAL").with(repair()),
         of_pod(Code::Degraded, 2, "does not run: a torn WAL"),
         of_pod(Code::RepeatedCrashes, 2, "has crashed 3 times: a torn WAL"),
-    ]);
+    ];
     let page = screen(&service);
     assert_eq!(page.matches("a torn WAL").count(), 1, "{page}");
 }

@@ -1,6 +1,6 @@
 //! The scheduler's replies, made of the API's types.
 
-use etcd_api::backups::{Backup, BackupContent, BackupList, BackupState};
+use etcd_api::backups::{Backup, BackupState};
 use etcd_api::configurations::{OptionChange, TargetChange};
 use etcd_api::keys::KeyLine;
 use etcd_api::retained_volumes::{RetainedVolume, RetainedVolumes, VolumeState};
@@ -33,13 +33,12 @@ pub(super) fn refused(status: &str, code: &str, message: &str) -> String {
 /// Three healthy members of cluster `c0` without any work, after this change.
 pub(super) fn status(change: impl FnOnce(&mut ServiceStatus)) -> String {
     let mut status = samples::status();
-    status.conditions = Some(Vec::new());
     change(&mut status);
     ok(&status)
 }
 
 pub(super) fn status_with_condition(condition: Condition) -> String {
-    status(|status| status.conditions = Some(vec![condition]))
+    status(|status| status.conditions = vec![condition])
 }
 
 /// A plan whose steps are all complete.
@@ -107,23 +106,6 @@ pub(super) fn backup(state: BackupState, error: Option<&str>) -> Backup {
         error: error.map(str::to_owned),
         ..Backup::default()
     }
-}
-
-/// A complete backup of `etcd-0` for each of these requesters.
-pub(super) fn backup_list(requesters: &[&str]) -> String {
-    let content = BackupContent {
-        pod: "etcd-0".to_owned(),
-        ..BackupContent::default()
-    };
-    let backups = requesters.iter().map(|by| Backup {
-        by: (*by).to_owned(),
-        content: Some(content.clone()),
-        ..backup(BackupState::Complete, None)
-    });
-    ok(&BackupList {
-        backups: backups.collect(),
-        ..BackupList::default()
-    })
 }
 
 pub(super) fn retained_volume(state: VolumeState, detail: &str) -> String {

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::Row;
 use super::replies::{
-    accepted, backup, backup_list, key_lines, ok, plan, refused, retained_volume, status,
+    accepted, backup, key_lines, ok, plan, refused, retained_volume, status,
     status_with_condition, status_with_plan, summary, target_change, waiting,
 };
 use crate::stand_in::response;
@@ -181,7 +181,7 @@ fn updates_on_dcos() -> Vec<Row> {
     let row = |id, arguments, cause, conditions| {
         let after = status(|status| {
             status.plans.push(summary("update", "COMPLETE", "old"));
-            status.conditions = Some(conditions);
+            status.conditions = conditions;
         });
         Row {
             is_on_dcos: true,
@@ -273,36 +273,13 @@ fn retained_volumes() -> Vec<Row> {
         Row::new(Id::BackupCreate, "--retained etcd-0", cause)
             .on("POST /v1/pod/etcd-0/retained-volumes/save", [accepted()])
     };
-    let with_release_1_6 = |cause, condition, new_backups: &[&str]| {
-        save(cause)
-            .on(
-                VOLUMES,
-                [refused("404 Not Found", "not_found", "no such path")],
-            )
-            .on(STATUS, [status_with_condition(condition)])
-            .on(
-                "GET /v1/backups",
-                [backup_list(&[]), backup_list(new_backups)],
-            )
-    };
-    let kept = of_first_pod(Code::VolumeKept, "its volume is kept");
-    let unknown = "has no data that needs one, or the save has failed";
-    vec![
-        save(STORE_IS_FULL).on(
-            VOLUMES,
-            [
-                retained_volume(VolumeState::Unread, ""),
-                retained_volume(VolumeState::Failed, STORE_IS_FULL),
-            ],
-        ),
-        with_release_1_6(unknown, kept.clone(), &[]),
-        with_release_1_6(unknown, kept, &["the schedule"]),
-        with_release_1_6(
-            STORE_IS_FULL,
-            Condition::of_service(Code::UnsavedData, STORE_IS_FULL),
-            &["the retained volume on h"],
-        ),
-    ]
+    vec![save(STORE_IS_FULL).on(
+        VOLUMES,
+        [
+            retained_volume(VolumeState::Unread, ""),
+            retained_volume(VolumeState::Failed, STORE_IS_FULL),
+        ],
+    )]
 }
 
 /// These wait while the scheduler builds or reads a database.
@@ -438,7 +415,7 @@ fn recoveries() -> Vec<Row> {
             "node.count is too low",
             status(|status| {
                 status.plans[0].status = "ERROR".to_owned();
-                status.conditions = Some(vec![options_refused()]);
+                status.conditions = vec![options_refused()];
             }),
         ),
         state_restore(
