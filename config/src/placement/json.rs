@@ -1,9 +1,8 @@
 //! The JSON form: a list of constraints, each a list of texts.
-//!
-//! A reader of its own, because an operator is told the character at which the
-//! text goes wrong and the constraint that it is in.
 
 use std::fmt::Write as _;
+
+use serde_json::value::RawValue;
 
 use super::BadConstraint;
 use super::parse::{Row, Word};
@@ -11,27 +10,67 @@ use super::parse::{Row, Word};
 /// Reads `[["f", "OP"], ["f", "OP", "p"]]`, or a single constraint `["f", "OP"]`.
 /// A number stands for its digits, as in `["@zone", "GROUP_BY", 3]`.
 pub(super) fn rows(text: &str) -> Result<Vec<Row>, BadConstraint> {
-    let mut reader = Reader {
-        characters: text.chars().collect(),
-        place: 0,
-        constraint: 1,
+    let list: Vec<&RawValue> = serde_json::from_str(text)
+        .map_err(|error| BadConstraint::Json(error.to_string()))?;
+    let constraints = match list.first() {
+        Some(first) if !first.get().starts_with('[') => vec![text.trim()],
+        _ => list.into_iter().map(RawValue::get).collect(),
     };
-    reader.expect('[', "a list in '[' and ']'")?;
-    let rows = match reader.peek() {
-        Some(']') => {
-            reader.place += 1;
-            Vec::new()
+    let mut cursor = Cursor {
+        rest: text,
+        character: 1,
+    };
+    let mut rows = Vec::new();
+    for constraint in constraints {
+        let wrong = |character, found: &str, expected: &str| BadConstraint::Word {
+            constraint: rows.len() + 1,
+            character,
+            found: format!("{:?}", found.chars().take(1).collect::<String>()),
+            expected: expected.to_owned(),
+        };
+        let Ok(values) = serde_json::from_str::<Vec<&RawValue>>(constraint) else {
+            return Err(wrong(
+                cursor.advance_to(constraint),
+                constraint,
+                "the next constraint in '[' and ']'",
+            ));
+        };
+        let mut words = Vec::new();
+        for value in values.into_iter().map(RawValue::get) {
+            let character = cursor.advance_to(value);
+            let text = match serde_json::from_str(value) {
+                Ok(serde_json::Value::String(text)) => text,
+                Ok(serde_json::Value::Number(_)) => value.to_owned(),
+                _ => return Err(wrong(character, value, "a string in double quotes")),
+            };
+            words.push(Word { text, character });
         }
-        Some('[') => reader.rows()?,
-        _ => vec![reader.row()?],
-    };
-    match reader.peek() {
-        None => Ok(rows),
-        Some(_) => Err(reader.wrong("the end of the text")),
+        let end = cursor.advance_to(&constraint[constraint.len() - 1..]);
+        rows.push(Row { words, end });
+    }
+    Ok(rows)
+}
+
+/// Finds the positions of raw values, which are slices of the text, in one pass.
+struct Cursor<'a> {
+    rest: &'a str,
+    /// Where `rest` begins, in characters from 1.
+    character: usize,
+}
+
+impl Cursor<'_> {
+    /// Returns where `slice` begins, in characters from 1. It has to be a slice of `rest`.
+    fn advance_to(&mut self, slice: &str) -> usize {
+        let (passed, rest) = self
+            .rest
+            .split_at(slice.as_ptr().addr() - self.rest.as_ptr().addr());
+        self.rest = rest;
+        self.character += passed.chars().count();
+        self.character
     }
 }
 
-/// A text as JSON writes it, in double quotes.
+/// A JSON string. Target IDs hash this text, so a tab stays `\u0009`, where `serde_json` would write `\t`.
 pub(super) fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for character in text.chars() {
@@ -46,180 +85,4 @@ pub(super) fn quoted(text: &str) -> String {
     }
     quoted.push('"');
     quoted
-}
-
-struct Reader {
-    characters: Vec<char>,
-    /// How many characters are read.
-    place: usize,
-    /// Which constraint is being read, from 1.
-    constraint: usize,
-}
-
-impl Reader {
-    /// The rest of a list of constraints, after its bracket.
-    fn rows(&mut self) -> Result<Vec<Row>, BadConstraint> {
-        let mut rows = Vec::new();
-        loop {
-            self.expect('[', "the next constraint in '[' and ']'")?;
-            rows.push(self.row()?);
-            match self.peek() {
-                Some(',') => self.place += 1,
-                Some(']') => break,
-                _ => return Err(self.wrong("',' and a constraint, or ']'")),
-            }
-            self.constraint += 1;
-        }
-        self.place += 1;
-        Ok(rows)
-    }
-
-    /// The rest of a constraint, after its bracket.
-    fn row(&mut self) -> Result<Row, BadConstraint> {
-        let mut words = Vec::new();
-        if self.peek() != Some(']') {
-            loop {
-                words.push(self.word()?);
-                match self.peek() {
-                    Some(',') => self.place += 1,
-                    Some(']') => break,
-                    _ => return Err(self.wrong("',' and a string, or ']'")),
-                }
-            }
-        }
-        let end = self.character();
-        self.place += 1;
-        Ok(Row { words, end })
-    }
-
-    fn word(&mut self) -> Result<Word, BadConstraint> {
-        let next = self.peek();
-        let character = self.character();
-        let text = match next {
-            Some('"') => self.text()?,
-            Some('0'..='9' | '-') => self.number(),
-            Some('\\') => {
-                return Err(self.wrong(
-                    "a string in double quotes (they are escaped once more than needed)",
-                ));
-            }
-            Some('[') => {
-                return Err(
-                    self.wrong("a string in double quotes (there is one '[' too many)")
-                );
-            }
-            _ => return Err(self.wrong("a string in double quotes")),
-        };
-        Ok(Word { text, character })
-    }
-
-    /// What looks like a number; whether it is one that is taken is seen later.
-    fn number(&mut self) -> String {
-        let is_of_number = |&&c: &&char| c.is_ascii_alphanumeric() || "+-.".contains(c);
-        let rest = self.characters[self.place..].iter();
-        let digits: String = rest.take_while(is_of_number).collect();
-        self.place += digits.len();
-        digits
-    }
-
-    /// A text in quotes.
-    fn text(&mut self) -> Result<String, BadConstraint> {
-        let mut text = String::new();
-        self.place += 1;
-        loop {
-            match self.characters.get(self.place) {
-                Some('"') => break,
-                Some('\\') => text.push(self.escape()?),
-                Some(&character) if character >= ' ' => text.push(character),
-                _ => return Err(self.wrong("the '\"' that ends a string")),
-            }
-            self.place += 1;
-        }
-        self.place += 1;
-        Ok(text)
-    }
-
-    /// An escaped character; ends on its last character.
-    fn escape(&mut self) -> Result<char, BadConstraint> {
-        self.place += 1;
-        Ok(match self.characters.get(self.place) {
-            Some(&itself @ ('"' | '\\' | '/')) => itself,
-            Some('b') => '\u{8}',
-            Some('f') => '\u{c}',
-            Some('n') => '\n',
-            Some('r') => '\r',
-            Some('t') => '\t',
-            Some('u') => {
-                let character = self.code_point();
-                return character.ok_or_else(|| {
-                    self.wrong("after '\\u' the four hexadecimal digits of a character")
-                });
-            }
-            _ => {
-                return Err(self.wrong(
-                    "after '\\' one of \" \\ / b f n r t u (JSON takes a backslash in a \
-                     regular expression twice: \"\\\\d\")",
-                ));
-            }
-        })
-    }
-
-    /// The character after `\u`: four digits, or eight in two halves.
-    fn code_point(&mut self) -> Option<char> {
-        let half = |reader: &Self, from: usize| {
-            let digits: String = reader.characters.get(from..from + 4)?.iter().collect();
-            u32::from_str_radix(&digits, 16).ok()
-        };
-        let first = half(self, self.place + 1)?;
-        let (code, length) = match first {
-            0xd800..0xdc00 => {
-                let after = self.characters.get(self.place + 5..self.place + 7)?;
-                let second =
-                    half(self, self.place + 7).filter(|_| after == ['\\', 'u'])?;
-                let low = second.checked_sub(0xdc00).filter(|low| *low < 0x400)?;
-                (0x10000 + ((first - 0xd800) << 10) + low, 10)
-            }
-            code => (code, 4),
-        };
-        self.place += length;
-        char::from_u32(code)
-    }
-
-    /// The next character that is not a blank; it is not taken.
-    fn peek(&mut self) -> Option<char> {
-        while self
-            .characters
-            .get(self.place)
-            .is_some_and(|c| c.is_ascii_whitespace())
-        {
-            self.place += 1;
-        }
-        self.characters.get(self.place).copied()
-    }
-
-    fn expect(&mut self, wanted: char, expected: &str) -> Result<(), BadConstraint> {
-        if self.peek() != Some(wanted) {
-            return Err(self.wrong(expected));
-        }
-        self.place += 1;
-        Ok(())
-    }
-
-    /// Where the reader is, in characters from 1.
-    fn character(&self) -> usize {
-        self.place + 1
-    }
-
-    fn wrong(&self, expected: &str) -> BadConstraint {
-        let found = match self.characters.get(self.place) {
-            Some(character) => format!("{:?}", character.to_string()),
-            None => "the end of the text".to_owned(),
-        };
-        BadConstraint {
-            constraint: self.constraint,
-            character: self.character(),
-            found,
-            expected: expected.to_owned(),
-        }
-    }
 }

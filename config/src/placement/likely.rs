@@ -70,16 +70,19 @@ fn spelled_right(text: &str) -> Option<PlacementConstraints> {
         if limits::exceeded(&text, &PlacementConstraints::default()).is_some() {
             return None;
         }
-        let why: BadConstraint = match text.parse() {
-            Ok(found) => return Some(found),
-            Err(why) => why,
+        let (found, expected) = match text.parse() {
+            Ok(constraints) => return Some(constraints),
+            Err(BadConstraint::Word {
+                found, expected, ..
+            }) => (found, expected),
+            Err(BadConstraint::Json(_)) => return None,
         };
-        let words: &[&str] = match why.expected.as_str() {
+        let words: &[&str] = match expected.as_str() {
             OPERATORS => &OPERATOR_WORDS,
             FIELDS => &FIELD_WORDS,
             _ => return None,
         };
-        let word = why.found.trim_matches('"');
+        let word = found.trim_matches('"');
         let meant = nearest_word(word, words).filter(|meant| *meant != word)?;
         text = text.replacen(word, meant, 1);
     }
@@ -128,11 +131,19 @@ mod tests {
             "hostname=UNIQUE",
             "hostname:UNIQE",
         ] {
-            check(text, "constraint", unique);
+            check(
+                text,
+                if text.starts_with('[') {
+                    "invalid JSON"
+                } else {
+                    "constraint"
+                },
+                unique,
+            );
         }
         check(
             r#"["hostname", "UNIQUE"], ["rack", "MAXPER", 2]"#,
-            "expected the end of the text",
+            "trailing characters at line 1 column 23",
             r#"[["hostname", "UNIQUE"], ["rack", "MAX_PER", "2"]]"#,
         );
         check(

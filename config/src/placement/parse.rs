@@ -7,18 +7,24 @@ use super::{Constraint, Field, Pattern, PlacementConstraints, Rule, colons, json
 
 /// Why a text is not a list of constraints, and where.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "constraint {constraint}, character {character}: found {found}, expected {expected}"
-)]
-pub struct BadConstraint {
-    /// Which constraint, from 1.
-    pub constraint: usize,
-    /// Where in the whole text, in characters from 1.
-    pub character: usize,
-    /// What stands there.
-    pub found: String,
-    /// What would be taken there.
-    pub expected: String,
+pub enum BadConstraint {
+    /// It begins like the JSON form, and is not JSON. The parser's message has the position.
+    #[error("invalid JSON: {0}")]
+    Json(String),
+    /// A word is wrong or missing.
+    #[error(
+        "constraint {constraint}, character {character}: found {found}, expected {expected}"
+    )]
+    Word {
+        /// Which constraint, from 1.
+        constraint: usize,
+        /// Where in the whole text, in characters from 1.
+        character: usize,
+        /// What stands there.
+        found: String,
+        /// What would be taken there.
+        expected: String,
+    },
 }
 
 /// One constraint, split into its words.
@@ -164,7 +170,7 @@ impl RowReader<'_> {
     }
 
     fn error(&self, character: usize, found: String, expected: &str) -> BadConstraint {
-        BadConstraint {
+        BadConstraint::Word {
             constraint: self.place + 1,
             character,
             found,

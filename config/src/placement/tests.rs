@@ -187,71 +187,49 @@ fn bad_regular_expressions_say_why() {
 }
 
 #[test]
-fn json_is_balanced_and_nothing_follows_it() {
-    for (text, expected) in [
-        (
-            "[",
-            "constraint 1, character 2: found the end of the text, expected a string in double quotes",
-        ),
-        (
-            r#"[["rack-id", "MAX_PER", "2""#,
-            "constraint 1, character 28: found the end of the text, expected ',' and a string, or ']'",
-        ),
-        (
-            r#"[["rack-id", "MAX_PER", "2"]"#,
-            "constraint 1, character 29: found the end of the text, expected ',' and a constraint, or ']'",
-        ),
-        (
-            r#"[["rack-id", "MAX"#,
-            "constraint 1, character 18: found the end of the text, expected the '\"' that ends a string",
-        ),
-        (
-            r#"["hostname","UNIQUE"],["#,
-            "constraint 1, character 22: found \",\", expected the end of the text",
-        ),
-        (
-            r#"[["hostname","UNIQUE"]],"#,
-            "constraint 1, character 24: found \",\", expected the end of the text",
-        ),
-        (
-            r#"[["hostname","UNIQUE"],]"#,
-            "constraint 2, character 24: found \"]\", expected the next constraint in '[' and ']'",
-        ),
-        (
-            r#"[["hostname","UNIQUE"], "rack"]"#,
-            "constraint 2, character 25: found \"\\\"\", expected the next constraint in '[' and ']'",
-        ),
-        (
-            r#"[["hostname","UNIQUE",]]"#,
-            "constraint 1, character 23: found \"]\", expected a string in double quotes",
-        ),
-        (
-            "[[hostname,UNIQUE]]",
-            "constraint 1, character 3: found \"h\", expected a string in double quotes",
-        ),
-        (
-            "[['hostname','UNIQUE']]",
-            "constraint 1, character 3: found \"'\", expected a string in double quotes",
-        ),
-        (
-            r#"[[\"hostname\",\"UNIQUE\"]]"#,
-            "constraint 1, character 3: found \"\\\\\", expected a string in double quotes (they are escaped once more than needed)",
-        ),
-        (
-            r#"[["rack","LIKE","\d"]]"#,
-            "constraint 1, character 19: found \"d\", expected after '\\' one of \" \\ / b f n r t u (JSON takes a backslash in a regular expression twice: \"\\\\d\")",
-        ),
-        (
-            r#"[["rack","IS","\ud800"]]"#,
-            "constraint 1, character 17: found \"u\", expected after '\\u' the four hexadecimal digits of a character",
-        ),
-        (
-            r#"[["rack","IS",null]]"#,
-            "constraint 1, character 15: found \"n\", expected a string in double quotes",
-        ),
+fn broken_json_is_refused_with_its_position() {
+    for (text, column) in [
+        ("[", 1),
+        (r#"[["rack-id", "MAX_PER", "2"]"#, 28),
+        (r#"["hostname","UNIQUE"],["#, 22),
+        (r#"[["hostname","UNIQUE"],]"#, 24),
+        ("[[hostname,UNIQUE]]", 3),
+        (r#"[["rack","LIKE","\d"]]"#, 19),
     ] {
-        refuse(text, expected);
+        let error = text
+            .parse::<PlacementConstraints>()
+            .expect_err(text)
+            .to_string();
+        assert!(
+            error.ends_with(&format!("at line 1 column {column}")),
+            "{text}: {error}"
+        );
     }
+}
+
+#[test]
+fn json_of_another_shape_is_refused() {
+    refuse(
+        r#"[["größe","UNIQUE"], "rack"]"#,
+        "constraint 2, character 22: found \"\\\"\", expected the next constraint in '[' and ']'",
+    );
+    refuse(
+        r#"[["rack","IS",null]]"#,
+        "constraint 1, character 15: found \"n\", expected a string in double quotes",
+    );
+    refuse(
+        r#"[["rack","IS","\ud800"]]"#,
+        "constraint 1, character 15: found \"\\\"\", expected a string in double quotes",
+    );
+}
+
+#[test]
+fn the_text_that_target_ids_hash_keeps_its_escapes_and_digits() {
+    check(
+        r#"["rack", "IS", "a\tb\/"]"#,
+        r#"[["rack", "IS", "a\u0009b/"]]"#,
+    );
+    check(r#"["rack", "IS", 1.50]"#, r#"[["rack", "IS", "1.50"]]"#);
 }
 
 #[test]
