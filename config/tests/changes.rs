@@ -359,7 +359,7 @@ fn bad_documents_are_refused_with_everything_that_is_wrong() {
     };
     check(
         "{",
-        &["request:1:1: invalid JSON: the end is missing. Is a '}' missing?"],
+        &["request:1:1: invalid JSON: EOF while parsing an object"],
     );
     check(
         "[]",

@@ -1,7 +1,6 @@
 //! Options files may have comments and trailing commas.
 
 use super::duplicate_warnings;
-use super::json_text::BrokenJson;
 use crate::text_file;
 
 const NOT_FOR_DCOS: &str = "note: the options file has comments or trailing commas. They are ignored here, \
@@ -10,7 +9,7 @@ const NOT_FOR_DCOS: &str = "note: the options file has comments or trailing comm
 /// Replaces them with spaces, so that the position of an error is still right.
 pub(super) fn strip(text: &str) -> String {
     let mut bytes = text.as_bytes().to_vec();
-    // It stops only at a slash that begins no comment, which the JSON parser then reports.
+    // It stops only at a slash that begins no comment, and has blanked that too: `/5` would be read as 5.
     let is_complete = json_strip_comments::strip_slice(&mut bytes).is_ok();
     if !is_complete
         && let Some(slash) = bytes
@@ -20,29 +19,11 @@ pub(super) fn strip(text: &str) -> String {
     {
         bytes[slash] = b'/';
     }
+    // It also blanks the line ends inside a block comment.
     for (line_end, _) in text.match_indices('\n') {
         bytes[line_end] = b'\n';
     }
     String::from_utf8_lossy(&bytes).into_owned()
-}
-
-/// A cron pattern such as `0 */2 * * *` ends a block comment, and the parser then stops at the number.
-pub(super) fn explain_early_end(text: &str, error: BrokenJson) -> BrokenJson {
-    let line = text
-        .lines()
-        .nth(error.line.saturating_sub(1))
-        .unwrap_or_default();
-    let before: String = line.chars().take(error.column.saturating_sub(1)).collect();
-    let is_at_number =
-        line[before.len()..].starts_with(|letter: char| letter.is_ascii_digit());
-    if !before.ends_with("*/") || !is_at_number {
-        return error;
-    }
-    BrokenJson {
-        column: error.column - 2,
-        reason: "the comment ends at this `*/`. Use `//` for this line".to_owned(),
-        ..error
-    }
 }
 
 /// The lines for stderr about an options file that was accepted.
@@ -75,7 +56,6 @@ mod tests {
             let (text, document) =
                 read_document(file.as_bytes(), &Origin::Request).unwrap();
             assert_eq!(document, expected);
-            // It is sent to schedulers that read only JSON.
             assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok());
             assert_eq!(file_remarks(file.as_bytes()), [NOT_FOR_DCOS]);
         }

@@ -4,7 +4,7 @@
 const INVISIBLE: &str = "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
 
 /// Advice for a character that is invisible, or that looks like an ASCII space.
-pub(super) fn character_hint(letter: char) -> Option<String> {
+fn character_hint(letter: char) -> Option<String> {
     let is_invisible =
         INVISIBLE.contains(letter) || letter.is_whitespace() && !letter.is_ascii();
     let code = u32::from(letter);
@@ -45,10 +45,6 @@ mod tests {
             ("{\"etcd\u{200b}\": {\"quota\": 100}}", "U+200B"),
             ("{\"etcd\": {\"quo\u{200b}ta\": 100}}", "U+200B"),
             (r#"{"node": {"count": 0}}"#, "operations/shut-down.md"),
-            (
-                r#"{/* "schedule": "0 */2 * * *" */ "node": {}}"#,
-                "the comment ends at this `*/`",
-            ),
         ] {
             let error =
                 GivenOptions::parse(file.as_bytes(), &Origin::Request).unwrap_err();

@@ -118,7 +118,7 @@ pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), Lo
         origin: origin.clone(),
         reason: why.to_string(),
     })?;
-    let (original, text) = (&text, super::comments::strip(&text));
+    let text = super::comments::strip(&text);
     match json_text::parse(&text) {
         Ok(json) if count_keys(&json).max(count_entries(&text)) > KEY_LIMIT => {
             Err(too_large(format!("{KEY_LIMIT} keys")))
@@ -129,7 +129,7 @@ pub fn read_document(bytes: &[u8], origin: &Origin) -> Result<(String, Json), Lo
                 Origin::File(path) => path.display().to_string(),
                 origin => origin.to_string(),
             },
-            why: super::comments::explain_early_end(original, why),
+            why,
         }),
     }
 }
