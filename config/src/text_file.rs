@@ -1,7 +1,7 @@
 //! The text of files that people write, whatever program they saved it with.
 //!
 //! Some editors put a byte-order mark before the first letter, so the first name in a file is not
-//! what it seems. Windows ends lines in its own way, and `PowerShell` may write UTF-16.
+//! what it seems. Windows ends lines in its own way.
 
 use std::io::Read;
 use std::path::Path;
@@ -13,23 +13,13 @@ pub enum NotText {
     /// There is nothing but spaces, at most.
     #[error("it is empty")]
     Empty,
-    /// Windows writes it.
-    #[error("it is UTF-16 text. Save it as UTF-8")]
-    Utf16,
-    /// For example an archive.
-    #[error("it is a binary file, and not text")]
-    Binary,
-    /// For example Latin-1.
-    #[error("line {0} has a character that is not UTF-8. Save the file as UTF-8")]
-    OtherLetters(usize),
-    /// A certificate or key in another format.
-    #[error(
-        "it is a binary file, and not PEM. Convert it with `openssl x509 -inform der`, `openssl \
-         pkey -inform der` or `openssl pkcs12 -nodes`"
-    )]
-    BinaryCertificate,
+    /// This line has a control character, or bytes that are not UTF-8.
+    #[error("line {0} is not UTF-8 text. Save the file as UTF-8")]
+    NotUtf8(usize),
     /// Something else in the place of a certificate or key.
-    #[error("it has no line like -----BEGIN CERTIFICATE-----, so it is not PEM")]
+    #[error(
+        "it is not PEM: it has no line like -----BEGIN CERTIFICATE----- in UTF-8. Convert DER or PKCS#12 with `openssl`"
+    )]
     NoPem,
 }
 
@@ -69,64 +59,44 @@ fn invalid(why: NotText) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-const UTF16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
-const UTF8_MARK: char = '\u{feff}';
-
 /// The text, without byte-order marks and with `\n` at the end of each line.
+///
+/// The stored digests of secrets derive from this text, and from whether there is one.
 ///
 /// # Errors
 ///
 /// If it is empty or no UTF-8 text.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    if is_utf16(bytes) {
-        return Err(NotText::Utf16);
+    let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let is_control =
+        |letter: char| letter.is_ascii_control() && !"\t\n\r\x0c\x1b".contains(letter);
+    let text = valid.split(is_control).next().unwrap_or_default();
+    if text.len() < bytes.len() {
+        return Err(NotText::NotUtf8(text.matches('\n').count() + 1));
     }
-    let is_strange =
-        |byte: &u8| byte.is_ascii_control() && !b"\t\n\r\x0c\x1b".contains(byte);
-    if bytes.iter().any(is_strange) {
-        return Err(NotText::Binary);
-    }
-    let text = std::str::from_utf8(bytes).map_err(|why| {
-        let before = &bytes[..why.valid_up_to()];
-        let lines = before.iter().filter(|byte| **byte == b'\n').count();
-        NotText::OtherLetters(lines + 1)
-    })?;
-    match without_marks(text) {
-        text if text.trim().is_empty() => Err(NotText::Empty),
-        text => Ok(text),
-    }
+    normalize(text)
 }
 
-/// The text of certificates or keys in PEM format.
+/// The text of certificates or keys in PEM format. Tools write names between the blocks in any encoding.
 ///
 /// # Errors
 ///
 /// If it is something else.
 pub fn decode_pem(bytes: &[u8]) -> Result<String, NotText> {
-    let text = match decode(bytes) {
-        Err(NotText::Binary) => return Err(NotText::BinaryCertificate),
-        // Tools write names between the blocks, in letters of any kind.
-        Err(NotText::OtherLetters(_)) => without_marks(&String::from_utf8_lossy(bytes)),
-        text => text?,
-    };
-    match text.contains("-----BEGIN ") {
-        true => Ok(text),
-        false => Err(NotText::NoPem),
+    let text = normalize(&String::from_utf8_lossy(bytes))?;
+    if !text.contains("-----BEGIN ") {
+        return Err(NotText::NoPem);
     }
+    Ok(text)
 }
 
-fn without_marks(text: &str) -> String {
+fn normalize(text: &str) -> Result<String, NotText> {
     // Files that were joined have marks in the middle, too.
-    let text = text.replace(UTF8_MARK, "").replace("\r\n", "\n");
-    text.replace('\r', "\n")
-}
-
-/// Without a mark, every second byte of English text is zero.
-fn is_utf16(bytes: &[u8]) -> bool {
-    let (pairs, _) = bytes.as_chunks::<2>();
-    let is_letter = |pair: &[u8; 2]| (pair[0] == 0) != (pair[1] == 0);
-    UTF16_MARKS.iter().any(|mark| bytes.starts_with(mark))
-        || !pairs.is_empty() && pairs.iter().all(is_letter)
+    let text = text.replace('\u{feff}', "").replace("\r\n", "\n");
+    if text.trim().is_empty() {
+        return Err(NotText::Empty);
+    }
+    Ok(text.replace('\r', "\n"))
 }
 
 #[cfg(test)]
@@ -152,12 +122,12 @@ mod tests {
         check("gr\u{fc}n".as_bytes(), Ok("gr\u{fc}n"));
         check(b"", Err(NotText::Empty));
         check(b"\xef\xbb\xbf \r\n", Err(NotText::Empty));
-        check(b"\xff\xfea\0=\0b\0", Err(NotText::Utf16));
-        check(b"\xfe\xff\0a\0=\0b", Err(NotText::Utf16));
-        check(b"a\0=\0b\0\r\0\n\0", Err(NotText::Utf16));
-        check(b"\x1f\x8b\x08\0\0\0", Err(NotText::Binary));
-        check(b"a=b\0", Err(NotText::Binary));
-        check(b"a=b\n# gr\xfcn", Err(NotText::OtherLetters(2)));
+        check(b"\xff\xfea\0=\0b\0", Err(NotText::NotUtf8(1)));
+        check(b"\xfe\xff\0a\0=\0b", Err(NotText::NotUtf8(1)));
+        check(b"a\0=\0b\0\r\0\n\0", Err(NotText::NotUtf8(1)));
+        check(b"\x1f\x8b\x08\0\0\0", Err(NotText::NotUtf8(1)));
+        check(b"a=b\0", Err(NotText::NotUtf8(1)));
+        check(b"a=b\n# gr\xfcn", Err(NotText::NotUtf8(2)));
     }
 
     #[test]
@@ -173,9 +143,9 @@ mod tests {
             b"name: gr\xfcn\r-----BEGIN X-----\r",
             Ok("name: gr\u{fffd}n\n-----BEGIN X-----\n"),
         );
-        check(b"\x30\x82\x03\x01", Err(NotText::BinaryCertificate));
+        check(b"\x30\x82\x03\x01", Err(NotText::NoPem));
         check(b"hunter2", Err(NotText::NoPem));
         check(b"", Err(NotText::Empty));
-        check(b"\xff\xfe-\0-\0", Err(NotText::Utf16));
+        check(b"\xff\xfe-\0-\0", Err(NotText::NoPem));
     }
 }

@@ -266,7 +266,7 @@ fn files_saved_on_windows() {
     std::fs::write(scene.sources.file.as_ref().unwrap(), wide).unwrap();
     assert_eq!(
         scene.errors(),
-        "cannot read the options file options.json: it is UTF-16 text. Save it as UTF-8"
+        "cannot read the options file options.json: line 1 is not UTF-8 text. Save the file as UTF-8"
     );
 }
 

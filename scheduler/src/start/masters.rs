@@ -297,6 +297,6 @@ mod tests {
         check(&json.replace("\"}", "\",}"), "trailing comma");
         check("me", "the secret is missing");
         check("", "it is empty");
-        check("\u{1}\u{2}", "binary file");
+        check("\u{1}\u{2}", "not UTF-8 text");
     }
 }

@@ -272,6 +272,6 @@ mod tests {
             Ok(vec![key])
         );
         assert_eq!(read(b"").await, Err("it is empty".to_owned()));
-        assert!(read(b"\xff\xfeA\0").await.unwrap_err().contains("UTF-16"));
+        assert!(read(b"\xff\xfeA\0").await.unwrap_err().contains("UTF-8"));
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use etcd_api::sealed::KeptAuthority;
-use etcd_config::text_file::{self, NotText};
+use etcd_config::text_file;
 use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
@@ -42,34 +42,16 @@ pub(crate) struct Wrong {
 ///
 /// # Errors
 ///
-/// What the file is instead.
+/// If it is not PEM.
 pub(super) fn text(bytes: &[u8]) -> Result<String, String> {
-    match text_file::decode(bytes) {
-        Ok(text) => Ok(text),
-        // Such letters are only in the text between the blocks.
-        Err(NotText::OtherLetters(_)) => Ok(String::from_utf8_lossy(bytes).into_owned()),
-        Err(why) => Err(match bytes {
-            [0x30, 0x82, _, _, 2, 1, 3, ..] => {
-                "it is PKCS#12, and not PEM. Convert it with `openssl pkcs12 -nodes`"
-                    .to_owned()
-            }
-            [0x30, ..] => {
-                let is_certificate = X509Certificate::from_der(bytes).is_ok();
-                let verb = if is_certificate { "x509" } else { "pkey" };
-                format!(
-                    "it is DER, and not PEM. Convert it with `openssl {verb} -inform der`"
-                )
-            }
-            _ => why.to_string(),
-        }),
-    }
+    text_file::decode_pem(bytes).map_err(|why| why.to_string())
 }
 
 /// The text of a PEM file that an option names.
 ///
 /// # Errors
 ///
-/// Why it cannot be read, or what the file is instead.
+/// If it cannot be read, or is not PEM.
 pub(crate) fn file(option: &'static str, path: &Path) -> Result<String, Unusable> {
     let read = fs::read(path).map_err(|why| why.to_string());
     let text = read.and_then(|bytes| text(&bytes));

@@ -283,7 +283,7 @@ async fn changes_that_are_not_taken() {
     for (body, status, code, words) in [
         ("{", 400, "not_understood", "request:1:1: invalid JSON"),
         ("", 400, "not_understood", "it is empty"),
-        ("\u{1}\u{2}", 400, "not_understood", "a binary file"),
+        ("\u{1}\u{2}", 400, "not_understood", "not UTF-8 text"),
         ("7", 400, "not_understood", "the whole file is 7"),
         (
             r#"{"node": {"count": "5"}}"#,

@@ -117,7 +117,7 @@ fn files_as_people_save_them() {
     );
     check(certificate, "", "key: it is empty");
     check("", key, "certificate: it is empty");
-    check("hello", key, "certificate: it has no certificate");
+    check("hello", key, "certificate: it is not PEM");
     check(
         &certificate[..200],
         key,
@@ -132,11 +132,7 @@ fn files_as_people_save_them() {
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect();
-    check(
-        utf16,
-        key,
-        "certificate: it is UTF-16 text. Save it as UTF-8",
-    );
+    check(utf16, key, "certificate: it is not PEM");
     let request = certificate.replace("CERTIFICATE", "CERTIFICATE REQUEST");
     check(
         request,
@@ -144,16 +140,8 @@ fn files_as_people_save_them() {
         "certificate: it has no certificate, but a CERTIFICATE REQUEST",
     );
     let der = |text: &str| pem::parse(text).unwrap().contents().to_vec();
-    check(
-        der(certificate),
-        key,
-        "certificate: it is DER, and not PEM. Convert it with `openssl x509",
-    );
-    check(
-        certificate,
-        der(key),
-        "key: it is DER, and not PEM. Convert it with `openssl pkey",
-    );
+    check(der(certificate), key, "certificate: it is not PEM");
+    check(certificate, der(key), "key: it is not PEM");
 }
 
 /// OpenSSL makes keys that our own library does not.
@@ -206,7 +194,7 @@ fn keys_of_all_kinds() {
         "pkcs12 -export -inkey key -in crt -passout pass: -out p12",
     );
     let read = |name: &str| std::fs::read(directory.join(name)).unwrap();
-    let expected = "certificate: it is PKCS#12, and not PEM. Convert it with";
+    let expected = "certificate: it is not PEM";
     super::tests::check(read("p12"), read("key"), expected);
     openssl(directory, "x509 -in crt -trustout -setalias a -out trusted");
     super::tests::check(read("trusted"), read("key"), "works");
