@@ -2,10 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use chrono::{DateTime, Utc};
 use croner::Cron;
 use croner::errors::CronError;
 use croner::parser::CronParser;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::load::seconds_in;
@@ -21,10 +21,8 @@ const SHOWN: &str = "%Y-%m-%d %H:%M";
 pub enum Schedule {
     /// So many seconds after the last time.
     Every(u64),
-    /// At the times of a cron pattern, in UTC.
-    At(Box<Cron>),
-    /// At the times of a cron pattern, in the time zone of its `CRON_TZ=` prefix.
-    InZone(Box<Cron>, TimeZone),
+    /// At the times of a cron pattern, in the time zone of its `CRON_TZ=` prefix, or else in UTC.
+    At(Box<Cron>, TimeZone),
 }
 
 impl Schedule {
@@ -55,7 +53,7 @@ impl Schedule {
             None => why,
         })?;
         Ok(match (schedule, zone.transpose()?) {
-            (Schedule::At(cron), Some(zone)) => Schedule::InZone(cron, zone),
+            (Schedule::At(cron, _), Some(zone)) => Schedule::At(cron, zone),
             (schedule, _) => schedule,
         })
     }
@@ -65,18 +63,12 @@ impl Schedule {
     pub fn next_after(&self, at_ms: u64) -> Option<u64> {
         match self {
             Schedule::Every(seconds) => Some(at_ms + seconds * 1000),
-            Schedule::InZone(cron, zone) => {
-                let at =
-                    jiff::Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?;
+            Schedule::At(cron, zone) => {
+                let at = Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?;
                 let next = cron
                     .find_next_occurrence(&at.to_zoned_datetime(zone.clone()), false)
                     .ok()?;
                 next.timestamp().as_millisecond().try_into().ok()
-            }
-            Schedule::At(cron) => {
-                let at = DateTime::<Utc>::from_timestamp_millis(at_ms.try_into().ok()?)?;
-                let next = cron.find_next_occurrence(&at, false).ok()?;
-                next.timestamp_millis().try_into().ok()
             }
         }
     }
@@ -90,8 +82,8 @@ impl Schedule {
     #[must_use]
     pub fn shown_after(&self, at_ms: u64) -> String {
         let times = self.times_after(at_ms).take(3).filter_map(|at| {
-            let at = DateTime::<Utc>::from_timestamp_millis(at.try_into().ok()?)?;
-            Some(at.format(SHOWN).to_string())
+            let at = Timestamp::from_millisecond(at.try_into().ok()?).ok()?;
+            Some(at.strftime(SHOWN).to_string())
         });
         times.collect::<Vec<String>>().join(", ") + " UTC"
     }
@@ -127,7 +119,7 @@ fn understood(text: &str) -> Result<Schedule, String> {
             format!("the cron pattern is wrong: {}", why.trim_end_matches('.'))
         })
     })?;
-    let schedule = Schedule::At(Box::new(cron));
+    let schedule = Schedule::At(Box::new(cron), TimeZone::UTC);
     match schedule.next_after(0) {
         Some(_) => Ok(schedule),
         None => Err("the cron pattern has no such day".to_owned()),
@@ -190,8 +182,8 @@ mod tests {
     fn the_next_time() {
         let check = |text: &str, from: &str, expected: &str| {
             let at = |text: &str| {
-                let at = DateTime::parse_from_rfc3339(text).unwrap();
-                u64::try_from(at.timestamp_millis()).unwrap()
+                let at: Timestamp = text.parse().unwrap();
+                u64::try_from(at.as_millisecond()).unwrap()
             };
             let next = Schedule::new(text).unwrap().next_after(at(from));
             assert_eq!(next, Some(at(expected)), "{text}");

@@ -2,8 +2,8 @@
 
 pub(super) use etcd_api::summary::bytes;
 use etcd_api::summary::duration;
+use jiff::Timestamp;
 use maud::{Markup, html};
-use time::OffsetDateTime;
 
 const SECONDS_A_DAY: u64 = 24 * 3600;
 
@@ -11,10 +11,8 @@ const SECONDS_A_DAY: u64 = 24 * 3600;
 pub(super) fn moment(at_ms: u64, now_ms: u64) -> Markup {
     let seconds = at_ms / 1000;
     let at = i64::try_from(seconds).unwrap_or_default();
-    let at = OffsetDateTime::from_unix_timestamp(at);
-    let at = at.unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let day = format!("{}-{:02}-{:02}", at.year(), u8::from(at.month()), at.day());
-    let clock = format!("{:02}:{:02}:{:02}", at.hour(), at.minute(), at.second());
+    let at = Timestamp::from_second(at).unwrap_or_default();
+    let (day, clock) = (at.strftime("%F"), at.strftime("%T"));
     let is_today = seconds / SECONDS_A_DAY == now_ms / 1000 / SECONDS_A_DAY;
     html! {
         time datetime={ (day) "T" (clock) "Z" } {

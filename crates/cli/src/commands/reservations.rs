@@ -124,7 +124,9 @@ fn named(
 const HEADS: [&str; 5] = ["AGENT", "ROLE", "MADE FOR", "VOLUME", "AGE"];
 
 fn cells(it: &UnusedReservation, now: u64) -> [Cell; 5] {
-    let made = it.made_at_ms.map(|at| age(now.saturating_sub(at)));
+    let made = it
+        .made_at_ms
+        .map(|at| etcd_api::summary::duration(now.saturating_sub(at)));
     [
         Cell::plain(it.host.clone()),
         Cell::plain(it.role.clone()),
@@ -157,18 +159,6 @@ fn drawn_with_ids(found: &[UnusedReservation], now: u64) -> String {
         [agent, role, made_for, volume, age, id, framework]
     });
     table::drawn(heads, rows, Paint::Plain)
-}
-
-/// `3 days`, from milliseconds.
-fn age(millis: u64) -> String {
-    let minutes = millis / 60_000;
-    let (number, unit) = match minutes {
-        0..120 => (minutes, "minute"),
-        120..2880 => (minutes / 60, "hour"),
-        _ => (minutes / 1440, "day"),
-    };
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {unit}{plural}")
 }
 
 #[cfg(test)]
@@ -204,8 +194,8 @@ mod tests {
             drawn(&found, NOW),
             "\
 AGENT     ROLE       MADE FOR     VOLUME   AGE
-10.0.0.2  etcd-role  etcd etcd-1  5120 MB  1 minute
-10.0.0.3  etcd-role  etcd etcd-1  5120 MB  30 hours
+10.0.0.2  etcd-role  etcd etcd-1  5120 MB  60 s
+10.0.0.3  etcd-role  etcd etcd-1  5120 MB  30 h
 10.0.0.4  etcd-role  etcd etcd-1  5120 MB  2 days
 10.0.0.5  etcd-role  etcd etcd-1  5120 MB  -
 "

@@ -1,18 +1,20 @@
 //! Moments as people write them, in UTC.
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use jiff::Timestamp;
 
 /// The present moment, in milliseconds since the Unix epoch.
 pub(crate) fn now() -> u64 {
-    Utc::now().timestamp_millis().try_into().unwrap_or_default()
+    Timestamp::now()
+        .as_millisecond()
+        .try_into()
+        .unwrap_or_default()
 }
 
 /// `2026-11-21T10:11:12.345Z`, from milliseconds since the Unix epoch.
 pub(crate) fn text(millis: u64) -> String {
-    let moment = millis.try_into().ok();
-    let moment = moment.and_then(DateTime::from_timestamp_millis);
-    let moment = moment.unwrap_or(DateTime::<Utc>::MAX_UTC);
-    moment.to_rfc3339_opts(SecondsFormat::Millis, true)
+    let millis = millis.try_into().unwrap_or(i64::MAX);
+    let moment = Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX);
+    format!("{moment:.3}")
 }
 
 /// A warning for an age such as `10M`, which is easily meant as minutes.
@@ -32,15 +34,9 @@ pub(crate) fn parse(text: &str) -> Result<u64, String> {
     let age = humantime::parse_duration(text.trim_end_matches(" ago")).ok();
     let age = age.and_then(|it| now().checked_sub(it.as_millis().try_into().ok()?));
     let time = || {
-        DateTime::parse_from_rfc3339(text)
-            .or_else(|_| {
-                DateTime::parse_from_str(
-                    &text.replace("UTC", "Z").replacen('T', " ", 1),
-                    "%F %T%.f %#z",
-                )
-            })
+        text.parse::<Timestamp>()
             .ok()?
-            .timestamp_millis()
+            .as_millisecond()
             .try_into()
             .ok()
     };
@@ -58,8 +54,8 @@ mod tests {
         for time in [
             "2026-11-21 11:11:12.345678+01",
             "2026-11-21T11:11:12.345+0100",
-            "2026-11-21 11:11:12.345 +0100",
-            "2026-11-21 10:11:12.345 UTC",
+            "2026-11-21T11:11:12.345+01:00",
+            "2026-11-21t10:11:12.345z",
         ] {
             assert_eq!(
                 parse(time).map(text).as_deref(),

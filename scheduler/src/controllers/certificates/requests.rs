@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 
+use etcd_api::summary::duration;
 use etcd_launch::PodIndex;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_launch::spec::bare_host;
@@ -127,14 +128,6 @@ fn has_other_name(request: &str, task: &str) -> bool {
         |name: &SanType| matches!(name, SanType::DnsName(name) if name.as_str() == task);
     CertificateSigningRequestParams::from_pem(request)
         .is_ok_and(|asked| !asked.params.subject_alt_names.iter().all(is_own))
-}
-
-fn duration(ms: u64) -> String {
-    match ms / 3_600_000 {
-        0 => format!("{} min", ms / 60_000),
-        hours @ 1..48 => format!("{hours} h"),
-        hours => format!("{} days", hours / 24),
-    }
 }
 
 /// Remembers refusals, so that the log has each one once. Executors ask again every few
