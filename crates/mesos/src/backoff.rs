@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(crate) struct Backoff {
     steps: etcd_backoff::Backoff,
     failures: u32,
-    random: u64,
+    random: fastrand::Rng,
 }
 
 impl Backoff {
@@ -18,7 +18,7 @@ impl Backoff {
         Self {
             steps: etcd_backoff::Backoff::new(first, longest),
             failures: 0,
-            random: seed,
+            random: fastrand::Rng::with_seed(seed),
         }
     }
 
@@ -26,23 +26,11 @@ impl Backoff {
     pub(crate) fn next_delay(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let step = self.steps.delay(self.failures);
-        step / 2 + (step / 2).mul_f64(self.next_fraction())
+        step / 2 + (step / 2).mul_f64(self.random.f64())
     }
 
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
-    }
-
-    /// A number between 0 and 1, from SplitMix64 (Steele, Lea, Flood 2014). It is short,
-    /// and random enough for delays.
-    fn next_fraction(&mut self) -> f64 {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^= mixed >> 31;
-        // A double has 53 bits of precision.
-        (mixed >> 11) as f64 / (1_u64 << 53) as f64
     }
 }
 

@@ -215,7 +215,9 @@ impl Init {
 }
 
 fn quoted(path: &Path) -> String {
-    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+    let path = path.to_string_lossy();
+    // It fails only for a NUL byte, which no file's path has.
+    shlex::try_quote(&path).unwrap_or_default().into_owned()
 }
 
 /// A reader such as `head` may close the pipe early, which must not stop the writing of files.

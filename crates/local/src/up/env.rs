@@ -112,12 +112,9 @@ pub(super) fn source_command(layout: &Layout) -> String {
 
 /// One word for a shell.
 pub(super) fn quoted(word: &OsStr) -> String {
-    let word = word.display().to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word,
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
+    let word = word.to_string_lossy();
+    // It fails only for a NUL byte, which no path or argument has.
+    shlex::try_quote(&word).unwrap_or_default().into_owned()
 }
 
 /// etcdctl refuses an option whose variable is set, too. So the variable gives way, as for other programs.
