@@ -41,7 +41,7 @@ impl ServiceName {
     /// `/team-a/etcd` gives `team-a__etcd`. The SDK makes its role from this, and
     /// it is why a name itself may not hold underscores.
     #[must_use]
-    pub fn folders_joined(&self) -> String {
+    pub(crate) fn folders_joined(&self) -> String {
         self.0.trim_start_matches('/').replace('/', "__")
     }
 

@@ -269,7 +269,6 @@ impl TargetChange {
 /// `PUT /v1/configurations/target`, when it was accepted or would be.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TargetChange")]
-#[non_exhaustive]
 pub struct ChangePreview {
     /// What changes.
     #[serde(flatten)]

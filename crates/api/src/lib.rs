@@ -17,8 +17,8 @@ pub mod agents;
 pub mod asks;
 pub mod backup_id;
 pub mod backups;
-pub mod codes;
-mod compat;
+#[cfg(test)]
+mod conditions_page;
 pub mod configurations;
 pub mod dcos_commands;
 pub mod debug;

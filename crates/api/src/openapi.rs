@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use schemars::Schema;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
@@ -259,9 +258,8 @@ fn parameter(route: &Ask, argument: &Argument) -> Value {
     let is_in_path = route.has_in_path(argument);
     let schema = match argument.kind {
         Kind::Switch => json!({"type": "boolean"}),
-        // The released `Kind` has no range.
-        Kind::Count if argument.name == "depth" => {
-            json!({"type": "integer", "minimum": 1, "maximum": u8::MAX})
+        Kind::Range(min, max) => {
+            json!({"type": "integer", "minimum": min, "maximum": max})
         }
         Kind::Count | Kind::Since => json!({"type": "integer", "minimum": 0}),
         Kind::OneOf(words) => json!({"type": "string", "enum": words}),

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// The retained volumes of one pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RetainedVolumes {
     /// The oldest first.
     pub volumes: Vec<RetainedVolume>,
@@ -13,7 +12,6 @@ pub struct RetainedVolumes {
 
 /// A volume that a pod has left, and that has not been deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RetainedVolume {
     /// The host name of its agent.
     pub host: String,
@@ -34,7 +32,6 @@ pub struct RetainedVolume {
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum VolumeState {
     /// No save was requested.
     #[default]
@@ -58,7 +55,6 @@ pub enum VolumeState {
 
 /// A backup of a retained volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct VolumeBackup {
     /// Its ID in `backup list`.
     pub id: String,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// What a scheduler without state restores, or would restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct StateRestore {
     /// The copy.
     pub id: String,

@@ -9,9 +9,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::RISK_CODES;
-
 /// `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceStatus {
@@ -260,7 +257,6 @@ pub struct PodStatus {
 /// Whether a member serves, and how well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemberHealth {
     /// Its state.
     pub state: MemberState,
@@ -284,7 +280,6 @@ pub struct MemberHealth {
 /// What a pod's executor does for a restore or reseed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RestorePhase {
     /// It downloads and checks the backup, while the member serves.
     Downloading,
@@ -308,7 +303,6 @@ pub enum RestorePhase {
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum MemberState {
     /// It was recently seen to serve.
     Serving,

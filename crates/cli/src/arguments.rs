@@ -218,7 +218,7 @@ fn argument(argument: &Argument) -> Arg {
         Kind::Switch => return arg.action(ArgAction::SetTrue),
         Kind::Text => arg,
         Kind::Name => arg.value_parser(name),
-        Kind::Count => arg.value_parser(value_parser!(u64)),
+        Kind::Count | Kind::Range(..) => arg.value_parser(value_parser!(u64)),
         Kind::OneOf(words) => arg.value_parser(PossibleValuesParser::new(words)),
         Kind::Pair if argument.sent == Sent::Variable => arg.value_parser(pair),
         Kind::Pair => arg.value_parser(setting),

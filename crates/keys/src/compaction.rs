@@ -21,7 +21,6 @@ const MAX_DELETED_KEYS: usize = 50_000;
 
 /// Why no revision was found.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum CompactionError {
     /// The data is no complete database.
     #[error(

@@ -21,7 +21,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Mounts a file system of its own, held in memory, at `directory`, which is made if
 /// it is not there. Like ext4, it has a `lost+found` that only root can read.
-pub fn mount_disk(directory: &Path, megabytes: u32) -> Result<()> {
+pub(crate) fn mount_disk(directory: &Path, megabytes: u32) -> Result<()> {
     fs::create_dir_all(directory).or_cannot("create", directory)?;
     let options = CString::new(format!("size={megabytes}m,mode=0755"))?;
     let flags = MountFlags::NODEV | MountFlags::NOSUID;

@@ -233,10 +233,7 @@ async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Ans
     let depth = given
         .try_required(arg::DEPTH)?
         .parse()
-        .ok()
-        .filter(|it| *it > 0);
-    let depth =
-        depth.ok_or_else(|| Refused::bad_request("depth must be from 1 to 255"))?;
+        .map_err(|_| Refused::bad_request("depth is too large"))?;
     Ok(in_lines(async move |lines| {
         let usage = state.backups.usage(
             given.optional(arg::PREFIX).unwrap_or_default(),

@@ -47,22 +47,17 @@ pub(super) async fn list(
         state.backups.monitor.confirm_saved_volumes().await;
     }
     let volumes = current();
-    let mut list = api::RetainedVolumes::default();
     let of_pod = volumes.iter().filter(|volume| volume.pod == pod);
-    list.volumes = of_pod.map(describe).collect();
+    let list = api::RetainedVolumes {
+        volumes: of_pod.map(describe).collect(),
+    };
     // A client acts on a result, so the next scheduler has to know it too.
     state.backups.context.persist().await;
     Ok(answer::ok(&list))
 }
 
 fn describe(volume: &RetainedVolume) -> api::RetainedVolume {
-    let mut described = api::RetainedVolume::default();
-    described.host.clone_from(&volume.host.0);
-    described
-        .reservation_id
-        .clone_from(&volume.reservation_id.0);
-    described.detail.clone_from(&volume.detail);
-    described.state = match &volume.state {
+    let state = match &volume.state {
         VolumeState::Unread => api::VolumeState::Unread,
         VolumeState::Reading => api::VolumeState::Reading,
         VolumeState::Empty => api::VolumeState::Empty,
@@ -72,13 +67,18 @@ fn describe(volume: &RetainedVolume) -> api::RetainedVolume {
         VolumeState::Released => api::VolumeState::Released,
         _ => api::VolumeState::Unknown,
     };
-    if let VolumeState::Saved(backups) = &volume.state {
-        for backup in backups {
-            let mut named = api::VolumeBackup::default();
-            (named.id, named.is_database_only) =
-                (backup.id.clone(), backup.is_database_only);
-            described.backups.push(named);
-        }
+    let mut backups = Vec::new();
+    if let VolumeState::Saved(saved) = &volume.state {
+        backups.extend(saved.iter().map(|backup| api::VolumeBackup {
+            id: backup.id.clone(),
+            is_database_only: backup.is_database_only,
+        }));
     }
-    described
+    api::RetainedVolume {
+        host: volume.host.0.clone(),
+        reservation_id: volume.reservation_id.0.clone(),
+        state,
+        detail: volume.detail.clone(),
+        backups,
+    }
 }

@@ -88,18 +88,15 @@ async fn restore(
     ))
     .await?;
 
-    let mut report = StateRestore::default();
-    report.id = copy.id.to_string();
-    report.saved_at_ms = copy.id.number;
-    report.masters = copy
-        .state
-        .masters
-        .iter()
-        .map(|master| hide_url_passwords(master))
-        .collect();
-    report.has_cas = !copy.state.cas.is_empty() && state.certificates.are_own();
-    report.changes = changes(&proposal);
-    report.warnings = warnings;
+    let masters = copy.state.masters.iter();
+    let report = StateRestore {
+        id: copy.id.to_string(),
+        saved_at_ms: copy.id.number,
+        masters: masters.map(|master| hide_url_passwords(master)).collect(),
+        has_cas: !copy.state.cas.is_empty() && state.certificates.are_own(),
+        changes: changes(&proposal),
+        warnings,
+    };
     if !is_dry_run {
         let set_options = async {
             match changing::take(&state, &by, &published, &proposal).await? {

@@ -11,7 +11,7 @@ use etcd_api::status::{
     UnmanagedMember, Waiting,
 };
 use etcd_conditions::{Category, Code, Condition, Verdict};
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, Phase, PodIndex};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::Serving;
 use etcd_planner::model::member_status::MemberStatus;
@@ -201,35 +201,36 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
             .get(&index)
             .and_then(|member| member.replaced_at)
             .map(|at| at.0),
-        member: published.members.get(&index).map(|member| {
-            let mut health = member_health(member);
-            health.restore_phase = super::progress::restore_phase(
-                report.map(|report| &report.phase),
-                member.stage.as_ref(),
-                member.export.as_ref(),
-            );
-            health
-        }),
+        member: published
+            .members
+            .get(&index)
+            .map(|member| member_health(member, report.map(|report| &report.phase))),
     }
 }
 
-fn member_health(member: &PublishedMember) -> MemberHealth {
-    let mut health = MemberHealth::default();
-    health.state = match member.status {
+fn member_health(member: &PublishedMember, launch: Option<&Phase>) -> MemberHealth {
+    let state = match member.status {
         MemberStatus::Serving => MemberState::Serving,
         MemberStatus::OutOfService { .. } => MemberState::OutOfService,
         MemberStatus::Failing { .. } => MemberState::Failing,
         MemberStatus::Unobserved { .. } => MemberState::Unobserved,
     };
-    health.since_ms = member.fault_since.map(|since| since.0);
-    health.restarts = member.restarts.count;
-    health.last_restart_ms = member.restarts.last_at.map(|at| at.0);
-    health.lag_entries = member.lag;
-    health.replacement_cancelled_by = member
-        .replacement_cancelled_by
-        .as_ref()
-        .map(ToString::to_string);
-    health
+    MemberHealth {
+        state,
+        since_ms: member.fault_since.map(|since| since.0),
+        restarts: member.restarts.count,
+        last_restart_ms: member.restarts.last_at.map(|at| at.0),
+        lag_entries: member.lag,
+        replacement_cancelled_by: member
+            .replacement_cancelled_by
+            .as_ref()
+            .map(ToString::to_string),
+        restore_phase: super::progress::restore_phase(
+            launch,
+            member.stage.as_ref(),
+            member.export.as_ref(),
+        ),
+    }
 }
 
 /// Whether a member serves clients, if that is known.

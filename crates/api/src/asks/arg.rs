@@ -207,7 +207,7 @@ mod tests {
     fn the_table_has_each_with_its_kind() {
         let kind_name = |kind| match kind {
             Kind::Switch => "Switch",
-            Kind::Count => "Count",
+            Kind::Count | Kind::Range(..) => "Count",
             Kind::File => "File",
             _ => "Text",
         };

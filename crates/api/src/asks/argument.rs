@@ -38,6 +38,8 @@ pub enum Kind {
     Name,
     /// A whole number.
     Count,
+    /// A whole number from the first to the second.
+    Range(u64, u64),
     /// One of these words.
     OneOf(&'static [&'static str]),
     /// `NAME=VALUE`.

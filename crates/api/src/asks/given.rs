@@ -45,6 +45,13 @@ impl Given {
         match argument.kind {
             Kind::Switch if text.parse::<bool>().is_err() => wrong("true or false"),
             Kind::Count if text.parse::<u64>().is_err() => wrong("a whole number"),
+            Kind::Range(min, max)
+                if !text
+                    .parse()
+                    .is_ok_and(|number: u64| (min..=max).contains(&number)) =>
+            {
+                wrong(&format!("from {min} to {max}"))
+            }
             Kind::OneOf(words) if !words.contains(&text) => wrong(&words.join(" or ")),
             _ if argument.is_repeated => {
                 self.values

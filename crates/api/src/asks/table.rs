@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::Kind::{Count, File, OneOf, Pair, Seconds, Since, Switch, Text, Time};
+use super::Kind::{Count, File, OneOf, Pair, Range, Seconds, Since, Switch, Text, Time};
 use super::Sent::{List, ValueOf, Variable};
 use super::argument::{flag, option, parameter, word};
 use super::{Argument, Ask, Kind, Typed, api, ask};
@@ -476,7 +476,7 @@ pub static ASKS: &[Ask] = {
             The scheduler reads the snapshot of a follower. Values are never shown.")
         .at(Get, "/v1/usage", Operators).answers(&[KEY_LINES])
         .with(&[PREFIX, option("depth", "COUNT", "Group keys by this many parts after the prefix. Parts are separated by \
-            `/`, or in keys without one by a colon, bar, dot, underscore or dash.").of(Count).or("2")]),
+            `/`, or in keys without one by a colon, bar, dot, underscore or dash.").of(Range(1, u8::MAX as u64)).or("2")]),
     ask("defragment", "Release unused database space to the file system. A member serves no requests \
             meanwhile.\n\nMembers are defragmented one at a time, the leader last. `plan status maintenance` shows \
             the progress.")

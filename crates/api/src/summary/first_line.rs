@@ -10,7 +10,6 @@ use crate::status::{ClusterState, ServiceStatus};
 
 /// The first line of `status`, and what it covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FirstLine {
     /// The verdict and its reason. For a healthy service, [`ServiceStatus::headline`].
     pub text: String,

@@ -1,16 +1,16 @@
 //! The rows of the progress display for a status.
 
 use etcd_api::ServiceStatus;
-use etcd_api::codes::WaitingKind::{self, Exceptional, Pending, Queued, Working};
 use etcd_api::status::{ClusterState, PodStatus, RestorePhase, Role, Waiting};
 use etcd_conditions::Code;
+use etcd_conditions::Progress::{Exceptional, Pending, Queued, Working};
 
-use super::progress::Row;
+use super::progress::{Row, progress_of};
 
 /// A row for each member. The service and the plan get one while they wait.
 pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
     let row = |name: &str, waiting: &Waiting| {
-        Row::new(name, WaitingKind::of(&waiting.code), &waiting.text)
+        Row::new(name, progress_of(&waiting.code), &waiting.text)
     };
     let of_service = status.waiting.iter().map(|waiting| row("service", waiting));
     let plans = status
@@ -53,7 +53,7 @@ fn member(pod: &PodStatus) -> Row {
     let kind = pod
         .waiting
         .as_ref()
-        .map(|waiting| WaitingKind::of(&waiting.code));
+        .map(|waiting| progress_of(&waiting.code));
     let is_starting_or_idle = pod
         .waiting
         .as_ref()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use console::{Style, TermTarget};
-use etcd_api::codes::WaitingKind;
+use etcd_conditions::{Category, Code, Progress as WaitProgress};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::news::Told;
@@ -15,18 +15,28 @@ use super::{Output, one_line, utc, wrap};
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(30);
 const REDRAWS_PER_SECOND: u8 = 20;
 
+/// What a waiting reason means during planned work. The code of a later release is exceptional.
+pub(crate) fn progress_of(code: &str) -> WaitProgress {
+    match Code::named(code).category() {
+        Category::Waiting(progress) => progress,
+        Category::Health | Category::Notice | Category::Setup => {
+            WaitProgress::Exceptional
+        }
+    }
+}
+
 /// The state of a member, a plan or the scheduler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) name: String,
     /// `None` for a healthy member without work.
-    pub(crate) kind: Option<WaitingKind>,
+    pub(crate) kind: Option<WaitProgress>,
     pub(crate) reason: String,
     pub(crate) percent: Option<u8>,
 }
 
 impl Row {
-    pub(crate) fn new(name: &str, kind: WaitingKind, reason: &str) -> Self {
+    pub(crate) fn new(name: &str, kind: WaitProgress, reason: &str) -> Self {
         Row {
             name: name.to_owned(),
             kind: Some(kind),
@@ -36,7 +46,7 @@ impl Row {
     }
 
     pub(crate) fn working(name: &str, phase: &'static str, reason: &str) -> Self {
-        Row::new(name, WaitingKind::Working(phase), reason)
+        Row::new(name, WaitProgress::Working(phase), reason)
     }
 
     /// On DC/OS, each update restarts the scheduler.
@@ -55,9 +65,9 @@ impl Row {
     fn phase(&self) -> &'static str {
         match self.kind {
             None => "healthy",
-            Some(WaitingKind::Working(phase)) => phase,
-            Some(WaitingKind::Queued) => "queued",
-            Some(WaitingKind::Pending | WaitingKind::Exceptional) => "waiting",
+            Some(WaitProgress::Working(phase)) => phase,
+            Some(WaitProgress::Queued) => "queued",
+            Some(WaitProgress::Pending | WaitProgress::Exceptional) => "waiting",
         }
     }
 }
@@ -85,7 +95,7 @@ impl RowState {
     }
 
     fn is_idle(&self) -> bool {
-        matches!(self.row.kind, None | Some(WaitingKind::Queued))
+        matches!(self.row.kind, None | Some(WaitProgress::Queued))
     }
 
     fn update(&mut self, row: Row, now: Instant) {
@@ -101,14 +111,14 @@ impl RowState {
     fn shows_reason(&self, verbose: bool, now: Instant) -> bool {
         let is_slow = !self.is_idle() && now - self.busy_since >= SLOW_AFTER;
         !self.row.reason.is_empty()
-            && (verbose || is_slow || self.row.kind == Some(WaitingKind::Exceptional))
+            && (verbose || is_slow || self.row.kind == Some(WaitProgress::Exceptional))
     }
 
     /// What a pipe has not been told yet.
     fn new_line(&mut self, shows_reason: bool) -> Option<String> {
         let (Row { name, reason, .. }, phase) = (&self.row, self.row.phase());
         let is_new_phase = match self.row.kind {
-            Some(WaitingKind::Working(_)) => self.printed_phase != Some(phase),
+            Some(WaitProgress::Working(_)) => self.printed_phase != Some(phase),
             None => self.printed_phase.is_some_and(|printed| printed != phase),
             Some(_) => false,
         };
@@ -134,8 +144,8 @@ impl RowState {
         };
         let colour = match self.row.kind {
             None => colour.green(),
-            Some(WaitingKind::Queued) => colour.dim(),
-            Some(WaitingKind::Exceptional) => colour.yellow(),
+            Some(WaitProgress::Queued) => colour.dim(),
+            Some(WaitProgress::Exceptional) => colour.yellow(),
             Some(_) => colour.cyan(),
         };
         let elapsed = if self.is_idle() {
@@ -305,7 +315,7 @@ mod tests {
         };
         let start = Instant::now();
         let lines = codes.iter().flat_map(|&(second, code)| {
-            let kind = WaitingKind::of(code);
+            let kind = progress_of(code);
             let row = Row {
                 kind: (!code.is_empty()).then_some(kind),
                 ..Row::new("a", kind, code)

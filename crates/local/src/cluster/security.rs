@@ -30,7 +30,6 @@ const OTHER_PERMISSIONS: [(&str, &str); 6] = [
 
 /// What the certificates of masters and agents name. With TLS, both require client certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MesosTls {
     /// Plain HTTP.
     Off,

@@ -103,9 +103,10 @@ mod tests {
     fn status(members: &str) -> ServiceStatus {
         let mut status = samples::status();
         for (pod, state) in status.pods.iter_mut().zip(members.split(' ')) {
-            let mut member = MemberHealth::default();
-            member.since_ms = (state == "off").then_some(1);
-            pod.member = Some(member);
+            pod.member = Some(MemberHealth {
+                since_ms: (state == "off").then_some(1),
+                ..MemberHealth::default()
+            });
             pod.healthy = state == "serves";
             pod.waiting = (state == "paused").then(|| Waiting {
                 code: Code::Paused.name().to_owned(),

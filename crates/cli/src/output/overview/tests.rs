@@ -34,9 +34,11 @@ fn of_pod(code: Code, number: usize, cause: &str) -> Condition {
 fn serving() -> ServiceStatus {
     let mut service = samples::status();
     for (number, pod) in service.pods.iter_mut().enumerate() {
-        let mut member = MemberHealth::default();
-        (member.state, member.lag_entries) = (MemberState::Serving, Some(0));
-        pod.member = Some(member);
+        pod.member = Some(MemberHealth {
+            state: MemberState::Serving,
+            lag_entries: Some(0),
+            ..MemberHealth::default()
+        });
         pod.host = Some(format!("192.168.100.10{number}"));
     }
     service.newest_backup_at_ms = Some(service.at_ms - 600_000);

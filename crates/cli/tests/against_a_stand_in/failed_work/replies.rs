@@ -109,11 +109,14 @@ pub(super) fn backup(state: BackupState, error: Option<&str>) -> Backup {
 }
 
 pub(super) fn retained_volume(state: VolumeState, detail: &str) -> String {
-    let mut volume = RetainedVolume::default();
-    (volume.state, volume.detail) = (state, Some(detail.to_owned()));
-    let mut list = RetainedVolumes::default();
-    list.volumes.push(volume);
-    ok(&list)
+    let volume = RetainedVolume {
+        state,
+        detail: Some(detail.to_owned()),
+        ..RetainedVolume::default()
+    };
+    ok(&RetainedVolumes {
+        volumes: vec![volume],
+    })
 }
 
 pub(super) fn key_lines(lines: &[KeyLine]) -> String {

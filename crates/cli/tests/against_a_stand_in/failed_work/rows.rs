@@ -66,9 +66,10 @@ fn pods() -> Vec<Row> {
     let given_up =
         status_with_condition(of_first_pod(Code::NotReplaced, "no agent has capacity"));
     let cancelled = status(|status| {
-        let mut member = MemberHealth::default();
-        member.replacement_cancelled_by = Some("alice".to_owned());
-        status.pods[0].member = Some(member);
+        status.pods[0].member = Some(MemberHealth {
+            replacement_cancelled_by: Some("alice".to_owned()),
+            ..MemberHealth::default()
+        });
     });
     let replaced = status(|status| status.pods[0].member_id = Some("b0".to_owned()));
     let restored = status(|status| {
