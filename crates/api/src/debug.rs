@@ -169,7 +169,7 @@ pub struct UnusedReservation {
     pub pod: String,
     /// The size of its volume in MB (2^20 bytes).
     pub volume_mb: u64,
-    /// When it was made. Null if an older release has made it.
+    /// When it was made. Null if its labels do not say.
     pub made_at_ms: Option<u64>,
     /// The Mesos framework of the service that made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

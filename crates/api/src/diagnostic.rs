@@ -31,7 +31,7 @@ pub struct Diagnostic {
     pub certificates: Vec<Certificate>,
     /// What `restore latest` would restore, if the store answers.
     pub newest_backup: Option<Backup>,
-    /// Whether a restore could be staged while the members serve. Releases before 1.1.0 do not stage.
+    /// Whether a restore could be staged while the members serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staging: Option<Staging>,
 }

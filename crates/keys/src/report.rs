@@ -207,7 +207,7 @@ pub struct Tally {
     pub same: u64,
     /// Keys that need attention, by reason.
     pub named: Vec<NamedKeys>,
-    /// The same for the reasons that clients of release 1.0.0 cannot read in `named`.
+    /// Keys that need attention, for the reasons that `named` does not have.
     #[serde(default)]
     pub listed: Vec<NamedKeys>,
 }
