@@ -230,7 +230,7 @@ fn the_planners_state_has_one_writer() {
             "duty",
             &[
                 "replacement/state.rs",
-                "record/formats.rs",
+                "record/upgrade.rs",
                 "record/times.rs",
             ],
         ),

@@ -67,18 +67,6 @@ pub struct Sources {
     pub overrides: Vec<Override>,
 }
 
-impl Sources {
-    /// Leaves out the variables whose options are refused. Returns whether there were any.
-    pub fn leave_out_refused(&mut self, errors: &LoadErrors) -> bool {
-        let before = self.environment.len();
-        let refused = errors.0.iter().filter_map(LoadError::about);
-        let refused: Vec<String> = refused.map(variable_of).collect();
-        self.environment
-            .retain(|(variable, _)| !refused.contains(variable));
-        self.environment.len() < before
-    }
-}
-
 /// An option given as a flag.
 #[derive(Clone, Debug)]
 pub struct Override {

@@ -39,11 +39,11 @@ pub struct BackupOverview {
     /// What every release answers.
     #[serde(flatten)]
     pub list: BackupList,
-    /// The backups that retention must not delete yet. Absent if there are none, and before 1.6.0.
+    /// The backups that retention must not delete yet. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pins: Vec<BackupPin>,
     /// The IDs of the backups that `backup delete` refuses now, since they are being restored or verified. Absent if there are
-    /// none, and before 1.6.0.
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub in_use: Vec<String>,
 }

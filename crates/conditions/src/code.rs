@@ -281,7 +281,6 @@ codes! {
     // Warnings of `status`.
     Alarm = "alarm", Some(Info), Healthy, Notice, "etcd reports an alarm or an error";
     OptionsRefused = "options_refused", Some(Warning), Healthy, Notice, "The scheduler has refused the options that it was started with";
-    OptionsIgnored = "options_ignored", Some(Info), Healthy, Notice, "The stored options have keys that this release does not know";
     OptionsOverridden = "options_overridden", Some(Info), Healthy, Notice, "`update start` has changed an option that the options file also sets";
     UnsavedData = "unsaved_data", Some(Warning), Healthy, Notice, "The data from before a restore is in no backup, and saving it has failed";
     MigrationIncomplete = "migration_incomplete", Some(Warning), Healthy, Notice, "`migrate` has begun to replace the data, and has not ended with an equal copy";

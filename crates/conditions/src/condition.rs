@@ -156,7 +156,7 @@ pub struct Condition {
     pub details: Vec<String>,
     /// What to do, in order.
     pub remedies: Vec<Remedy>,
-    /// For an outage of the cluster, the copies of its data that are left, the newest first. Absent before 1.6.0.
+    /// For an outage of the cluster, the copies of its data that are left, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<Candidate>,
 }

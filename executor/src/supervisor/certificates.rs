@@ -20,10 +20,10 @@ use tracing::{info, warn};
 use crate::process::etcd_arguments::{CA_FILE, PEER_CA_FILE};
 
 /// What may have signed the certificate that the member shows to clients.
-pub const SERVER_CA_FILE: &str = "server-ca.crt";
+pub(crate) const SERVER_CA_FILE: &str = "server-ca.crt";
 
 /// The certificate for calls to etcd.
-pub const CLIENT_FILE: &str = "client.crt";
+pub(crate) const CLIENT_FILE: &str = "client.crt";
 
 /// The scheduler answers within milliseconds, unless it is away.
 const ASK_AGAIN_AFTER: Duration =
@@ -50,7 +50,7 @@ fn pause(made: SystemTime, renew_after: Duration, now: SystemTime) -> Option<Dur
 }
 
 /// The key of a member, and where its certificates go.
-pub struct Keeper {
+pub(crate) struct Keeper {
     request: CertificateRequest,
     to_scheduler: mpsc::Sender<Vec<u8>>,
     from_scheduler: mpsc::Receiver<SchedulerMessage>,
@@ -127,7 +127,7 @@ impl Keeper {
     /// # Errors
     ///
     /// When the key cannot be made or written.
-    pub fn new(
+    pub(crate) fn new(
         spec: &LaunchSpec,
         sandbox: &Path,
         to_scheduler: mpsc::Sender<Vec<u8>>,
@@ -174,7 +174,7 @@ impl Keeper {
     }
 
     /// Asks until there are new certificates. Returns when they have to be renewed.
-    pub async fn renew(&mut self) -> Duration {
+    pub(crate) async fn renew(&mut self) -> Duration {
         // A late answer to an earlier request is as old as that request.
         while self.from_scheduler.try_recv().is_ok() {}
         loop {
@@ -202,7 +202,7 @@ impl Keeper {
     }
 
     /// Renews the certificates in time, or when the scheduler says so, and never returns.
-    pub async fn keep(mut self, mut renew_after: Duration) {
+    pub(crate) async fn keep(mut self, mut renew_after: Duration) {
         loop {
             let is_told = async {
                 let is_request =

@@ -65,7 +65,6 @@ fn describe(volume: &RetainedVolume) -> api::RetainedVolume {
         VolumeState::Saved(_) => api::VolumeState::Saved,
         VolumeState::Failed(_) => api::VolumeState::Failed,
         VolumeState::Released => api::VolumeState::Released,
-        _ => api::VolumeState::Unknown,
     };
     let mut backups = Vec::new();
     if let VolumeState::Saved(saved) = &volume.state {

@@ -120,7 +120,7 @@ pub(super) async fn build(
     let readers = Readers::new(
         Client::new(
             published.clone(),
-            Observer::EventLoop(observer),
+            Observer::new(observer),
             store.fence(),
             breaker,
         )

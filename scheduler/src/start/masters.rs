@@ -16,9 +16,6 @@ use crate::adapters::mesos::executor_tls::ExecutorTls;
 use crate::adapters::secrets::Unusable;
 use crate::adapters::store::resolve_zookeeper;
 
-#[expect(deprecated, reason = "its released path")]
-pub use crate::compat::find;
-
 /// Each master registers itself under a name of this kind with a number. The one with the
 /// lowest number leads.
 const REGISTERED: &str = "json.info_";

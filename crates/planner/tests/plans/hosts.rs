@@ -18,7 +18,7 @@ use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::retained::VolumeBackup;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::observed::{NewestBackup, TaskEnd, TaskState};
+use etcd_planner::observed::{TaskEnd, TaskState};
 use etcd_planner::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
 use etcd_planner::plans::plans;
 use etcd_planner::record::Holds;
@@ -245,7 +245,6 @@ impl Hosts {
         self.observe(Observation::Reservations(
             up.iter().map(|(agent, host)| host.place(*agent)).collect(),
         ));
-        self.apply(Event::NewestBackup(NewestBackup::None));
         for (agent, host) in up {
             let Some((_, spec)) = self.tasks.get(&agent) else {
                 if !self.makes_offers {
@@ -340,12 +339,7 @@ impl Hosts {
                 members: Some(host.members),
             }
         };
-        let report = Report {
-            format: FORMAT,
-            pod: spec.pod,
-            generation: spec.generation,
-            phase,
-        };
+        let report = Report::new(spec.pod, spec.generation, phase);
         self.tasks.insert(agent, (task_id.clone(), spec));
         self.send_status(
             task_id,

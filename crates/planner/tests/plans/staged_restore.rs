@@ -429,7 +429,7 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     ));
     (0..3).for_each(|pod| {
         run.model
-            .see(PodIndex(pod), |it| it.healthy_since = Some(Timestamp(1)))
+            .see(PodIndex(pod), |it| it.set_healthy_since(Some(Timestamp(1))))
     });
     assert_eq!(run.decides().record.abandoned[0].fate, Fate::Keep);
     run.model.apply(Event::KeptDataDiscarded, run.now);
@@ -452,7 +452,7 @@ fn a_learner_with_the_last_copy_is_saved() {
             .observed
             .seats
             .values_mut()
-            .for_each(|seen| seen.probe = None);
+            .for_each(|seen| seen.set_probe(None));
         let voter = model.record.seats.get_mut(PodIndex(0)).unwrap();
         voter.note(|place| place.host_gone = true);
         let learner = model.record.seats.get_mut(PodIndex(1)).unwrap();
@@ -570,7 +570,7 @@ fn two_of_four_voters_do_not_prove_that_all_is_saved() {
 fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     let mut run = Run::restoring(5000 * MB, |model| {
         model.see(PodIndex(2), |seen| {
-            seen.probe = None;
+            seen.set_probe(None);
             seen.disk_room.as_mut().unwrap().has_no_log = true;
         });
     });

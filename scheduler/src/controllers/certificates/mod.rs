@@ -67,8 +67,6 @@ use dcos::DcosAuthority;
 use given::Given;
 use sealing::Sealing;
 
-#[expect(deprecated, reason = "their released paths")]
-pub use crate::compat::{for_url, judge_given, watch};
 pub(crate) use given::validate_given;
 pub(crate) use key_file::Key;
 pub use requests::{NoCertificates, Refusals, Wanted};
@@ -76,7 +74,7 @@ pub(crate) use sealing::KEY_FILE;
 pub(crate) use sealing::validate_key;
 pub(crate) use transfer::provided_keys;
 
-pub(crate) use watching::watch_with;
+pub(crate) use watching::watch_certificates;
 
 /// For the scheduler's own calls to etcd: the authorities, its certificate, and its key.
 const OWN_FILES: [&str; 3] = ["etcd-authority.crt", "etcd-client.crt", "etcd-client.key"];

@@ -302,25 +302,22 @@ impl EventLoop {
             {
                 error.clone_into(&mut translated.words);
             }
-            let details = statuses::details(status);
-            if let Some(binaries) = details.binaries
+            if let Some(report) = &translated.report
+                && let Some(binaries) = &report.binaries
                 && let Some(placement) =
                     seat.and_then(|(_, seat)| seat.placement.as_ref())
             {
                 let reusable = &self.wiring.files.artifacts.reusable;
                 reusable.offer(
                     placement.reservation_id.clone(),
-                    binaries,
-                    details
+                    binaries.clone(),
+                    report
                         .fault
                         .map_or(LaunchKind::Any, |_| LaunchKind::Restore),
                     std::time::Instant::now(),
                 );
             }
             let pod = seat.map(|(pod, _)| pod);
-            if let Some(fault) = details.fault {
-                self.model.set_task_fault(&translated.task_id, fault);
-            }
             // Mesos has no reason of its own for this.
             if status.message().contains(FETCH_FAILED) {
                 let errors = self.wiring.backups.context.fetch_errors.borrow();

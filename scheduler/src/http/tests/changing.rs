@@ -31,7 +31,7 @@ fn first_target(program: Programs) -> StoredTarget {
     StoredTarget {
         target: target(&options, program),
         options: serde_json::to_value(&options).unwrap(),
-        given: Some(json!({})),
+        given: Some(json!({"scheduler": {"etcd_dir": options.scheduler.etcd_dir}})),
         defaults_revision: etcd_config::DEFAULTS_REVISION,
     }
 }
