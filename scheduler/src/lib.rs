@@ -12,17 +12,16 @@
 mod adapters;
 mod api;
 mod controllers;
-pub mod cycle;
-pub mod http;
-pub mod start;
+mod cycle;
+mod http;
+mod start;
 mod state;
-pub mod told;
+mod told;
 mod web_ui;
 
-pub use adapters::{artifacts, members, mesos, store};
-pub use controllers::{certificates, options, workers as backups};
 #[cfg(test)]
 use simulation::{chance, digest, etcd};
+pub use start::process::main;
 
 #[cfg(test)]
 #[path = "../tests/fixtures/release_1_7_0.rs"]

@@ -34,7 +34,6 @@ pub struct BackupList {
 /// `GET /v1/backups`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BackupList")]
-#[non_exhaustive]
 pub struct BackupOverview {
     /// What every release answers.
     #[serde(flatten)]

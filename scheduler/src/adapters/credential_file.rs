@@ -3,7 +3,6 @@
 use std::fmt;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
@@ -22,7 +21,7 @@ static RELOADS: AtomicU64 = AtomicU64::new(0);
 
 static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
-/// Released constructors such as `Access::from_file` create credential files, and cannot be given a watcher.
+/// One thread watches them all, as a reload applies to them all.
 static WATCHED: Mutex<Vec<Weak<dyn Watched>>> = Mutex::new(Vec::new());
 
 /// Watches all credential files of the process until it is dropped, and returns if the watcher panics. That is a thread,
@@ -154,9 +153,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// A failure may end without a change of the file, as when its directory becomes readable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Released types hold it, and so need all these traits.
-type Loader<T> =
-    Box<dyn Fn() -> Result<T, String> + Send + Sync + UnwindSafe + RefUnwindSafe>;
+type Loader<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
 
 /// The newest usable content of files that belong together. A use does not wait for the watcher's next round,
 /// so a revocation applies at once.
@@ -197,12 +194,7 @@ impl<T> CredentialFile<T> {
     pub(crate) fn new(
         paths: Vec<PathBuf>,
         initial: T,
-        load: impl Fn() -> Result<T, String>
-        + Send
-        + Sync
-        + UnwindSafe
-        + RefUnwindSafe
-        + 'static,
+        load: impl Fn() -> Result<T, String> + Send + Sync + 'static,
     ) -> Arc<Self>
     where
         T: Send + Sync + 'static,

@@ -21,18 +21,22 @@ const URLS: [&str; 2] = ["http://", "https://"];
 /// What an option names, and why it cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot use {option} ({place}): {why}")]
-pub struct Unusable {
+pub(crate) struct Unusable {
     /// The option.
-    pub option: &'static str,
+    pub(crate) option: &'static str,
     /// Its value. URLs may have a password, and are left out.
-    pub place: String,
+    pub(crate) place: String,
     /// What is wrong, and what would be right.
-    pub why: String,
+    pub(crate) why: String,
 }
 
 impl Unusable {
     /// `place` is the value of the option.
-    pub fn new(option: &'static str, place: impl Display, why: impl Display) -> Self {
+    pub(crate) fn new(
+        option: &'static str,
+        place: impl Display,
+        why: impl Display,
+    ) -> Self {
         let place = place.to_string();
         let is_url = URLS.iter().any(|it| place.starts_with(it));
         Unusable {

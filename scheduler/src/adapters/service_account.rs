@@ -25,7 +25,7 @@ const RENEW_AT_LEAST_EVERY: Duration = Duration::from_secs(3600);
 
 /// Why the service account cannot be used. No text has a part of the secret.
 #[derive(Debug, thiserror::Error)]
-pub enum ServiceAccountError {
+pub(crate) enum ServiceAccountError {
     /// The file cannot be read.
     #[error("cannot read the secret of the service account in {}", .path.display())]
     File {
@@ -51,7 +51,7 @@ pub enum ServiceAccountError {
 }
 
 /// A service account that can log in.
-pub struct ServiceAccount {
+pub(crate) struct ServiceAccount {
     uid: String,
     endpoint: String,
     key: EncodingKey,
@@ -104,7 +104,9 @@ struct Claims {
 /// # Errors
 ///
 /// When the certificates cannot be used.
-pub fn client(certificates: Option<&[u8]>) -> Result<reqwest::Client, reqwest::Error> {
+pub(crate) fn client(
+    certificates: Option<&[u8]>,
+) -> Result<reqwest::Client, reqwest::Error> {
     let mut client = etcd_resolver::http_client()
         .timeout(ANSWER_WITHIN)
         .no_proxy();
@@ -120,7 +122,7 @@ impl ServiceAccount {
     /// # Errors
     ///
     /// When the secret or the certificates cannot be used.
-    pub fn new(
+    pub(crate) fn new(
         given: &str,
         certificates: Option<&[u8]>,
     ) -> Result<Self, ServiceAccountError> {

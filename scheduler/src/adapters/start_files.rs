@@ -43,7 +43,7 @@ impl StartFiles {
 
 /// Notes the options file and the binary, so that `status` can say when they have changed. To be called before the
 /// options are loaded.
-pub fn note_start_files(options: Option<&Path>) {
+pub(crate) fn note_start_files(options: Option<&Path>) {
     AT_START.get_or_init(|| StartFiles::read(options, std::env::current_exe().ok()));
 }
 

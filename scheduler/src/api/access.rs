@@ -30,7 +30,7 @@ const LONGEST_NAME: usize = 64;
 
 /// Who may do what.
 #[derive(Debug)]
-pub enum Access {
+pub(crate) enum Access {
     /// Every client may do everything.
     Open,
     /// Clients with one of these tokens, and with certificates.
@@ -42,7 +42,7 @@ pub enum Access {
 /// A token, of which only the checksum is kept: it cannot be logged by mistake,
 /// and comparing checksums tells nothing about how much of a guess was right.
 #[derive(Debug)]
-pub struct Token {
+pub(crate) struct Token {
     digest: [u8; 32],
     id: TokenId,
     /// What it allows.
@@ -62,7 +62,7 @@ struct TokenFile {
 
 /// The token file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum TokenFileError {
+pub(crate) enum TokenFileError {
     /// It cannot be read.
     #[error("cannot read the token file {} (scheduler.token_file): {why}", .path.display())]
     Unreadable {
@@ -100,16 +100,12 @@ impl Access {
     /// Reads tokens from a file with one `read:TOKEN`, `operate:TOKEN` or `write:TOKEN` on each
     /// line. A token without a prefix may write. A name may follow after a space; events show
     /// it. Empty lines and lines that start with `#` are skipped. Changes of the file apply at once.
+    /// The tokens that `revoked` has at the time of a request are rejected.
     ///
     /// # Errors
     ///
     /// When the file cannot be read, holds a bad line, or no token.
-    pub fn from_file(path: &Path) -> Result<Self, TokenFileError> {
-        Access::from_file_except(path, RevokedSecrets::default())
-    }
-
-    /// As [`Access::from_file`], and rejects the tokens that `revoked` has at the time of a request.
-    pub(crate) fn from_file_except(
+    pub(crate) fn from_file(
         path: &Path,
         revoked: RevokedSecrets,
     ) -> Result<Self, TokenFileError> {
@@ -381,7 +377,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("tokens");
         fs::write(&file, text).unwrap();
-        Access::from_file(&file)
+        Access::from_file(&file, RevokedSecrets::default())
     }
 
     #[tokio::test]
@@ -390,7 +386,7 @@ mod tests {
         const NEW: &str = "new-new-new-new-new-new";
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, OLD).unwrap();
-        let access = Access::from_file(file.path()).unwrap();
+        let access = Access::from_file(file.path(), RevokedSecrets::default()).unwrap();
         for (content, accepted, is_usable) in [
             (Some(OLD), Some(OLD), true),
             (Some(NEW), Some(NEW), true),
@@ -461,7 +457,7 @@ mod tests {
         check("\nadmin:secret-secret-secret", "line 2");
         check("secret secret secret", "contains spaces");
         assert!(matches!(
-            Access::from_file(Path::new("/nowhere/tokens")),
+            Access::from_file(Path::new("/nowhere/tokens"), RevokedSecrets::default()),
             Err(TokenFileError::Unreadable { .. })
         ));
     }

@@ -43,7 +43,7 @@ pub(crate) const PROBE_HEADER: &str = "etcd-token-check";
 
 /// Asks Admin Router about tokens.
 #[derive(Debug)]
-pub struct AdminRouter {
+pub(crate) struct AdminRouter {
     client: reqwest::Client,
     /// A path of this service that needs no token here, as Admin Router offers it.
     probe: String,
@@ -66,7 +66,7 @@ impl AdminRouter {
     /// # Errors
     ///
     /// When the certificates cannot be used.
-    pub fn new(
+    pub(crate) fn new(
         url: &str,
         service: &str,
         certificates: Option<&[u8]>,

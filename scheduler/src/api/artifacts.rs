@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use super::ApiState;
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::controllers::jobs::Job;
 use crate::controllers::workers::Upload;
 use crate::state::task::spawn_detached;
 
@@ -48,7 +49,8 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
 async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
     let request = state.artifacts.key.read(path, file)?;
     let path = format!("{ARTIFACT_PATH}{}", request.path);
-    let find = || restored_at(state, &path).or_else(|| state.backups.served_at(&path));
+    let find =
+        || restored_at(state, &path).or_else(|| state.backups.verifier.served_at(&path));
     state.backups.context.find_once_published(find).await?;
     let (id, tasks) = match restored_at(state, &path) {
         Some(id) => {
@@ -61,7 +63,7 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
             (id, launches.map(|it| it.task_id.clone()).collect())
         }
         None => (
-            state.backups.served_at(&path)?,
+            state.backups.verifier.served_at(&path)?,
             vec![state.backups.verifier.verifying_task()?],
         ),
     };
@@ -73,10 +75,11 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
         );
         return None;
     }
-    let (manifest, pieces) = match state.backups.read(&id, 0).await {
-        Ok(found) => found,
-        Err(why) => return Some(Refusal::Backup(why).into_response()),
-    };
+    let (manifest, pieces) =
+        match state.backups.snapshots.read(&id, 0, &Job::default()).await {
+            Ok(found) => found,
+            Err(why) => return Some(Refusal::Backup(why).into_response()),
+        };
     tracing::info!(id = manifest.id, "sending a backup to an agent");
     let broadcaster = &state.artifacts.broadcaster;
     let (key, pieces) = broadcaster.subscribe(&request, tasks.len(), pieces).ok()?;

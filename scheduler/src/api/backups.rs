@@ -84,7 +84,7 @@ async fn create(
 }
 
 async fn show(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
-    Ok(answer::ok(&state.backups.show(&id).await?))
+    Ok(answer::ok(&state.backups.monitor.show(&id).await?))
 }
 
 async fn delete(
@@ -98,7 +98,7 @@ async fn delete(
 }
 
 async fn verify(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
-    let backup = state.backups.begin_verification(&id).await?;
+    let backup = state.backups.verifier.begin_verification(&id).await?;
     Ok(answer::json(StatusCode::ACCEPTED, &backup))
 }
 
@@ -239,7 +239,8 @@ async fn import(
     body: Body,
 ) -> Answer {
     let by = by.to_string();
-    let import = |upload| Box::pin(state.backups.import(upload, &by, known.plain_copy));
+    let import =
+        |upload| Box::pin(state.backups.full.import(upload, &by, known.plain_copy));
     let backup = upload::receive(body, known.bytes, import).await?;
     Ok(answer::ok(&backup))
 }

@@ -111,12 +111,15 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         super::migration::condition(state),
         backups.repository.config().settings.condition(),
         notice(Code::TokensUnchecked, state.access.warning()),
-        notice(Code::DatabaseFillsUp, backups.usage_warning()),
+        notice(Code::DatabaseFillsUp, backups.usage.usage_warning()),
         notice(
             Code::ComparisonFailed,
             backups.comparison.comparison_warning(),
         ),
-        notice(Code::PartialRestore, backups.partial_restore_warning()),
+        notice(
+            Code::PartialRestore,
+            backups.prefix_restore.partial_restore_warning(),
+        ),
     ];
     let outdated_files = backups.context.findings.borrow().outdated_files.clone();
     let task_faults = backups.context.task_faults.borrow().clone();

@@ -47,8 +47,10 @@ pub(crate) fn staging(published: &Published) -> Staging {
 pub(crate) async fn show(State(state): State<ApiState>) -> Response {
     let published = state.published();
     let members = running_members(&published).into_iter();
-    let asked = join_all(members.map(|(pod, url)| ask(&state.readers.client, pod, url)));
-    let (answers, newest_backup) = tokio::join!(asked, state.backups.show(LATEST));
+    let asked =
+        join_all(members.map(|(pod, url)| ask(&state.backups.context.members, pod, url)));
+    let (answers, newest_backup) =
+        tokio::join!(asked, state.backups.monitor.show(LATEST));
     let newest = answers.iter().filter(|it| !it.members.is_empty());
     let newest = newest.max_by_key(|it| it.status.as_ref().map(|it| it.raft_index));
     let members = newest.map(|it| MemberList {

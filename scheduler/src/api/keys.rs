@@ -5,6 +5,7 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -23,7 +24,8 @@ use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::snapshot::NO_BUFFERING;
 use super::{ApiState, answer, arguments};
-use crate::controllers::workers::{Doing, NoBackup, NoKeys, aside};
+use crate::controllers::jobs::Job;
+use crate::controllers::workers::{NoBackup, NoKeys, aside};
 use crate::state::commands::Actor;
 use crate::state::task::spawn_detached;
 
@@ -57,7 +59,7 @@ pub(crate) fn routes() -> Routes {
 #[derive(Clone)]
 struct Lines {
     sender: mpsc::Sender<Vec<u8>>,
-    doing: Doing,
+    job: Job,
 }
 
 fn append(text: &mut Vec<u8>, line: &KeyLine) {
@@ -100,7 +102,7 @@ impl Lines {
             .await
             .is_err()
         {
-            self.send(KeyLine::Waiting(self.doing.get())).await;
+            self.send(KeyLine::Waiting(self.job.step())).await;
         }
     }
 }
@@ -111,8 +113,8 @@ where
     Work: Future<Output = Result<(), NoKeys>> + Send + 'static,
 {
     let (sender, mut receiver) = mpsc::channel(1);
-    let doing = Doing::default();
-    let lines = Lines { sender, doing };
+    let job = Job::default();
+    let lines = Lines { sender, job };
     let work = Box::pin(work(lines.clone()));
     spawn_detached(async move {
         let last = tokio::select! {
@@ -137,7 +139,7 @@ where
 
 /// The id of a complete backup, also for `latest`.
 async fn complete(state: &ApiState, id: &str) -> Result<String, NoBackup> {
-    let backup = state.backups.show(id).await?;
+    let backup = state.backups.monitor.show(id).await?;
     let found = backup.content.map(|_| backup.id);
     found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))
 }
@@ -166,12 +168,12 @@ async fn look(
     let limit = given.number(arg::LIMIT).unwrap_or(u64::MAX);
     info!(%by, id, other, with_values = wanted.values, "showing keys");
     Ok(in_lines(async move |lines| {
-        let (backups, doing) = (&state.backups, &lines.doing);
-        let first = backups.keys_of(&id, &wanted, doing).await?;
+        let (backups, job) = (&state.backups, &lines.job);
+        let first = backups.snapshots.keys_of(&id, &wanted, job).await?;
         let second = match other.as_deref() {
             None => None,
-            Some(NOW) => Some(backups.keys.keys_now(&wanted, doing).await?.0),
-            Some(id) => Some(backups.keys_of(id, &wanted, doing).await?),
+            Some(NOW) => Some(backups.keys.keys_now(&wanted, job).await?.0),
+            Some(id) => Some(backups.snapshots.keys_of(id, &wanted, job).await?),
         };
         let told = lines.send_all(move |tell| match second {
             None => looks::keys(&first, limit, tell),
@@ -203,11 +205,10 @@ async fn history(
     info!(%by, with_values = wanted.values, "showing the history of keys");
     Ok(in_lines(async move |lines| {
         let (sender, mut found) = mpsc::channel(1);
-        let read =
-            state
-                .backups
-                .snapshots
-                .history(&wanted, since_ms, &lines.doing, sender);
+        let read = state
+            .backups
+            .snapshots
+            .history(&wanted, since_ms, &lines.job, sender);
         let send = async {
             while left > 0
                 && let Some(line) = found.recv().await
@@ -235,10 +236,10 @@ async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Ans
         .parse()
         .map_err(|_| Refused::bad_request("depth is too large"))?;
     Ok(in_lines(async move |lines| {
-        let usage = state.backups.usage(
+        let usage = state.backups.usage.usage(
             given.optional(arg::PREFIX).unwrap_or_default(),
             depth,
-            &lines.doing,
+            &lines.job,
         );
         lines.send(KeyLine::Usage(usage.await?)).await;
         Ok(())
@@ -286,28 +287,38 @@ async fn restore(
         overwrite_leased: given.is_set(arg::OVERWRITE_LEASED),
         delete_new: given.is_set(arg::DELETE_NEW),
         drop_ended_leases: with_leased && given.is_set(arg::DROP_ENDED_LEASES),
-        cluster_id: cluster_id.unwrap_or_else(|| state.backups.cluster_id()),
+        cluster_id: cluster_id.unwrap_or_else(|| state.backups.context.cluster_id()),
         revision,
     };
     if given.is_set(arg::DRY_RUN) {
         return Ok(in_lines(async move |lines| {
-            let preview = state.backups.preview(order, &lines.doing).await?;
+            let preview = state
+                .backups
+                .prefix_restore
+                .preview(order, &lines.job)
+                .await?;
             lines.send(KeyLine::Preview(preview)).await;
             Ok(())
         }));
     }
     // What is stored has to begin, also if the client goes.
-    let begun =
-        spawn_detached(state.backups.begin_partial_restore(state.store, order, by));
+    let restore = Arc::clone(&state.backups.prefix_restore);
+    let begun = spawn_detached(async move {
+        restore.begin_partial_restore(state.store, order, by).await
+    });
     let begun = begun.await.map_err(|_| NoBackup::Crashed)??;
     Ok(answer::json(StatusCode::ACCEPTED, &begun))
 }
 
 async fn show(State(state): State<ApiState>) -> Answer {
-    Ok(answer::ok(&state.backups.partial_restore()?))
+    Ok(answer::ok(&state.backups.prefix_restore.partial_restore()?))
 }
 
 async fn stop(State(state): State<ApiState>, Extension(by): Extension<Actor>) -> Answer {
-    let stopped = state.backups.stop_partial_restore(&state.store, by).await?;
+    let stopped = state
+        .backups
+        .prefix_restore
+        .stop_partial_restore(&state.store, by)
+        .await?;
     Ok(answer::ok(&stopped))
 }

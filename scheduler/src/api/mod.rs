@@ -16,8 +16,8 @@
 //! | how are keys told, line by line? | `keys.rs` |
 //! | plans, pods, configurations, debug, endpoints, events, state, health, status, metrics | one file each |
 
-pub mod access;
-pub mod admin_router;
+pub(crate) mod access;
+pub(crate) mod admin_router;
 pub(crate) mod agents;
 mod alarms;
 pub(crate) mod answer;
@@ -52,7 +52,7 @@ pub(crate) mod refusal;
 mod reservations;
 mod retained_volumes;
 pub(crate) mod routes;
-pub mod snapshot;
+pub(crate) mod snapshot;
 mod state;
 pub(crate) mod state_copies;
 pub(crate) mod status;
@@ -68,7 +68,6 @@ use mesos_v1::OperatorClient;
 use tokio::sync::mpsc;
 
 use crate::adapters::artifacts::{ARTIFACT_PATH, Artifacts};
-use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::agents::ListAge;
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::api_tls::Tls;
@@ -89,43 +88,41 @@ use routes::Routes;
 
 /// What answers are made from.
 #[derive(Clone)]
-pub struct ApiState {
+pub(crate) struct ApiState {
     /// The newest picture.
-    pub published: PublishedReceiver,
+    pub(crate) published: PublishedReceiver,
     /// To the event loop.
-    pub commands: mpsc::Sender<Order>,
+    pub(crate) commands: mpsc::Sender<Order>,
     /// What happened.
-    pub events: Arc<EventLog>,
+    pub(crate) events: Arc<EventLog>,
     /// What became of offers.
-    pub offer_history: Arc<OfferHistory>,
+    pub(crate) offer_history: Arc<OfferHistory>,
     /// Counters.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// For configurations.
-    pub store: Arc<Store>,
+    pub(crate) store: Arc<Store>,
     /// Programs for agents.
-    pub artifacts: Arc<Artifacts>,
+    pub(crate) artifacts: Arc<Artifacts>,
     /// The Mesos master, once the scheduler knows how to ask it.
-    pub master: Arc<OnceLock<OperatorClient>>,
+    pub(crate) master: Arc<OnceLock<OperatorClient>>,
     /// Commands are judged by a young list of agents.
-    pub agent_list: ListAge,
+    pub(crate) agent_list: ListAge,
     /// Who may do what.
-    pub access: Arc<Access>,
+    pub(crate) access: Arc<Access>,
     /// The options that hold.
-    pub options: Arc<Options>,
+    pub(crate) options: Arc<Options>,
     /// How the service was in the last day.
-    pub history: Arc<History>,
+    pub(crate) history: Arc<History>,
     /// Backups in a store.
-    pub backups: Arc<Backups>,
+    pub(crate) backups: Arc<Backups>,
     /// Snapshots under way.
-    pub snapshots: Arc<snapshot::Slots>,
-    /// Whose database is being read whole.
-    pub readers: Readers,
+    pub(crate) snapshots: Arc<snapshot::Slots>,
     /// The certificate authorities.
-    pub certificates: Arc<Certificates>,
+    pub(crate) certificates: Arc<Certificates>,
     /// The certificate of this API, if it has TLS.
-    pub tls: Option<Arc<Tls>>,
+    pub(crate) tls: Option<Arc<Tls>>,
     /// How the scheduler was started.
-    pub started: Arc<Started>,
+    pub(crate) started: Arc<Started>,
 }
 
 impl ApiState {

@@ -81,7 +81,7 @@ pub(crate) async fn command(
         let (url, _) = backup_id::split_user_choice(backup);
         let url = url.strip_suffix(UNLEASED).unwrap_or(url);
         state.backups.full.preempt().await;
-        let begun = state.backups.fetch(url, &by.to_string())?;
+        let begun = state.backups.full.fetch(url, &by.to_string())?;
         backup.replace_range(..url.len(), fetched.insert(begun.id));
     }
     let answer = send(&state, by, command).await;

@@ -44,7 +44,7 @@ pub(crate) const NO_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buf
 
 /// How many snapshots may be under way.
 #[derive(Debug)]
-pub struct Slots(Arc<Semaphore>);
+pub(crate) struct Slots(Arc<Semaphore>);
 
 impl Default for Slots {
     fn default() -> Self {
@@ -70,7 +70,8 @@ pub(crate) async fn take(
     }
     let begun = begin_any(
         &published,
-        &state.readers,
+        &state.backups.context.members,
+        &state.backups.context.readers,
         Donors::Healthy,
         Initiator::Scheduler,
     )

@@ -152,7 +152,7 @@ async fn propose(
         warnings.push(format!("This scheduler keeps its etcd, since that of the copy cannot be used: {error}"));
         proposal = keeping(OptionRow::is_etcd_source)?;
     }
-    match brought::validate(&proposal.options()?, &state.readers.client.secrets)
+    match brought::validate(&proposal.options()?, &state.backups.context.secrets)
         .await
         .first()
     {

@@ -68,6 +68,9 @@ pub(crate) struct Findings {
 pub(crate) struct Context {
     pub(crate) service: String,
     pub(crate) published: PublishedReceiver,
+    pub(crate) members: Client,
+    pub(crate) secrets: SecretReader,
+    /// Whose database is being read whole.
     pub(crate) readers: Readers,
     pub(crate) results: mpsc::Sender<Event>,
     pub(crate) events: Arc<EventLog>,
@@ -108,7 +111,7 @@ impl Context {
     pub(crate) fn new(
         options: &Options,
         published: PublishedReceiver,
-        readers: Readers,
+        members: Client,
         results: mpsc::Sender<Event>,
         events: Arc<EventLog>,
         metrics: Arc<Metrics>,
@@ -118,7 +121,9 @@ impl Context {
         Context {
             service: options.service.name.as_str().to_owned(),
             published,
-            readers,
+            members,
+            secrets: SecretReader::default(),
+            readers: Readers::default(),
             results,
             events,
             metrics,
@@ -178,14 +183,6 @@ impl Context {
             }
         };
         timeout(PUBLISHED_WITHIN, search).await.ok()?
-    }
-
-    pub(crate) fn members(&self) -> &Client {
-        &self.readers.client
-    }
-
-    pub(crate) fn secrets(&self) -> &SecretReader {
-        &self.readers.client.secrets
     }
 
     /// The parent of the jobs for a command that an operator gave at this calendar time.

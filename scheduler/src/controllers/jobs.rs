@@ -102,6 +102,8 @@ struct JobState {
     initiator: Initiator,
     activity: Mutex<Activity>,
     cancellation: CancellationToken,
+    /// What the work is doing, in words for operators. A whole tree of jobs shares it.
+    step: Arc<Mutex<String>>,
 }
 
 #[derive(Debug)]
@@ -120,11 +122,22 @@ impl Default for Job {
 impl Job {
     /// The parent of the jobs that `initiator` asks for.
     pub(crate) fn root(initiator: Initiator) -> Self {
-        Job::new(None, None, initiator)
+        Job::new(None, None, initiator, Arc::default())
     }
 
-    fn new(kind: Option<JobKind>, parent: Option<Job>, initiator: Initiator) -> Self {
+    /// Another root, whose steps are shown as those of this job.
+    pub(crate) fn on_behalf_of(&self, initiator: Initiator) -> Self {
+        Job::new(None, None, initiator, Arc::clone(&self.0.step))
+    }
+
+    fn new(
+        kind: Option<JobKind>,
+        parent: Option<Job>,
+        initiator: Initiator,
+        step: Arc<Mutex<String>>,
+    ) -> Self {
         Job(Arc::new(JobState {
+            step,
             kind,
             parent,
             initiator,
@@ -139,6 +152,15 @@ impl Job {
     /// Who has asked for the root of this job.
     pub(crate) fn initiator(&self) -> Initiator {
         self.0.initiator
+    }
+
+    /// What the work is doing now, in words for operators.
+    pub(crate) fn step(&self) -> String {
+        lock(&self.0.step).clone()
+    }
+
+    pub(crate) fn set_step(&self, text: impl Into<String>) {
+        *lock(&self.0.step) = text.into();
     }
 
     /// Restarts the deadline of this job and of its ancestors, which may be waiting for it.
@@ -293,8 +315,12 @@ impl Jobs {
 
     /// Adds a child of `parent` whose work begins later. It can be cancelled from now on.
     pub(crate) fn register(&self, kind: JobKind, parent: &Job) -> RegisteredJob {
-        let handle =
-            Job::new(Some(kind.clone()), Some(parent.clone()), parent.initiator());
+        let handle = Job::new(
+            Some(kind.clone()),
+            Some(parent.clone()),
+            parent.initiator(),
+            Arc::clone(&parent.0.step),
+        );
         let job = Arc::new(RunningJob { kind, handle });
         let mut running = lock(&self.running);
         running.retain(|job| job.strong_count() > 0);

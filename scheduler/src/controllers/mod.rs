@@ -1,14 +1,14 @@
 //! Work that runs beside the event loop and is decided outside the planner.
 
 pub(crate) mod backups;
-pub mod certificates;
+pub(crate) mod certificates;
 pub(crate) mod context;
 mod errors;
 pub(crate) mod jobs;
 mod keyspace;
-pub mod options;
+pub(crate) mod options;
 mod prefix_restore;
 pub(crate) mod secrets;
 pub(crate) mod state_copies;
 pub(crate) mod state_file;
-pub mod workers;
+pub(crate) mod workers;

@@ -16,11 +16,10 @@ use mesos_v1::{Epoch, SchedulerHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-pub use crate::adapters::artifacts::source::{FileSource, NoCall};
+pub(crate) use crate::adapters::artifacts::source::{FileSource, NoCall};
 use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Connection;
-use crate::adapters::members::reading::Readers;
 use crate::adapters::members::trials;
 use crate::adapters::members::{maintenance, snapshots};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
@@ -28,6 +27,8 @@ use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 
 use crate::adapters::artifacts::reuse::LaunchKind;
+use crate::adapters::secrets::SecretReader;
+use crate::controllers::context::Context;
 use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
 use crate::told::metrics::Metrics;
@@ -49,17 +50,17 @@ const SHORT_GRACE_NANOSECONDS: i64 = 1_000_000_000;
 
 /// One thing for the master, in the order of the decisions.
 #[derive(Debug)]
-pub struct MesosJob {
+pub(crate) struct MesosJob {
     /// In which subscription it was decided.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The call.
-    pub call: Call,
+    pub(crate) call: Call,
     /// Which effect it is, if its result is awaited.
-    pub effect: Option<(EffectId, &'static str)>,
+    pub(crate) effect: Option<(EffectId, &'static str)>,
 }
 
 /// Calls that may wait until the master has answered others. Mostly it answers within milliseconds.
-pub const JOBS_AT_MOST: usize = 1024;
+pub(crate) const JOBS_AT_MOST: usize = 1024;
 
 /// Calls that may arrive in any order, since they are about different things.
 #[derive(Clone, Copy)]
@@ -88,7 +89,7 @@ impl Kind {
 
 /// Sends calls to the master. Those of one kind arrive in the order in which they were decided. No
 /// kind waits for another one.
-pub async fn send_to_master(
+pub(crate) async fn send_to_master(
     handle: SchedulerHandle,
     mut jobs: mpsc::Receiver<MesosJob>,
     results: mpsc::Sender<Event>,
@@ -151,7 +152,7 @@ fn outcome<E: std::fmt::Display>(result: Result<(), E>) -> Outcome {
 /// # Errors
 ///
 /// When it cannot be written, or its agent could not fetch what it needs.
-pub fn mesos_call(
+pub(crate) fn mesos_call(
     effect: &Effect,
     model: &Model,
     frame: &LaunchFrame,
@@ -387,11 +388,11 @@ fn operation_messages(
 
 /// Carries out an effect on etcd, through the members at these client URLs:
 /// the leader's first, since only it can do some of them.
-pub async fn ask_etcd(
+pub(crate) async fn ask_etcd(
     id: EffectId,
     effect: Effect,
     client_urls: Vec<String>,
-    readers: Readers,
+    context: Arc<Context>,
     results: mpsc::Sender<Event>,
     metrics: Arc<Metrics>,
 ) {
@@ -407,7 +408,7 @@ pub async fn ask_etcd(
     };
     let result = tokio::time::timeout(
         limit,
-        Box::pin(ask_members(&effect, &client_urls, &readers)),
+        Box::pin(ask_members(&effect, &client_urls, &context)),
     )
     .await
     .unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
@@ -424,7 +425,7 @@ pub async fn ask_etcd(
 
 /// Carries out an effect on the backups. The event loop hears of the result before the effect is
 /// called done: what is in the store and not in the record is only in the way.
-pub async fn ask_backups(
+pub(crate) async fn ask_backups(
     id: EffectId,
     effect: Effect,
     backups: Arc<Backups>,
@@ -444,10 +445,13 @@ pub async fn ask_backups(
             without_saving,
             since,
         } => {
-            let prepared = backups.prepare_restore(backup, *must_save, *without_saving);
+            let prepared =
+                backups
+                    .restore
+                    .prepare_restore(backup, *must_save, *without_saving);
             let prepared = prepared.await;
             let since = *since;
-            prepared.map(|(from, _)| Event::RestorePrepared { since, from })
+            prepared.map(|from| Event::RestorePrepared { since, from })
         }
         _ => return,
     };
@@ -494,10 +498,10 @@ async fn promote(client: &Connection, member_id: u64) -> Result<(), EtcdError> {
 async fn ask_members(
     effect: &Effect,
     client_urls: &[String],
-    readers: &Readers,
+    context: &Context,
 ) -> Result<(), String> {
     if let Effect::Defragment { pod, limit, .. } = effect
-        && !readers.have_ended(*pod, *limit).await
+        && !context.readers.have_ended(*pod, *limit).await
     {
         return Err("a client is reading a snapshot from this member".to_owned());
     }
@@ -513,7 +517,7 @@ async fn ask_members(
         } => Initiator::Operator { asked_at: *since },
         _ => Initiator::Scheduler,
     };
-    let members = readers.client.on_behalf_of(initiator);
+    let members = context.members.on_behalf_of(initiator);
     // A refusal says more than a member that is down.
     let (mut refused, mut away) = (None, "no member is running".to_owned());
     for url in client_urls {
@@ -524,7 +528,7 @@ async fn ask_members(
                 continue;
             }
         };
-        match ask(&client, effect).await? {
+        match ask(&client, &context.secrets, effect).await? {
             Ok(()) => return Ok(()),
             // It may have happened: only the member list can tell.
             Err(error) if error.may_have_happened() => return Err(error.to_string()),
@@ -537,6 +541,7 @@ async fn ask_members(
 /// Asks one member. The outer error holds for all members.
 async fn ask(
     client: &Arc<Connection>,
+    secrets: &SecretReader,
     effect: &Effect,
 ) -> Result<Result<(), EtcdError>, String> {
     Ok(match effect {
@@ -564,7 +569,6 @@ async fn ask(
         Effect::SwitchAuthentication {
             password, revokes, ..
         } => {
-            let secrets = &client.client().secrets;
             let password = secrets.root_password_to_set(password.as_deref()).await;
             let password = password.map_err(|why| why.to_string())?;
             // Nobody knows the next one, so only certificates are left.

@@ -26,7 +26,6 @@ use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 
 use crate::adapters::members::probing;
-use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::executor_tls::ExecutorTls;
 use crate::adapters::mesos::translate::offers::Claims;
 use crate::adapters::mesos::translate::operations::Feedback;
@@ -72,7 +71,7 @@ const LISTS_AGENTS_WITHIN: Duration = Duration::from_secs(2);
 const REFUSES_EARLY_OFFERS_FOR: Duration = Duration::from_secs(10);
 
 /// Results that may wait for the event loop. Whoever has one more waits with it.
-pub const RESULTS_AT_MOST: usize = 1024;
+pub(crate) const RESULTS_AT_MOST: usize = 1024;
 
 /// The loop reads its clock at least this often, so that it notices a pause of the process.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -82,7 +81,7 @@ const PAUSED_AFTER: Duration = Duration::from_secs(3);
 
 /// Why the loop ended.
 #[derive(Debug, thiserror::Error)]
-pub enum LoopError {
+pub(crate) enum LoopError {
     /// The store failed. Nothing may be done that is not recorded.
     #[error("the scheduler cannot write its state store")]
     Store(#[from] StoreError),
@@ -99,43 +98,41 @@ pub enum LoopError {
 }
 
 /// What the loop is wired to.
-pub struct Wiring {
+pub(crate) struct Wiring {
     /// From the Mesos session.
-    pub session: mpsc::Receiver<SessionEvent>,
+    pub(crate) session: mpsc::Receiver<SessionEvent>,
     /// Results of effects, and probes.
-    pub results: mpsc::Receiver<Event>,
+    pub(crate) results: mpsc::Receiver<Event>,
     /// To the senders of results, for effects that the loop starts.
-    pub results_sender: mpsc::Sender<Event>,
+    pub(crate) results_sender: mpsc::Sender<Event>,
     /// From the API.
-    pub commands: mpsc::Receiver<Order>,
+    pub(crate) commands: mpsc::Receiver<Order>,
     /// To the one that sends calls to the master.
-    pub mesos_jobs: mpsc::Sender<MesosJob>,
+    pub(crate) mesos_jobs: mpsc::Sender<MesosJob>,
     /// To everyone who looks.
-    pub published: watch::Sender<Arc<Published>>,
+    pub(crate) published: watch::Sender<Arc<Published>>,
     /// To those who ask what happened, and who wanted it.
-    pub journal: Journal,
+    pub(crate) journal: Journal,
     /// To those who ask why no offer was good enough.
-    pub offer_history: Arc<OfferHistory>,
+    pub(crate) offer_history: Arc<OfferHistory>,
     /// Where launches get their files.
-    pub files: FileSource,
+    pub(crate) files: FileSource,
     /// Backups in a store.
-    pub backups: Arc<Backups>,
+    pub(crate) backups: Arc<Backups>,
     /// What every launch has in common.
-    pub frame: LaunchFrame,
+    pub(crate) frame: LaunchFrame,
     /// Which offered resources are for this service.
-    pub claims: Claims,
-    /// Whose database is being read whole.
-    pub readers: Readers,
+    pub(crate) claims: Claims,
     /// Counters.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
     /// Signs the certificates of members.
-    pub certificates: Arc<Certificates>,
+    pub(crate) certificates: Arc<Certificates>,
     /// Whether the state is deleted, too, once the service is removed.
-    pub leaves_nothing: bool,
+    pub(crate) leaves_nothing: bool,
 }
 
 /// Whether Mesos has removed the framework at an operator's request.
-pub fn is_removed(model: &Model) -> bool {
+pub(crate) fn is_removed(model: &Model) -> bool {
     let uninstall = model.record.uninstall.as_ref();
     uninstall.is_some_and(|uninstall| uninstall.complete)
 }
@@ -149,7 +146,7 @@ async fn has_hung(mut shutdown: watch::Receiver<bool>) {
 }
 
 /// The loop's state.
-pub struct EventLoop {
+pub(crate) struct EventLoop {
     model: Model,
     store: Arc<Store>,
     stored: Record,
@@ -182,7 +179,12 @@ pub struct EventLoop {
 
 impl EventLoop {
     /// A loop that goes on from what is stored under this version.
-    pub fn new(model: Model, store: Arc<Store>, version: u64, wiring: Wiring) -> Self {
+    pub(crate) fn new(
+        model: Model,
+        store: Arc<Store>,
+        version: u64,
+        wiring: Wiring,
+    ) -> Self {
         EventLoop {
             stored: model.record.clone(),
             model,
@@ -229,7 +231,7 @@ impl EventLoop {
     }
 
     /// Runs until `shutdown` says so, or until it cannot go on.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), LoopError> {
@@ -433,7 +435,7 @@ impl EventLoop {
     fn issue_elsewhere(&mut self, id: EffectId, effect: Effect) {
         let results = self.wiring.results_sender.clone();
         let metrics = self.wiring.metrics.clone();
-        let readers = self.wiring.readers.clone();
+        let context = Arc::clone(&self.wiring.backups.context);
         let is_of_backups = matches!(
             effect,
             Effect::TakeSnapshot { .. } | Effect::PrepareRestore { .. }
@@ -454,7 +456,7 @@ impl EventLoop {
                 backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
             }
             Box::pin(effects::ask_etcd(
-                id, effect, urls, readers, results, metrics,
+                id, effect, urls, context, results, metrics,
             ))
             .await;
         });
@@ -568,7 +570,7 @@ impl Shell for EventLoop {
                 warn!(%effect, %error, "cannot prepare the call to Mesos");
                 let why = error.to_string();
                 if let Effect::VerifyBackup { .. } = effect {
-                    self.wiring.backups.not_launched(why.clone());
+                    self.wiring.backups.verifier.not_launched(why.clone());
                 }
                 if let NoCall::NotAtHand { programs, why } = error {
                     let why = why.to_string();

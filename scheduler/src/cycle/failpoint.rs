@@ -17,14 +17,14 @@ use etcd_planner::effect::EffectKind;
 
 /// The environment variable that switches a failpoint on: its name, or its name
 /// and the number of the pass at which it strikes.
-pub const VARIABLE: &str = "ETCD_SCHEDULER_FAILPOINT";
+pub(crate) const VARIABLE: &str = "ETCD_SCHEDULER_FAILPOINT";
 
 /// The environment variable that names a file with a number. Each commit of the state store takes
 /// so many milliseconds more.
-pub const SLOW_STORE: &str = "ETCD_SCHEDULER_SLOW_STORE";
+pub(crate) const SLOW_STORE: &str = "ETCD_SCHEDULER_SLOW_STORE";
 
 /// Waits as [`SLOW_STORE`] says.
-pub fn slow_down() {
+pub(crate) fn slow_down() {
     static FILE: LazyLock<Option<OsString>> =
         LazyLock::new(|| std::env::var_os(SLOW_STORE));
     let text = FILE.as_ref().and_then(|file| fs::read_to_string(file).ok());
@@ -61,7 +61,7 @@ pub(crate) async fn panic_on_request<F: Future>(name: &str, task: F) -> F::Outpu
 
 /// Where the loop passes failpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// The record that makes way for the effect is about to be stored.
     BeforeStore,
     /// It has been stored, and no effect has been issued.
@@ -74,7 +74,7 @@ pub enum Stage {
 
 impl Stage {
     /// In the order in which they are passed.
-    pub const ALL: [Stage; 4] = [
+    pub(crate) const ALL: [Stage; 4] = [
         Stage::BeforeStore,
         Stage::AfterStore,
         Stage::Before,
@@ -82,7 +82,7 @@ impl Stage {
     ];
 
     /// What the failpoint's name begins with.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Stage::BeforeStore => "before-store",
             Stage::AfterStore => "after-store",
@@ -94,11 +94,11 @@ impl Stage {
 
 /// A record that is stored because of an event alone, such as the framework id
 /// or the end of a task, has no effect to be named after.
-pub const EVENT: &str = "event";
+pub(crate) const EVENT: &str = "event";
 
 /// A failpoint that is switched on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failpoint {
+pub(crate) struct Failpoint {
     stage: Stage,
     effect: &'static str,
     /// 1 for the first pass.
@@ -108,7 +108,7 @@ pub struct Failpoint {
 /// The text names no failpoint.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{VARIABLE}={given:?} is not a failpoint; --list-failpoints prints all names")]
-pub struct UnknownFailpoint {
+pub(crate) struct UnknownFailpoint {
     given: String,
 }
 
@@ -116,7 +116,7 @@ static SWITCHED_ON: OnceLock<Failpoint> = OnceLock::new();
 static PASSES: AtomicU32 = AtomicU32::new(0);
 
 /// The names of all failpoints, for `--list-failpoints`.
-pub fn names() -> impl Iterator<Item = String> {
+pub(crate) fn names() -> impl Iterator<Item = String> {
     points().map(|(stage, effect)| name(stage, effect))
 }
 
@@ -142,7 +142,7 @@ fn name(stage: Stage, effect: &str) -> String {
 ///
 /// When it names no failpoint: a test that silently crashes nothing proves
 /// nothing.
-pub fn switch_on(value: Option<&str>) -> Result<(), UnknownFailpoint> {
+pub(crate) fn switch_on(value: Option<&str>) -> Result<(), UnknownFailpoint> {
     let Some(value) = value.filter(|value| !value.is_empty()) else {
         return Ok(());
     };
@@ -158,7 +158,7 @@ pub fn switch_on(value: Option<&str>) -> Result<(), UnknownFailpoint> {
 
 /// Passes a failpoint. Ends the process without any clean-up if it is switched
 /// on and this is its pass.
-pub fn hit(stage: Stage, effect: &str) {
+pub(crate) fn hit(stage: Stage, effect: &str) {
     let Some(failpoint) = SWITCHED_ON.get() else {
         return;
     };

@@ -1,8 +1,6 @@
 //! One turn after the other: events come in, the planner decides, the record is stored,
 //! effects go out.
 
-pub mod effects;
-pub mod event_loop;
-pub mod failpoint;
-
-pub use crate::state::{clock, commands, published};
+pub(crate) mod effects;
+pub(crate) mod event_loop;
+pub(crate) mod failpoint;

@@ -175,6 +175,7 @@ fn challenge(refusal: Refusal, challenge: &'static str) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::adapters::retired_secrets::RevokedSecrets;
 
     #[tokio::test]
     async fn an_event_stream_ends_with_its_token() {
@@ -187,7 +188,8 @@ mod tests {
 
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "read:0123456789abcdef").unwrap();
-        let access = Arc::new(Access::from_file(file.path()).unwrap());
+        let access =
+            Arc::new(Access::from_file(file.path(), RevokedSecrets::default()).unwrap());
         let endless = async || {
             Sse::new(futures_util::stream::pending::<Result<Event, Infallible>>())
         };

@@ -23,8 +23,8 @@ use tokio::net::TcpListener;
 use crate::api::refusal::Refusal;
 use crate::api::routes::Routes;
 use crate::api::{self, programs};
-pub use crate::api::{ApiState, access, admin_router, snapshot};
-pub use crate::controllers::certificates::api_tls as tls;
+pub(crate) use crate::api::{ApiState, access, admin_router};
+pub(crate) use crate::controllers::certificates::api_tls as tls;
 use crate::state::task::spawn_detached;
 use crate::told::metrics::Metrics;
 use crate::web_ui;
@@ -49,7 +49,7 @@ fn routes() -> Routes {
 }
 
 /// All routes, behind the access check.
-pub fn router(state: ApiState) -> Router {
+pub(crate) fn router(state: ApiState) -> Router {
     normalize::ignoring_trailing_slash(guarded(routes(), state))
 }
 
@@ -83,22 +83,6 @@ fn guarded(routes: Routes, state: ApiState) -> Router {
 ///
 /// Only what the listener's address lookup gives; failed connections are no
 /// errors.
-pub async fn serve(
-    listener: TcpListener,
-    state: ApiState,
-    tls: Option<Arc<Tls>>,
-    stop: impl Future<Output = ()> + Send + 'static,
-) -> std::io::Result<()> {
-    serve_api(
-        listener,
-        Arc::clone(&state.access),
-        router(state),
-        tls,
-        stop,
-    )
-    .await
-}
-
 pub(crate) async fn serve_api(
     listener: TcpListener,
     access: Arc<access::Access>,
@@ -125,7 +109,7 @@ pub(crate) async fn serve_api(
 }
 
 /// Offers the programs for agents without TLS, for as long as the process runs.
-pub async fn serve_programs(listener: TcpListener, state: ApiState) {
+pub(crate) async fn serve_programs(listener: TcpListener, state: ApiState) {
     let forever = std::future::pending();
     server::serve(listener, guarded(programs(), state), None, forever).await;
 }

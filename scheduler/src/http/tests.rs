@@ -23,6 +23,7 @@ use tower::ServiceExt;
 use super::*;
 use crate::adapters::artifacts::{Artifacts, EtcdSource, ExecutorSource};
 use crate::adapters::mesos::agents::ListAge;
+use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::store::Store;
 use crate::api::access::Access;
 use crate::controllers::certificates::Certificates;
@@ -119,14 +120,15 @@ impl Service {
                 agent_list: ListAge::default(),
                 store,
                 artifacts: Arc::new(artifacts),
-                access: Arc::new(Access::from_file(&tokens).unwrap()),
+                access: Arc::new(
+                    Access::from_file(&tokens, RevokedSecrets::default()).unwrap(),
+                ),
                 options: Arc::new(samples::options()),
                 backups: samples::backups(
                     directory.path(),
                     samples::published(&samples::healthy_model()),
                 ),
                 snapshots: Arc::default(),
-                readers: Default::default(),
                 started: Arc::new(Started {
                     options: samples::options(),
                     given: GivenOptions::default(),
@@ -486,4 +488,20 @@ async fn serving_and_stopping() {
         .expect("it ends within its drain time")
         .unwrap()
         .unwrap();
+}
+
+async fn serve(
+    listener: TcpListener,
+    state: ApiState,
+    tls: Option<Arc<Tls>>,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> std::io::Result<()> {
+    serve_api(
+        listener,
+        Arc::clone(&state.access),
+        router(state),
+        tls,
+        stop,
+    )
+    .await
 }

@@ -6,70 +6,74 @@ use clap::{Args, Parser, Subcommand};
 use etcd_config::load::{self, LoadErrors, Loaded, Override, Sources};
 use serde_json::Value;
 
+use super::init::{Init, NewSecret};
+
 /// Runs etcd clusters on Apache Mesos.
 ///
 /// Options come from built-in defaults, the options file, environment
 /// variables such as ETCDFW_NODE__COUNT, and flags. Later sources win.
 #[derive(Debug, Parser)]
 #[command(name = "etcd-scheduler", version)]
-pub struct CommandLine {
+pub(crate) struct CommandLine {
     /// A JSON file with options, as given to `dcos package install --options`.
     #[arg(long, global = true, value_name = "FILE", env = load::OPTIONS_FILE_VARIABLE)]
-    pub options: Option<PathBuf>,
+    pub(crate) options: Option<PathBuf>,
     /// Mesos masters, separated by commas: sets scheduler.masters.
     #[arg(long, value_name = "HOST:PORT,...")]
-    pub masters: Option<String>,
+    pub(crate) masters: Option<String>,
     /// Where the HTTP API listens: sets scheduler.listen.
     #[arg(long, value_name = "ADDRESS:PORT")]
-    pub listen: Option<String>,
+    pub(crate) listen: Option<String>,
     /// The directory of the state store: sets scheduler.state_dir.
     #[arg(long, value_name = "DIRECTORY")]
-    pub state_dir: Option<String>,
+    pub(crate) state_dir: Option<String>,
     /// The file with the tokens of the HTTP API: sets scheduler.token_file.
     #[arg(long, value_name = "FILE")]
-    pub token_file: Option<String>,
+    pub(crate) token_file: Option<String>,
     /// The executor binary for agents: sets scheduler.executor.
     #[arg(long, value_name = "FILE")]
-    pub executor: Option<String>,
+    pub(crate) executor: Option<String>,
     /// The directory with etcd and etcdctl for agents: sets scheduler.etcd_dir.
     #[arg(long, value_name = "DIRECTORY")]
-    pub etcd_dir: Option<String>,
+    pub(crate) etcd_dir: Option<String>,
     /// Sets any other option, for example `--set node.count=5`.
     #[arg(long, value_name = "OPTION=VALUE")]
-    pub set: Vec<String>,
+    pub(crate) set: Vec<String>,
     /// Prints every option with its value and its source, and exits.
     #[arg(long)]
-    pub print_config: bool,
+    pub(crate) print_config: bool,
     /// Prints the names of all failpoints, and exits.
     #[arg(long)]
-    pub list_failpoints: bool,
+    pub(crate) list_failpoints: bool,
     /// What to do instead of running the scheduler.
     #[command(subcommand)]
-    pub task: Option<Task>,
+    pub(crate) task: Option<Task>,
 }
 
 /// Commands that do not run the scheduler.
 #[derive(Debug, Subcommand)]
-pub enum Task {
+pub(crate) enum Task {
     /// Shows what new options would change. Changes nothing.
     PlanUpdate(PlanUpdate),
+    Init(Box<Init>),
+    Secret(NewSecret),
 }
 
 /// `plan-update`: compares options with the state store of a stopped scheduler, or with a
 /// running scheduler.
 #[derive(Debug, Args)]
-pub struct PlanUpdate {
+pub(crate) struct PlanUpdate {
     /// The API of a running scheduler: shows what it would change with these options.
     #[arg(long, value_name = "URL")]
-    pub url: Option<String>,
+    pub(crate) url: Option<String>,
     /// A file with a token for that API, such as the scheduler's own token file.
     #[arg(long, value_name = "FILE")]
-    pub api_token_file: Option<PathBuf>,
+    pub(crate) api_token_file: Option<PathBuf>,
 }
 
 impl CommandLine {
     /// Loads the options from all sources, with all errors at once.
-    pub fn load(&self) -> Result<Loaded, LoadErrors> {
+    pub(crate) fn load(&self) -> Result<Loaded, LoadErrors> {
         load::load(&self.sources())
     }
 

@@ -13,7 +13,6 @@ use tokio::sync::{mpsc, watch};
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::members::breaker::Breaker;
 use crate::adapters::members::client::Client;
-use crate::adapters::members::reading::Readers;
 use crate::adapters::members::tls::MemberTls;
 use crate::adapters::mesos::sandbox_files;
 use crate::adapters::secrets::SecretReader;
@@ -117,34 +116,30 @@ pub(super) async fn build(
         tls.clone(),
         clock::Clock::system(),
     )?;
-    let readers = Readers::new(
-        Client::new(
-            published.clone(),
-            Observer::new(observer),
-            store.fence(),
-            breaker,
-        )
-        .with_credentials(tls, secrets),
-    );
-    report_snapshot_target(&store, &beginning.model, &readers.client).await?;
+    let members = Client::new(
+        published.clone(),
+        Observer::new(observer),
+        store.fence(),
+        breaker,
+    )
+    .with_tls(tls);
+    report_snapshot_target(&store, &beginning.model, &members).await?;
     // The planner waits for the backups and the tasks only if it knows that somebody lists them.
     for unlisted in [
         Observation::Backups(StoredBackups::Pending),
         Observation::Tasks(TaskList::Pending),
     ] {
-        readers
-            .client
-            .report(clock::monotonic_time(), unlisted)
-            .await;
+        members.report(clock::monotonic_time(), unlisted).await;
     }
     let mut context = Context::new(
         options,
         published.clone(),
-        readers.clone(),
+        members,
         results,
         Arc::clone(&events),
         Arc::clone(&metrics),
     );
+    context.secrets = secrets;
     context.volume_orders = volume_orders;
     context.task_faults = task_faults;
     context.mesos_credential.clone_from(&credentials.mesos);
@@ -168,7 +163,6 @@ pub(super) async fn build(
         options: Arc::new(options.clone()),
         backups: Arc::new(backups),
         snapshots: Arc::default(),
-        readers,
         certificates,
         tls: credentials.tls.clone(),
         started: Arc::new(started),

@@ -126,7 +126,7 @@ fn access(
 ) -> Result<Access, StartError> {
     let scheduler = &options.scheduler;
     if let Some(path) = &scheduler.token_file {
-        return Ok(Access::from_file_except(path, revoked.clone())?);
+        return Ok(Access::from_file(path, revoked.clone())?);
     }
     if let (Some(url), false) = (&scheduler.dcos_url, scheduler.insecure_api) {
         let authorities = masters::authorities(options)?;

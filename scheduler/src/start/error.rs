@@ -17,7 +17,7 @@ use crate::http::access::TokenFileError;
 
 /// Why the scheduler does not run, or does not run on.
 #[derive(Debug, Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     /// The state directory or what is in it cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -66,7 +66,7 @@ pub enum StartError {
 
 impl StartError {
     /// The exit code tells a supervisor whether a restart can help.
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             StartError::Store(StoreError::Credentials { .. }) => EXIT_OPTIONS,
             StartError::Store(StoreError::CredentialsNotFetched { .. }) => EXIT_SYSTEM,
@@ -88,7 +88,7 @@ impl StartError {
     }
 
     /// Whether another scheduler may have taken over, so that this one can stand by again.
-    pub fn is_lock_lost(&self) -> bool {
+    pub(crate) fn is_lock_lost(&self) -> bool {
         match self {
             StartError::Store(error)
             | StartError::Begin(BeginError::Store(error))
@@ -135,13 +135,13 @@ fn awaits_a_mount(path: &Path) -> bool {
 }
 
 /// Options, or files that they name, are wrong. A restart will not help.
-pub const EXIT_OPTIONS: u8 = 64;
+pub(crate) const EXIT_OPTIONS: u8 = 64;
 /// Mesos refuses the framework for good. A restart will not help.
-pub const EXIT_MESOS: u8 = 69;
+pub(crate) const EXIT_MESOS: u8 = 69;
 /// The system refused something, such as a port. A restart may help.
-pub const EXIT_SYSTEM: u8 = 71;
+pub(crate) const EXIT_SYSTEM: u8 = 71;
 /// The store cannot be read or written. A restart may help if it was full.
-pub const EXIT_STORE: u8 = 74;
+pub(crate) const EXIT_STORE: u8 = 74;
 
 #[cfg(test)]
 mod tests {

@@ -22,7 +22,7 @@ use crate::controllers::certificates::CertificateError;
 use crate::controllers::secrets;
 use checks::Installation;
 use files::Files;
-pub use secret::NewSecret;
+pub(crate) use secret::NewSecret;
 
 const DEFAULT_OPTIONS_FILE: &str = "/etc/etcd-mesos/options.json";
 
@@ -33,7 +33,7 @@ const DEFAULT_OPTIONS_FILE: &str = "/etc/etcd-mesos/options.json";
 /// --schedulers.
 #[derive(Debug, Parser)]
 #[command(name = "init")]
-pub struct Init {
+pub(crate) struct Init {
     /// The IP addresses of all schedulers' hosts, this one included.
     #[arg(long, value_name = "IP,...", value_delimiter = ',', required = true)]
     schedulers: Vec<IpAddr>,
@@ -85,7 +85,7 @@ enum InitError {
 impl Init {
     /// Prints what it checks and writes. Exits with 1 after a failed check.
     #[must_use]
-    pub fn run(&self, options_file: Option<&Path>) -> ExitCode {
+    pub(crate) fn run(&self, options_file: Option<&Path>) -> ExitCode {
         // One TLS provider for the whole process; a second call would only say so.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let file = options_file.unwrap_or(Path::new(DEFAULT_OPTIONS_FILE));

@@ -13,7 +13,7 @@ const QUIET_LIBRARIES: [&str; 6] =
     ["hyper", "hyper_util", "reqwest", "h2", "tower", "rustls"];
 
 /// Starts logging for the whole process, which can be done only once.
-pub fn start(level: LogLevel, format: LogFormat) {
+pub(crate) fn start(level: LogLevel, format: LogFormat) {
     let lines = layer().with_writer(std::io::stderr);
     let lines = match format {
         LogFormat::Text => lines

@@ -213,7 +213,7 @@ fn endpoint(info: &[u8], scheme: Scheme, tls: &TlsSettings) -> Option<Endpoint> 
 /// # Errors
 ///
 /// When the file cannot be read.
-pub fn authorities(options: &Options) -> Result<Option<Vec<u8>>, Unusable> {
+pub(crate) fn authorities(options: &Options) -> Result<Option<Vec<u8>>, Unusable> {
     let Some(path) = &options.scheduler.mesos_ca else {
         return Ok(None);
     };
@@ -228,7 +228,7 @@ pub fn authorities(options: &Options) -> Result<Option<Vec<u8>>, Unusable> {
 /// # Errors
 ///
 /// When the file has no credential for this principal.
-pub fn credential(path: &Path, principal: &str) -> Result<Credential, Unusable> {
+pub(crate) fn credential(path: &Path, principal: &str) -> Result<Credential, Unusable> {
     let credential = Credential::new(String::new());
     credential.replace_with(&mesos::credential::read(path, principal)?);
     Ok(credential)

@@ -7,16 +7,17 @@
 //! 5. `shutdown` has the order in which all stops.
 
 mod app_only;
-pub mod command_line;
+pub(crate) mod command_line;
 mod components;
 mod credentials;
 mod doors;
 mod error;
-pub mod init;
-pub mod logging;
-pub mod masters;
+pub(crate) mod init;
+pub(crate) mod logging;
+pub(crate) mod masters;
 mod mesos_login;
-pub mod plan_update;
+pub(crate) mod plan_update;
+pub(crate) mod process;
 mod shutdown;
 mod standby;
 mod store;
@@ -49,23 +50,15 @@ use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring, is_removed};
 use crate::told::events::Journal;
 
-pub use crate::adapters::start_files::note_start_files;
-pub use crate::controllers::options::binaries::sources;
-pub use error::{EXIT_MESOS, EXIT_OPTIONS, EXIT_STORE, EXIT_SYSTEM, StartError};
-pub use store::open_store;
-pub use uninstall_options::UninstallOptions;
+pub(crate) use crate::adapters::start_files::note_start_files;
+pub(crate) use crate::controllers::options::binaries::sources;
+pub(crate) use error::{EXIT_OPTIONS, EXIT_SYSTEM, StartError};
+pub(crate) use store::open_store;
+pub(crate) use uninstall_options::UninstallOptions;
 
-/// Runs the scheduler until `shutdown` says so.
-pub async fn run(
-    started: Started,
-    shutdown: watch::Receiver<bool>,
-) -> Result<(), StartError> {
-    run_with_refused_identity(started, &[], shutdown).await
-}
-
-/// Runs the scheduler as [`run`] does. With options from [`UninstallOptions::refused_identity`], it
-/// only lets DC/OS remove its app.
-pub async fn run_with_refused_identity(
+/// Runs the scheduler until `shutdown` says so. With options from [`UninstallOptions::refused_identity`], it only lets
+/// DC/OS remove its app.
+pub(crate) async fn run(
     started: Started,
     refused_identity: &[&str],
     shutdown: watch::Receiver<bool>,
@@ -152,7 +145,10 @@ async fn run_active(
     } = beginning;
     let doors = Doors::open(&options, credentials.tls.clone()).await?;
 
-    api.backups.resume_partial_restore(&api.store).await;
+    api.backups
+        .prefix_restore
+        .resume_partial_restore(&api.store)
+        .await;
     tasks::register_backups(supervisor, &api.backups, &api.store);
     tasks::register_state(supervisor, &api, &owners, &past);
     tasks::register_statsd(supervisor, &api);
@@ -201,7 +197,6 @@ async fn run_active(
         claims: framework::claims(&options.service),
         backups: Arc::clone(&api.backups),
         files,
-        readers: api.readers,
         metrics: api.metrics,
         certificates: api.certificates,
         leaves_nothing: api.started.marathon.removes_service,

@@ -42,7 +42,7 @@ const CHECKSUM_DIGITS: usize = 12;
 /// # Errors
 ///
 /// Why the comparison failed, or every reason why the change would be refused.
-pub async fn from_store(loaded: &Loaded) -> Result<String, String> {
+pub(crate) async fn from_store(loaded: &Loaded) -> Result<String, String> {
     let options = &loaded.options;
     let directory = &options.scheduler.state_dir;
     // Opening a store makes one where there is none.
@@ -145,7 +145,7 @@ fn short(checksum: &str) -> String {
 /// # Errors
 ///
 /// Why the comparison failed, or every reason why the change would be refused.
-pub async fn from_scheduler(
+pub(crate) async fn from_scheduler(
     url: &str,
     token_file: Option<&Path>,
     options: &Path,

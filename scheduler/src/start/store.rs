@@ -25,8 +25,8 @@ const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 ///
-/// As [`Store::open`] and [`Store::open_in_zookeeper`].
-pub async fn open_store(options: &Options) -> Result<Store, StoreError> {
+/// As [`Store::open`] and [`Store::open_when_ready`].
+pub(crate) async fn open_store(options: &Options) -> Result<Store, StoreError> {
     let place = place(options, &SecretReader::without_account()).await?;
     Ok(open(options, place, None).await?.with_unsupervised_tasks())
 }

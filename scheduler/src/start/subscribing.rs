@@ -68,7 +68,10 @@ impl Subscriber {
                 Ok(record)
             } else {
                 looker
-                    .record_to_begin_with(self.lost_state.clone(), &api.readers.client)
+                    .record_to_begin_with(
+                        self.lost_state.clone(),
+                        &api.backups.context.members,
+                    )
                     .await
             };
             match record {
@@ -164,13 +167,13 @@ async fn forward_events(
 
 async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
     let context = &api.backups.context;
-    let observer = api.readers.client.observer();
+    let observer = api.backups.context.members.observer();
     let tasks = task_list::watch_tasks(
         &master,
         context.needs_task_list.subscribe(),
         api.published.clone(),
         observer.clone(),
-        &api.readers.client,
+        &api.backups.context.members,
     );
     let fetches = fetch_errors::watch_fetches(
         &master,

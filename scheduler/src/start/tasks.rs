@@ -9,6 +9,7 @@ use crate::adapters::store::LockHolder;
 use crate::adapters::store::Store;
 use crate::api::fault_events;
 use crate::api::state_copies::StateOwners;
+use crate::controllers::backups::newest::NewestFinder;
 use crate::controllers::backups::recorder::Recorder;
 use crate::controllers::backups::repository::Repository;
 use crate::controllers::backups::restored_users::RestoredUsers;
@@ -65,9 +66,19 @@ pub(crate) fn register_backups(
     supervisor.spawn("backup-monitor", backups, |backups| async move {
         backups.monitor.run().await
     });
-    supervisor.spawn("continuous-backup", backups, Backups::record_changes);
+    supervisor.spawn(
+        "continuous-backup",
+        &backups.recorder,
+        |recorder| async move { recorder.record_changes().await },
+    );
     supervisor.spawn("backfill", &backups.recorder, Recorder::backfill_gaps);
-    supervisor.spawn("newest-backup", backups, Backups::watch_newest);
+    supervisor.spawn("newest-backup", backups, |backups| async move {
+        let finder = NewestFinder::new(
+            Arc::clone(&backups.repository),
+            Arc::clone(&backups.recorder),
+        );
+        finder.watch_newest().await
+    });
     supervisor.spawn(
         "restored-users",
         &backups.restore.users,
@@ -98,7 +109,7 @@ pub(super) fn register_state(
 pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
     let context = &api.backups.context;
     let links = (
-        context.members().clone(),
+        context.members.clone(),
         context.published.clone(),
         context.results.clone(),
     );
@@ -108,9 +119,14 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
     supervisor.spawn("hash-comparison", &links, |(client, published, results)| {
         hashing::compare_members(client, published, results)
     });
-    supervisor.spawn("root-password", &links, |(client, published, results)| {
-        users::watch_password(client, published, results)
-    });
+    let secrets = context.secrets.clone();
+    supervisor.spawn(
+        "root-password",
+        &links,
+        move |(client, published, results)| {
+            users::watch_password(client, secrets.clone(), published, results)
+        },
+    );
     let authorities = Arc::clone(&api.certificates);
     supervisor.spawn(
         "certificates",
@@ -124,16 +140,17 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
             )
         },
     );
-    supervisor.spawn("breaker", &context.members().breaker, Breaker::watch);
-    supervisor.spawn(
-        "snapshot-comparison",
-        &api.backups,
-        Backups::compare_large_databases,
-    );
-    supervisor.spawn("usage", &api.backups, Backups::watch_usage);
+    supervisor.spawn("breaker", &context.members.breaker, Breaker::watch);
+    supervisor.spawn("snapshot-comparison", &api.backups, |backups| async move {
+        backups.comparison.compare_large_databases().await
+    });
+    supervisor.spawn("usage", &api.backups.usage, |usage| async move {
+        usage.watch_usage().await
+    });
     supervisor.spawn("revisions", &api.backups, Backups::watch_revisions);
     supervisor.spawn("history", api, |api| {
-        api.history.record(api.published, api.readers.client.tls)
+        api.history
+            .record(api.published, api.backups.context.members.tls.clone())
     });
     supervisor.spawn("fault-events", api, fault_events::announce);
 }

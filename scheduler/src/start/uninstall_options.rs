@@ -29,13 +29,12 @@ const MESOS_CA: &str = "scheduler.mesos_ca";
 
 /// What an uninstall starts with.
 #[derive(Debug)]
-#[non_exhaustive]
-pub struct UninstallOptions {
+pub(crate) struct UninstallOptions {
     /// The options, with a warning for each that is refused. An uninstall launches no member, so
     /// they need not go together.
-    pub loaded: Loaded,
+    pub(crate) loaded: Loaded,
     /// The refused options that identify the service. If there are any, only the app is removed.
-    pub refused_identity: Vec<&'static str>,
+    pub(crate) refused_identity: Vec<&'static str>,
 }
 
 impl UninstallOptions {
@@ -44,7 +43,7 @@ impl UninstallOptions {
     /// # Errors
     ///
     /// If the values cannot be merged, which no options of the package cause.
-    pub fn load(
+    pub(crate) fn load(
         command_line: &CommandLine,
         marathon: &Marathon,
     ) -> Result<Self, LoadErrors> {

@@ -8,7 +8,7 @@ use etcd_planner::model::observation::MonotonicTime;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The calendar, for what is stored or shown, and for certificates and backups. It can step either way.
-pub fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     Timestamp::default().plus(since_epoch())
 }
 

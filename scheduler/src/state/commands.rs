@@ -7,23 +7,23 @@ use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained::SaveError;
 use tokio::sync::oneshot;
 
-pub use etcd_planner::commands::judging::{Command, CommandRefusal};
+pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};
 
 /// Commands that may wait for the event loop. It takes one within milliseconds, so a full
 /// queue means that the loop hangs, and the operator should know.
-pub const QUEUE_LENGTH: usize = 32;
+pub(crate) const QUEUE_LENGTH: usize = 32;
 
 /// A command, and who gave it.
 #[derive(Debug)]
-pub struct Order {
+pub(crate) struct Order {
     /// Who.
-    pub by: Actor,
+    pub(crate) by: Actor,
     /// What.
-    pub command: Command,
+    pub(crate) command: Command,
     /// The operator only wants to know what would come of it.
-    pub is_preview: bool,
+    pub(crate) is_preview: bool,
     /// For the answer.
-    pub reply: Reply,
+    pub(crate) reply: Reply,
 }
 
 /// The request to save a pod's retained volumes. It has a refusal of its own, so it is no [`Command`].
@@ -36,16 +36,16 @@ pub(crate) struct SaveOrder {
 
 /// Who asks through the API: the name of a token, never the token itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Actor(Arc<str>);
+pub(crate) struct Actor(Arc<str>);
 
 impl Actor {
     /// The holder of the token with this name.
-    pub fn named(name: &str) -> Self {
+    pub(crate) fn named(name: &str) -> Self {
         Actor(name.into())
     }
 
     /// Any client: the API requires no token.
-    pub fn anonymous() -> Self {
+    pub(crate) fn anonymous() -> Self {
         Actor::named("anonymous")
     }
 }
@@ -57,7 +57,7 @@ impl fmt::Display for Actor {
 }
 
 /// Where the answer goes: after the command is stored, and before it is carried out.
-pub type Reply = oneshot::Sender<Taken>;
+pub(crate) type Reply = oneshot::Sender<Taken>;
 
 /// An accepted command, perhaps with a text for the operator, or a refusal.
-pub type Taken = Result<Option<String>, CommandRefusal>;
+pub(crate) type Taken = Result<Option<String>, CommandRefusal>;

@@ -22,95 +22,82 @@ use etcd_planner::observed::{
 use etcd_planner::offer::{AgentFacts, AgentId};
 use etcd_planner::plans::{PlanView, plans};
 use etcd_planner::record::{EndKind, Seat, TargetId};
-use etcd_planner::refusal::OfferRefusal;
 use etcd_planner::{Model, Record, Target, Timestamp, WaitingReason, quorum};
 use tokio::sync::watch;
 
 use super::freshness::Freshness;
 
 /// Where the newest picture is read.
-pub type PublishedReceiver = watch::Receiver<Arc<Published>>;
+pub(crate) type PublishedReceiver = watch::Receiver<Arc<Published>>;
 
 const DAY: u64 = 24 * 3600;
 
 /// One picture of the service.
 #[derive(Clone, Debug)]
-pub struct Published {
+pub(crate) struct Published {
     /// The moment of the turn. Like all times here that are shown, it is by the calendar.
-    pub at: Timestamp,
+    pub(crate) at: Timestamp,
     /// The same on a clock that nobody sets: how old the picture is, and so
     /// whether the loop still turns, is measured from here.
-    pub taken: Instant,
+    pub(crate) taken: Instant,
     /// What is recorded, and so stored.
-    pub record: Record,
+    pub(crate) record: Record,
     /// What is wanted.
-    pub target: Target,
+    pub(crate) target: Target,
     /// The target's id.
-    pub target_id: TargetId,
+    pub(crate) target_id: TargetId,
     /// The connection to Mesos.
-    pub mesos: MesosLink,
+    pub(crate) mesos: MesosLink,
     /// The newest status of each pod's task.
-    pub tasks: BTreeMap<PodIndex, TaskSeen>,
+    pub(crate) tasks: BTreeMap<PodIndex, TaskSeen>,
     /// The newest answer of each member.
-    pub probes: BTreeMap<PodIndex, Probe>,
+    pub(crate) probes: BTreeMap<PodIndex, Probe>,
     /// How much room the disks under members have.
-    pub disk_room: BTreeMap<PodIndex, DiskRoom>,
+    pub(crate) disk_room: BTreeMap<PodIndex, DiskRoom>,
     /// How many percent of a snapshot each executor has received or sent, while it does.
-    pub transfers: BTreeMap<PodIndex, u8>,
+    pub(crate) transfers: BTreeMap<PodIndex, u8>,
     /// The last comparison of the members' keys.
-    pub hashes: Option<HashRound>,
+    pub(crate) hashes: Option<HashRound>,
     /// The certificates that members use.
-    pub certificates: BTreeMap<PodIndex, CertificatesSeen>,
+    pub(crate) certificates: BTreeMap<PodIndex, CertificatesSeen>,
     /// Pods that were just seen to be voters in good health.
-    pub healthy: BTreeSet<PodIndex>,
+    pub(crate) healthy: BTreeSet<PodIndex>,
     /// How many more voters may fail.
-    pub tolerated_failures: usize,
+    pub(crate) tolerated_failures: usize,
     /// The members without a pod that all healthy voters are connected to.
-    pub connected_unmanaged: BTreeSet<MemberId>,
+    pub(crate) connected_unmanaged: BTreeSet<MemberId>,
     /// How well it is known whether each voter serves clients.
-    pub serving: BTreeMap<PodIndex, Serving>,
+    pub(crate) serving: BTreeMap<PodIndex, Serving>,
     /// The member that leads, as far as members say.
-    pub leader: Option<MemberId>,
+    pub(crate) leader: Option<MemberId>,
     /// The pods in the order in which a restart would go through them.
-    pub restart_order: Vec<PodIndex>,
-    /// Why agents were refused, by pod.
-    pub refusals: BTreeMap<PodIndex, BTreeMap<AgentId, OfferRefusal>>,
+    pub(crate) restart_order: Vec<PodIndex>,
     /// What the master says of the agents with places of the service. None if it does not list its
     /// agents.
-    pub agents: Option<BTreeMap<AgentId, AgentFacts>>,
+    pub(crate) agents: Option<BTreeMap<AgentId, AgentFacts>>,
     /// Reservations with our labels that no record knows.
-    pub unknown_reservations: BTreeSet<String>,
+    pub(crate) unknown_reservations: BTreeSet<String>,
     /// Why a pod does not go on.
-    pub waiting: BTreeMap<PodIndex, WaitingReason>,
+    pub(crate) waiting: BTreeMap<PodIndex, WaitingReason>,
     /// Why the service as a whole does not go on.
-    pub service_waiting: Option<WaitingReason>,
+    pub(crate) service_waiting: Option<WaitingReason>,
     /// The plans, `deploy` first.
-    pub plans: Vec<PlanView>,
-    /// Why the agents can never hold all members, if they cannot.
-    pub cannot_be_placed: Option<String>,
-    /// The most members that the agents can have, if they are known.
-    pub room: Option<usize>,
-    /// Why etcd's own users are not as the target wants them.
-    pub users_refused: Option<String>,
-    /// Options that are otherwise in the file of this start.
-    pub set_since: Vec<String>,
+    pub(crate) plans: Vec<PlanView>,
     /// The size in bytes of the largest backup that can be staged, or why none can.
-    pub staging: Result<u64, String>,
-    /// What operators should know of members.
-    pub notes: Vec<String>,
+    pub(crate) staging: Result<u64, String>,
     /// For each waiting pod, the commands that must not be advised, and why.
-    pub refused_advice: BTreeMap<PodIndex, BTreeMap<String, String>>,
+    pub(crate) refused_advice: BTreeMap<PodIndex, BTreeMap<String, String>>,
     /// The conditions that follow from the model, the most urgent first.
-    pub conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<Condition>,
     /// The pods whose members the scheduler removes on request.
-    pub being_removed: BTreeSet<PodIndex>,
+    pub(crate) being_removed: BTreeSet<PodIndex>,
     /// How each pod's member is.
-    pub members: BTreeMap<PodIndex, PublishedMember>,
+    pub(crate) members: BTreeMap<PodIndex, PublishedMember>,
 }
 
 /// One member's row in `status`.
 #[derive(Clone, Debug)]
-pub struct PublishedMember {
+pub(crate) struct PublishedMember {
     pub(crate) status: MemberStatus,
     pub(crate) restarts: Restarts,
     /// Committed entries that it has not applied, if it answers.
@@ -151,7 +138,7 @@ impl Published {
     }
 
     /// The picture of a model and of what the newest decision said of waiting.
-    pub fn of(
+    pub(crate) fn of(
         model: &Model,
         waiting: BTreeMap<PodIndex, WaitingReason>,
         service_waiting: Option<WaitingReason>,
@@ -262,7 +249,6 @@ impl Published {
                 .collect(),
             leader: quorum::leader(model),
             restart_order: etcd_planner::restart_order(model),
-            refusals: model.observed.refusals.clone(),
             agents: agents_in_use(model),
             unknown_reservations: model.observed.unknown_reservations.clone(),
             refused_advice: waiting
@@ -273,17 +259,11 @@ impl Published {
             plans,
             waiting,
             service_waiting,
-            cannot_be_placed: etcd_planner::impossible(model),
-            room: etcd_planner::room_for_members(model),
-            users_refused: (model.observed.authentication.refused.as_ref())
-                .map(|(_, why)| why.clone()),
-            set_since: model.observed.set_since.clone(),
-            notes: etcd_planner::view::notes::notes(model),
         }
     }
 
     /// Whether a pod or the service waits for anything. If not, the service is at rest.
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty() || self.service_waiting.is_some()
     }
 
@@ -303,14 +283,16 @@ impl Published {
     }
 
     /// Every pod that is wanted or recorded, by number.
-    pub fn pods(&self) -> BTreeSet<PodIndex> {
+    pub(crate) fn pods(&self) -> BTreeSet<PodIndex> {
         let is_kept = self.record.uninstall.is_none();
         let wanted = (0..self.target.members).filter(|_| is_kept).map(PodIndex);
         wanted.chain(self.record.seats.names()).collect()
     }
 
     /// Pods, ports, and for how many days their certificates are valid.
-    pub fn days_left(&self) -> impl Iterator<Item = (PodIndex, &'static str, u64)> {
+    pub(crate) fn days_left(
+        &self,
+    ) -> impl Iterator<Item = (PodIndex, &'static str, u64)> {
         let ports = self.certificates.iter().flat_map(|(pod, seen)| {
             [("clients", &seen.clients), ("peers", &seen.peers)]
                 .map(|(port, seen)| (*pod, port, seen))
@@ -322,19 +304,19 @@ impl Published {
     }
 
     /// The scheme of a pod's port for clients.
-    pub fn client_scheme(&self, pod: &Seat) -> &'static str {
+    pub(crate) fn client_scheme(&self, pod: &Seat) -> &'static str {
         let recipe = pod.launched_recipe();
         recipe.map_or(self.target.tls, |it| it.tls).client_scheme()
     }
 
     /// The plan of a name.
-    pub fn plan(&self, name: &str) -> Option<&PlanView> {
+    pub(crate) fn plan(&self, name: &str) -> Option<&PlanView> {
         self.plans.iter().find(|plan| plan.name == name)
     }
 
     /// Mesos' newest word on a pod's task. None when there is no launch, or when
     /// this scheduler has not heard of it (yet).
-    pub fn task_state(&self, pod: PodIndex) -> Option<&'static str> {
+    pub(crate) fn task_state(&self, pod: PodIndex) -> Option<&'static str> {
         let launch = self.record.seats.get(pod)?.launch.as_ref()?;
         if let Some(end) = &launch.end {
             return Some(match end.kind {

@@ -38,7 +38,7 @@ use sentences::Detail;
 
 /// Days of a quiet service, an hour of a restless one. With [`LONGEST_TEXT`] it
 /// also bounds the memory: about 0.4 MB as a rule, 3 MB at worst.
-pub const EVENTS_KEPT: usize = 1000;
+pub(crate) const EVENTS_KEPT: usize = 1000;
 
 /// Mesos passes on messages of any length, and the rest of a long one stands in
 /// the scheduler's log. Bytes.
@@ -64,7 +64,7 @@ const LONGEST_TURN_MS: u64 = 10_000;
 
 /// The newest events.
 #[derive(Debug)]
-pub struct EventLog {
+pub(crate) struct EventLog {
     kept: Mutex<Kept>,
     newest: watch::Sender<u64>,
     followers: Arc<Semaphore>,
@@ -98,20 +98,21 @@ pub(crate) struct NewEvent {
 
 /// Events from some place in the list on.
 #[derive(Debug)]
-pub struct Page {
+pub(crate) struct Page {
     /// Oldest first.
-    pub events: Vec<Arc<Event>>,
+    pub(crate) events: Vec<Arc<Event>>,
     /// The oldest that is kept.
-    pub oldest: Option<u64>,
+    pub(crate) oldest: Option<u64>,
     /// The newest that is kept.
-    pub newest: Option<u64>,
+    pub(crate) newest: Option<u64>,
     /// Whether events between the asked place and `events` are gone.
-    pub missed: bool,
+    pub(crate) missed: bool,
 }
 
 impl EventLog {
     /// The list of a scheduler that starts now.
-    pub fn starting(version: &str, now: Timestamp) -> Self {
+    #[cfg(test)]
+    pub(crate) fn starting(version: &str, now: Timestamp) -> Self {
         EventLog::continuing(Vec::new(), None, version, now)
     }
 
@@ -208,7 +209,7 @@ impl EventLog {
     }
 
     /// The events after a sequence, or all without one; at most `limit`.
-    pub fn after(&self, after: Option<u64>, limit: usize) -> Page {
+    pub(crate) fn after(&self, after: Option<u64>, limit: usize) -> Page {
         let kept = self.kept();
         let oldest = kept.events.front().map(|event| event.sequence);
         let newest = kept.events.back().map(|event| event.sequence);
@@ -243,7 +244,7 @@ impl EventLog {
 
     /// A place from which to follow, from after a sequence on or from the oldest
     /// event. None if there are too many followers.
-    pub fn follow(self: &Arc<Self>, after: Option<u64>) -> Option<Follower> {
+    pub(crate) fn follow(self: &Arc<Self>, after: Option<u64>) -> Option<Follower> {
         let place = Arc::clone(&self.followers).try_acquire_owned().ok()?;
         Some(Follower {
             log: Arc::clone(self),
@@ -255,7 +256,7 @@ impl EventLog {
 
     /// A place from which to follow new events only, for an open page. Pages can also look by
     /// themselves, so half of the places are kept for other clients.
-    pub fn follow_if_quiet(self: &Arc<Self>) -> Option<Follower> {
+    pub(crate) fn follow_if_quiet(self: &Arc<Self>) -> Option<Follower> {
         let is_quiet = self.followers.available_permits() > FOLLOWERS / 2;
         let newest = self.kept().events.back().map(|event| event.sequence);
         is_quiet.then(|| self.follow(newest)).flatten()
@@ -321,7 +322,7 @@ impl Kept {
 /// Somebody who wants to be told. It holds a place in the list and no events,
 /// so it costs the same however slow it is.
 #[derive(Debug)]
-pub struct Follower {
+pub(crate) struct Follower {
     log: Arc<EventLog>,
     newest: watch::Receiver<u64>,
     after: Option<u64>,
@@ -330,12 +331,12 @@ pub struct Follower {
 
 impl Follower {
     /// Up to which sequence it has been told.
-    pub fn newest_sequence(&self) -> Option<u64> {
+    pub(crate) fn newest_sequence(&self) -> Option<u64> {
         self.after
     }
 
     /// The next events. Waits until there are some.
-    pub async fn next(&mut self) -> Page {
+    pub(crate) async fn next(&mut self) -> Page {
         loop {
             self.newest.borrow_and_update();
             let mut page = self.log.after(self.after, BATCH);
@@ -361,7 +362,7 @@ impl Follower {
 
 /// The event loop's end: it tells what happened and who asked.
 #[derive(Debug)]
-pub struct Journal {
+pub(crate) struct Journal {
     log: Arc<EventLog>,
     narrator: Narrator,
     requests: Requests,
@@ -371,7 +372,7 @@ pub struct Journal {
 
 impl Journal {
     /// Writes to this log, whose newest event is the start of the scheduler.
-    pub fn new(log: Arc<EventLog>) -> Self {
+    pub(crate) fn new(log: Arc<EventLog>) -> Self {
         // A start asks for its options. On DC/OS, each update comes so.
         let mut requests = Requests::default();
         if let Some(start) = log.after(None, 0).newest {
@@ -386,7 +387,7 @@ impl Journal {
     }
 
     /// Takes in what differs between the pictures before and after a turn.
-    pub fn note_turn(&mut self, before: &Published, after: &Published) {
+    pub(crate) fn note_turn(&mut self, before: &Published, after: &Published) {
         let mut told = self.narrator.tell(before, after);
         self.requests.assign(&mut told, after);
         self.log.add(told, after.at);
@@ -395,7 +396,7 @@ impl Journal {
 
     /// Takes in that somebody asked for something, and what was answered. Returns the sequence of
     /// that event.
-    pub fn note_request(
+    pub(crate) fn note_request(
         &mut self,
         by: &Actor,
         request: &str,
@@ -467,7 +468,7 @@ impl Journal {
     }
 
     /// Takes in that the request with this sequence is carried out from now on.
-    pub fn note_begun(&mut self, request: u64, pod: Option<PodIndex>) {
+    pub(crate) fn note_begun(&mut self, request: u64, pod: Option<PodIndex>) {
         self.requests.begin(request, pod);
     }
 }

@@ -31,24 +31,24 @@ const WAITED_SECONDS: f64 = 1.0;
 
 /// How the service was at a moment. It is stored: see `past`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// When.
-    pub at: Timestamp,
+    pub(crate) at: Timestamp,
     /// The fewest healthy voters since the sample before.
-    pub healthy: u32,
+    pub(crate) healthy: u32,
     /// The size of the largest database, in bytes.
-    pub database_bytes: u64,
+    pub(crate) database_bytes: u64,
     /// How long a write to the log took since the sample before: the mean of the slowest member, in
     /// microseconds.
-    pub log_write_us: Option<u32>,
+    pub(crate) log_write_us: Option<u32>,
     /// Key-value requests a second to all members, including health probes.
     #[serde(default, rename = "rate", skip_serializing_if = "Option::is_none")]
-    pub requests_per_s: Option<u32>,
+    pub(crate) requests_per_s: Option<u32>,
 }
 
 /// The newest samples.
 #[derive(Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     samples: Mutex<VecDeque<Sample>>,
     /// What each member wrote to its log between the last two samples.
     written: Mutex<Writes>,
@@ -76,7 +76,7 @@ impl History {
     }
 
     /// The same. The last one is of this picture.
-    pub fn up_to(&self, now: &Published) -> Vec<Sample> {
+    pub(crate) fn up_to(&self, now: &Published) -> Vec<Sample> {
         let mut samples = self.all();
         let (current, fewest) = (sample(now, None), *self.fewest_healthy());
         let dip = fewest.filter(|fewest| *fewest < current.healthy);
@@ -108,7 +108,7 @@ impl History {
     }
 
     /// How long a write to the log of a pod took of late, if its disk is slow.
-    pub fn slow_write_ms(&self, pod: PodIndex) -> Option<u64> {
+    pub(crate) fn slow_write_ms(&self, pod: PodIndex) -> Option<u64> {
         let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         let Total { sum, count } = *written.get(&pod)?;
         let mean = sum / count;
@@ -220,7 +220,7 @@ fn slowest(written: &Writes) -> Option<u32> {
 }
 
 /// The size of the largest known database, in bytes.
-pub fn largest_database(published: &Published) -> u64 {
+pub(crate) fn largest_database(published: &Published) -> u64 {
     let answers = published.probes.values();
     let sizes =
         answers.filter_map(|probe| Some(probe.answer.as_ref().ok()?.db_size_bytes));

@@ -42,7 +42,7 @@ type Two = [(&'static str, String); 2];
 /// The counters. Cheap to share; raising one takes no lock that anyone holds
 /// for long.
 #[derive(Debug)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     registry: Registry,
     offers_received: Counter,
     offers_processed: Counter,
@@ -187,24 +187,24 @@ impl Metrics {
     }
 
     /// When the newest complete backup was begun, in milliseconds since 1970.
-    pub fn note_backup(&self, begun_at_ms: u64) {
+    pub(crate) fn note_backup(&self, begun_at_ms: u64) {
         let seconds = i64::try_from(begun_at_ms / 1000).unwrap_or(i64::MAX);
         self.newest_backup.set(seconds);
     }
 
     /// How far the continuous backup is behind.
-    pub fn note_backup_lag(&self, lag: Duration) {
+    pub(crate) fn note_backup_lag(&self, lag: Duration) {
         self.backup_lag
             .set(i64::try_from(lag.as_secs()).unwrap_or(i64::MAX));
     }
 
     /// A backup failed.
-    pub fn note_failed_backup(&self) {
+    pub(crate) fn note_failed_backup(&self) {
         self.failed_backups.inc();
     }
 
     /// What is wrong with the backups now, and how many it is about. What is over is gone.
-    pub fn note_backup_troubles(
+    pub(crate) fn note_backup_troubles(
         &self,
         troubles: impl IntoIterator<Item = (&'static str, usize)>,
     ) {
@@ -218,17 +218,17 @@ impl Metrics {
     }
 
     /// Mesos made offers.
-    pub fn note_offers(&self, offers: usize) {
+    pub(crate) fn note_offers(&self, offers: usize) {
         self.offers_received.inc_by(count(offers));
     }
 
     /// A call was sent to Mesos, for example `ACCEPT`.
-    pub fn note_mesos_call(&self, kind: &str) {
+    pub(crate) fn note_mesos_call(&self, kind: &str) {
         self.mesos_calls.get_or_create(&one("type", kind)).inc();
     }
 
     /// Mesos told a task's state, for example `TASK_RUNNING`.
-    pub fn note_task_status(&self, state: &str) {
+    pub(crate) fn note_task_status(&self, state: &str) {
         let state = state.to_ascii_lowercase();
         self.task_statuses
             .get_or_create(&one("state", &state))
@@ -236,7 +236,7 @@ impl Metrics {
     }
 
     /// An effect is issued.
-    pub fn note_effect_issued(&self, effect: &Effect) {
+    pub(crate) fn note_effect_issued(&self, effect: &Effect) {
         self.effect(effect.name(), "issued");
         match effect {
             Effect::Accept { operations, .. } => {
@@ -266,7 +266,7 @@ impl Metrics {
     }
 
     /// An effect was carried out, or not.
-    pub fn note_effect_done(&self, name: &'static str, outcome: &Outcome) {
+    pub(crate) fn note_effect_done(&self, name: &'static str, outcome: &Outcome) {
         let outcome = match outcome {
             Outcome::Done => "done",
             Outcome::Failed { .. } => "failed",
@@ -280,17 +280,17 @@ impl Metrics {
     }
 
     /// The loop has turned once.
-    pub fn note_turn(&self, took: Duration) {
+    pub(crate) fn note_turn(&self, took: Duration) {
         self.turns.observe(took.as_secs_f64());
     }
 
     /// The record was stored.
-    pub fn note_store_write(&self) {
+    pub(crate) fn note_store_write(&self) {
         self.store_writes.inc();
     }
 
     /// The API answered a request.
-    pub fn note_api_request(&self, method: &str, status: u16) {
+    pub(crate) fn note_api_request(&self, method: &str, status: u16) {
         let (method, status) = (method.to_owned(), status.to_string());
         let labels = [("method", method), ("status", status)];
         self.api_requests.get_or_create(&labels).inc();
@@ -301,10 +301,6 @@ impl Metrics {
     /// # Errors
     ///
     /// Never in practice: writing to a string cannot fail.
-    pub fn openmetrics(&self, published: &Published) -> Result<String, std::fmt::Error> {
-        self.page(published, &published.conditions)
-    }
-
     pub(crate) fn page(
         &self,
         published: &Published,
@@ -319,7 +315,7 @@ impl Metrics {
     }
 
     /// The SDK's counters by the SDK's names.
-    pub fn sdk_counters(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn sdk_counters(&self) -> BTreeMap<String, u64> {
         let mut counters = BTreeMap::new();
         for (name, counter) in [
             ("offers.received", &self.offers_received),
@@ -497,7 +493,7 @@ fn gauges(published: &Published) -> Registry {
 }
 
 /// Whether Mesos was told to send no offers.
-pub fn is_suppressed(published: &Published) -> bool {
+pub(crate) fn is_suppressed(published: &Published) -> bool {
     match &published.mesos {
         MesosLink::Connected(session) => session.offers == OfferStream::Suppressed,
         MesosLink::Disconnected { .. } => false,
@@ -505,7 +501,7 @@ pub fn is_suppressed(published: &Published) -> bool {
 }
 
 /// The SDK's numbers. A delayed plan waits, which the SDK forgot to say.
-pub fn plan_status_number(status: Status) -> i64 {
+pub(crate) fn plan_status_number(status: Status) -> i64 {
     match status {
         Status::Error => -1,
         Status::Complete => 0,

@@ -1,11 +1,11 @@
 //! What operators and their tools are told: events, metrics, what became of offers.
 
-pub mod events;
-pub mod history;
-pub mod metrics;
-pub mod offer_history;
-pub mod past;
-pub mod statsd;
+pub(crate) mod events;
+pub(crate) mod history;
+pub(crate) mod metrics;
+pub(crate) mod offer_history;
+pub(crate) mod past;
+pub(crate) mod statsd;
 
 #[cfg(test)]
 mod sample_tests;

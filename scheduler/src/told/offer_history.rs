@@ -25,13 +25,13 @@ const AGENTS_COUNTED: usize = 20_000;
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct OfferHistory {
+pub(crate) struct OfferHistory {
     kept: Mutex<DebugOffers>,
 }
 
 impl OfferHistory {
     /// Takes in what one turn said of offers.
-    pub fn note(&self, judged: &Judged, at: Timestamp) {
+    pub(crate) fn note(&self, judged: &Judged, at: Timestamp) {
         if judged.outcomes.is_empty() && judged.reasons.is_empty() {
             return;
         }
@@ -52,7 +52,7 @@ impl OfferHistory {
     }
 
     /// Everything, as the API shows it.
-    pub fn shown(&self) -> DebugOffers {
+    pub(crate) fn shown(&self) -> DebugOffers {
         self.kept().clone()
     }
 

@@ -38,7 +38,7 @@ const LARGEST_BYTES: usize = 16 * 1024 * 1024;
 
 /// What a scheduler leaves for the next one.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Past {
+pub(crate) struct Past {
     format: u32,
     /// From this event on, none is missing. None while the scheduler runs, because it may be killed.
     whole_from: Option<u64>,
@@ -57,7 +57,7 @@ struct FormatOnly {
 
 impl Past {
     /// Begins to read what the scheduler before has left.
-    pub fn read(store: &Arc<Store>) -> JoinHandle<Past> {
+    pub(crate) fn read(store: &Arc<Store>) -> JoinHandle<Past> {
         let store = Arc::clone(store);
         task::spawn_blocking(move || {
             let packed = store.past();
@@ -71,7 +71,7 @@ impl Past {
 
     /// The lists of a scheduler that starts now.
     #[must_use]
-    pub fn continued(
+    pub(crate) fn continued(
         self,
         version: &str,
         now: Timestamp,
@@ -115,20 +115,20 @@ impl Past {
 
 /// Writes the past down for the next scheduler.
 #[derive(Clone)]
-pub struct Keeper {
+pub(crate) struct Keeper {
     /// Where.
-    pub store: Arc<Store>,
+    pub(crate) store: Arc<Store>,
     /// What happened.
-    pub events: Arc<EventLog>,
+    pub(crate) events: Arc<EventLog>,
     /// How the service was.
-    pub history: Arc<History>,
+    pub(crate) history: Arc<History>,
     /// Tells whether the service is removed.
-    pub published: PublishedReceiver,
+    pub(crate) published: PublishedReceiver,
 }
 
 impl Keeper {
     /// Writes from time to time, in case the scheduler is killed.
-    pub async fn keep(self) {
+    pub(crate) async fn keep(self) {
         let (mut news, mut failed) = (self.events.news(), false);
         loop {
             if !failed {
@@ -143,7 +143,7 @@ impl Keeper {
     }
 
     /// Writes all at a clean end.
-    pub async fn end(&self) {
+    pub(crate) async fn end(&self) {
         self.write(true, true).await;
     }
 

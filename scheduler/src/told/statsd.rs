@@ -14,7 +14,11 @@ use crate::told::metrics::{Metrics, is_suppressed, plan_status_number};
 const EVERY: Duration = Duration::from_secs(10);
 
 /// Sends all metrics every ten seconds, for as long as the process runs.
-pub async fn send(to: String, metrics: Arc<Metrics>, published: PublishedReceiver) {
+pub(crate) async fn send(
+    to: String,
+    metrics: Arc<Metrics>,
+    published: PublishedReceiver,
+) {
     let socket = match UdpSocket::bind("0.0.0.0:0").await {
         Ok(socket) => socket,
         Err(error) => {

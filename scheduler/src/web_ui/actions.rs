@@ -123,7 +123,11 @@ pub(super) async fn ask(
     let mut outage = None;
     if action.ask.id() == Some(CommandId::Restore) {
         let (id, _) = backup_id::split_user_choice(&asked.on);
-        let backup = state.backups.show(id.trim_end_matches(UNLEASED)).await;
+        let backup = state
+            .backups
+            .monitor
+            .show(id.trim_end_matches(UNLEASED))
+            .await;
         outage = Some(
             diagnostic::staging(&state.published())
                 .outage(backup.ok().map(|it| it.database_bytes)),

@@ -27,7 +27,7 @@ pub(super) async fn show(
     Query(Below { prefix }): Query<Below>,
     asked: HeaderMap,
 ) -> Response {
-    let measured = state.backups.recent_usage(&prefix).await;
+    let measured = state.backups.usage.recent_usage(&prefix).await;
     let content = html! {
         h1 { "What fills the database" }
         form.confirm action="usage" {

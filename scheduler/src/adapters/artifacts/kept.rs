@@ -24,7 +24,7 @@ pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 
 /// The copies.
 #[derive(Debug)]
-pub struct KeptPrograms {
+pub(crate) struct KeptPrograms {
     directory: PathBuf,
 }
 
@@ -34,25 +34,25 @@ impl KeptPrograms {
     /// # Errors
     ///
     /// When the system refuses to make the directory.
-    pub fn in_state(state: &Path) -> io::Result<Self> {
+    pub(crate) fn in_state(state: &Path) -> io::Result<Self> {
         let directory = state.join(KEPT_DIRECTORY);
         fs::create_dir_all(&directory)?;
         Ok(KeptPrograms { directory })
     }
 
     /// Where the copies are.
-    pub fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }
 
     /// Where the copy of a program is, if there is one.
-    pub fn path(&self, sha256: &Sha256) -> PathBuf {
+    pub(crate) fn path(&self, sha256: &Sha256) -> PathBuf {
         self.directory.join(sha256.as_str())
     }
 
     /// Opens a copy, if there is one and it is what it is called. One that is not is
     /// as good as none: the agents would refuse it.
-    pub fn open(&self, sha256: &Sha256) -> io::Result<File> {
+    pub(crate) fn open(&self, sha256: &Sha256) -> io::Result<File> {
         let file = File::open(self.path(sha256))?;
         if checksum(&file)? == *sha256 {
             Ok(file)
@@ -67,7 +67,7 @@ impl KeptPrograms {
     /// # Errors
     ///
     /// When the system refuses, or the file changes meanwhile.
-    pub fn keep(&self, source: &File) -> io::Result<(File, Sha256)> {
+    pub(crate) fn keep(&self, source: &File) -> io::Result<(File, Sha256)> {
         if let Some(kept) = self.copy_of(source)? {
             return Ok(kept);
         }
@@ -107,7 +107,10 @@ impl KeptPrograms {
     /// # Errors
     ///
     /// When the directory cannot be read, or a copy not be removed.
-    pub fn remove_all_but(&self, needed: &BTreeSet<Sha256>) -> io::Result<Vec<String>> {
+    pub(crate) fn remove_all_but(
+        &self,
+        needed: &BTreeSet<Sha256>,
+    ) -> io::Result<Vec<String>> {
         let mut removed = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;

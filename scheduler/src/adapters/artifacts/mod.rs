@@ -25,17 +25,17 @@ mod recipients;
 pub(crate) mod reuse;
 pub(crate) mod source;
 
-pub use kept::KeptPrograms;
-pub use program::Program;
+pub(crate) use kept::KeptPrograms;
+pub(crate) use program::Program;
 
 /// First part of the path under which programs are served.
-pub const ARTIFACT_PATH: &str = "/artifacts/";
+pub(crate) const ARTIFACT_PATH: &str = "/artifacts/";
 
 /// The executor's name in the sandbox.
-pub const EXECUTOR_FILE: &str = "etcd-executor";
+pub(crate) const EXECUTOR_FILE: &str = "etcd-executor";
 
 /// What an etcd directory must hold; the first is what members run.
-pub const ETCD_FILES: [&str; 2] = ["etcd", "etcdctl"];
+pub(crate) const ETCD_FILES: [&str; 2] = ["etcd", "etcdctl"];
 
 /// What it may hold: etcd has it since 3.5.
 const OPTIONAL_ETCD_FILE: &str = "etcdutl";
@@ -45,11 +45,11 @@ const OPTIONAL_ETCD_FILE: &str = "etcdutl";
 /// A master keeps a launch for up to ten minutes until a lost agent is back
 /// (`--agent_reregister_timeout`), and only then the agent fetches. Fetches that have
 /// begun may take longer.
-pub const PATH_LIFETIME: Duration = Duration::from_secs(15 * 60);
+pub(crate) const PATH_LIFETIME: Duration = Duration::from_secs(15 * 60);
 
 /// Where agents get the executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ExecutorSource {
+pub(crate) enum ExecutorSource {
     /// From us: this file.
     File(PathBuf),
     /// From elsewhere.
@@ -63,7 +63,7 @@ pub enum ExecutorSource {
 
 /// Where agents get etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EtcdSource {
+pub(crate) enum EtcdSource {
     /// From us: the programs in this directory.
     Directory(PathBuf),
     /// From elsewhere: a release archive, which Mesos' fetcher unpacks.
@@ -72,30 +72,30 @@ pub enum EtcdSource {
 
 /// What an agent fetches for one launch, and how it knows that it is the right thing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fetch {
+pub(crate) struct Fetch {
     /// What Mesos' fetcher is given.
-    pub uris: Vec<FetchUri>,
+    pub(crate) uris: Vec<FetchUri>,
     /// Files that the launch command checks, with their checksums. The executor checks
     /// etcd's programs itself, unless they come in an archive.
-    pub checks: Vec<(String, Sha256)>,
+    pub(crate) checks: Vec<(String, Sha256)>,
 }
 
 /// One thing for Mesos' fetcher to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FetchUri {
+pub(crate) struct FetchUri {
     /// From where.
-    pub uri: String,
+    pub(crate) uri: String,
     /// Its name in the sandbox.
-    pub output_file: String,
+    pub(crate) output_file: String,
     /// Whether to set the executable bits.
-    pub executable: bool,
+    pub(crate) executable: bool,
     /// Whether to unpack it.
-    pub extract: bool,
+    pub(crate) extract: bool,
 }
 
 impl FetchUri {
     /// The snapshot that a new cluster begins with.
-    pub fn snapshot(uri: &str) -> Self {
+    pub(crate) fn snapshot(uri: &str) -> Self {
         let archive = archive_names(uri).map(|(archive, _)| archive);
         FetchUri {
             uri: uri.to_owned(),
@@ -108,7 +108,7 @@ impl FetchUri {
 
 /// A program cannot be served.
 #[derive(Debug, thiserror::Error)]
-pub enum ArtifactError {
+pub(crate) enum ArtifactError {
     /// It is not there, or cannot be read.
     #[error("cannot read {what} {} ({hint})", .path.display())]
     Unreadable {
@@ -160,14 +160,14 @@ pub enum ArtifactError {
 /// Why agents cannot fetch the programs of a recipe.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct NotAtHand(String);
+pub(crate) struct NotAtHand(String);
 
 const EXECUTOR_HINT: &str = "option scheduler.executor";
 const ETCD_HINT: &str = "option scheduler.etcd_dir";
 
 /// The programs, and who may fetch them now.
 #[derive(Debug)]
-pub struct Artifacts {
+pub(crate) struct Artifacts {
     /// What this start serves.
     served: Programs,
     /// The etcd that an update has added last. No target may name it yet.
@@ -200,7 +200,7 @@ impl Artifacts {
     ///
     /// When a program is missing, unreadable or not executable, and when it cannot be
     /// copied.
-    pub fn open(
+    pub(crate) fn open(
         executor: &ExecutorSource,
         etcd: &EtcdSource,
         state: &Path,
@@ -237,7 +237,7 @@ impl Artifacts {
     /// # Errors
     ///
     /// When a program is missing, unreadable or not executable.
-    pub fn preview(
+    pub(crate) fn preview(
         executor: &ExecutorSource,
         etcd: &EtcdSource,
     ) -> Result<Programs, ArtifactError> {
@@ -264,12 +264,12 @@ impl Artifacts {
     }
 
     /// The programs that this start serves.
-    pub fn served(&self) -> &Programs {
+    pub(crate) fn served(&self) -> &Programs {
         &self.served
     }
 
     /// The copy of the etcd that this start serves, unless it comes from elsewhere.
-    pub fn served_etcd(&self) -> Option<PathBuf> {
+    pub(crate) fn served_etcd(&self) -> Option<PathBuf> {
         let sha256 = self.served.checksums.get(ETCD_FILES[0])?;
         Some(self.kept.path(sha256))
     }
@@ -281,7 +281,7 @@ impl Artifacts {
     /// # Errors
     ///
     /// When a program is missing.
-    pub fn fetch(
+    pub(crate) fn fetch(
         &self,
         programs: &Programs,
         base_url: &str,
@@ -322,7 +322,7 @@ impl Artifacts {
     /// # Errors
     ///
     /// What is missing.
-    pub fn look_for(&self, programs: &Programs) -> Result<(), NotAtHand> {
+    pub(crate) fn look_for(&self, programs: &Programs) -> Result<(), NotAtHand> {
         self.files(programs).map(drop)
     }
 
@@ -383,7 +383,10 @@ impl Artifacts {
 
     /// Removes all copies but those of programs that are needed, and of those that
     /// this start serves.
-    pub fn forget_all_but<'p>(&'p self, needed: impl Iterator<Item = &'p Programs>) {
+    pub(crate) fn forget_all_but<'p>(
+        &'p self,
+        needed: impl Iterator<Item = &'p Programs>,
+    ) {
         let added = self.added.lock().unwrap_or_else(PoisonError::into_inner);
         let needed: BTreeSet<Sha256> = needed
             .chain([&self.served])
@@ -419,7 +422,12 @@ impl Artifacts {
 
     /// The program for a path and a file name, if the path is valid at `now`. The file
     /// name never becomes part of a path on disk.
-    pub fn find(&self, path: &str, file: &str, now: Instant) -> Option<Arc<Program>> {
+    pub(crate) fn find(
+        &self,
+        path: &str,
+        file: &str,
+        now: Instant,
+    ) -> Option<Arc<Program>> {
         let paths = self.paths.lock().unwrap_or_else(PoisonError::into_inner);
         let path = paths.get(&digest(path)).filter(|path| path.until > now)?;
         path.files.get(file).cloned()

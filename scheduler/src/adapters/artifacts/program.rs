@@ -16,7 +16,7 @@ use super::kept::{CHUNK_BYTES, KeptPrograms};
 /// An open copy of a program. It is opened once and served from the open file, so
 /// that whatever happens in its directory does not change what launches get.
 #[derive(Debug)]
-pub struct Program {
+pub(crate) struct Program {
     path: PathBuf,
     file: File,
     /// Of the time when it was opened.
@@ -66,25 +66,25 @@ impl Program {
     }
 
     /// Its size.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.metadata.len()
     }
 
     /// Where it lies.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Whether the open file is still what the checksum was taken of. Somebody
     /// may have written into the copy.
-    pub fn is_unchanged(&self) -> bool {
+    pub(crate) fn is_unchanged(&self) -> bool {
         let version = |it: &Metadata| (it.len(), it.mtime(), it.mtime_nsec());
         let now = self.file.metadata();
         now.is_ok_and(|now| version(&now) == version(&self.metadata))
     }
 
     /// Its content, piece by piece.
-    pub fn stream(
+    pub(crate) fn stream(
         self: Arc<Self>,
     ) -> impl Stream<Item = io::Result<Vec<u8>>> + Send + 'static {
         futures_util::stream::try_unfold(0, move |offset: u64| {

@@ -9,11 +9,11 @@ use super::{Artifacts, Fetch, NotAtHand};
 
 /// Where launches get their files.
 #[derive(Clone, Debug)]
-pub struct FileSource {
+pub(crate) struct FileSource {
     /// What this scheduler serves.
-    pub artifacts: Arc<Artifacts>,
+    pub(crate) artifacts: Arc<Artifacts>,
     /// How agents reach this scheduler, without a slash at the end.
-    pub base_url: String,
+    pub(crate) base_url: String,
 }
 
 impl FileSource {
@@ -22,7 +22,7 @@ impl FileSource {
     /// # Errors
     ///
     /// When a program is missing.
-    pub fn fetch(&self, programs: &Programs) -> Result<Fetch, NoCall> {
+    pub(crate) fn fetch(&self, programs: &Programs) -> Result<Fetch, NoCall> {
         let fetch = self
             .artifacts
             .fetch(programs, &self.base_url, Instant::now());
@@ -35,7 +35,7 @@ impl FileSource {
 
 /// Why there is no call for an effect.
 #[derive(Debug, thiserror::Error)]
-pub enum NoCall {
+pub(crate) enum NoCall {
     /// The launch spec cannot be written.
     #[error("cannot write the launch spec: {0}")]
     Spec(#[from] serde_json::Error),

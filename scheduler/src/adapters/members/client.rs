@@ -30,7 +30,6 @@ use super::host_errors;
 use super::probing::running_members;
 use super::tls::MemberTls;
 use super::used_bytes;
-use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
 use crate::state::clock;
 use crate::state::observer::Observer;
@@ -52,8 +51,6 @@ pub(crate) struct Client {
     pub(crate) breaker: Breaker,
     initiator: Initiator,
     pub(crate) tls: MemberTls,
-    /// For the password of `root`, and for the controllers, whose released constructors take only a client.
-    pub(crate) secrets: SecretReader,
 }
 
 impl fmt::Debug for Client {
@@ -77,12 +74,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn with_credentials(self, tls: MemberTls, secrets: SecretReader) -> Self {
-        Client {
-            tls,
-            secrets,
-            ..self
-        }
+    pub(crate) fn with_tls(self, tls: MemberTls) -> Self {
+        Client { tls, ..self }
     }
 
     /// A copy of this client, whose requests the breaker attributes to `initiator`.
@@ -95,7 +88,7 @@ impl Client {
 
     /// A client for members of a cluster that the persisted state does not know.
     pub(crate) fn for_unknown_cluster(&self) -> Self {
-        Client::default().with_credentials(self.tls.clone(), self.secrets.clone())
+        Client::default().with_tls(self.tls.clone())
     }
 
     /// A client without a lock, a breaker or an event loop.

@@ -5,18 +5,18 @@ pub(crate) mod breaker;
 pub(crate) mod client;
 mod client_check;
 mod growth;
-pub mod hashing;
+pub(crate) mod hashing;
 mod host_errors;
-pub mod maintenance;
+pub(crate) mod maintenance;
 pub(crate) mod metrics_page;
 mod next_entry;
-pub mod probing;
-pub mod reading;
+pub(crate) mod probing;
+pub(crate) mod reading;
 pub(crate) mod revisions;
-pub mod snapshots;
+pub(crate) mod snapshots;
 pub(crate) mod tls;
-pub mod trials;
-pub mod users;
+pub(crate) mod trials;
+pub(crate) mod users;
 
 use etcd_admin::EtcdError;
 

@@ -155,7 +155,7 @@ async fn with_others<T: 'static>(first: Option<T>, others: &mut JoinSet<T>) -> V
 }
 
 /// Pods with a live launch, and where their etcd listens for clients.
-pub fn running_members(published: &Published) -> Vec<(PodIndex, String)> {
+pub(crate) fn running_members(published: &Published) -> Vec<(PodIndex, String)> {
     published
         .record
         .seats

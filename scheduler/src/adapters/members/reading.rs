@@ -9,34 +9,23 @@ use etcd_launch::PodIndex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::client::Client;
-
 /// Counts readers by pod. Clones count together.
 #[derive(Clone, Debug, Default)]
-pub struct Readers {
+pub(crate) struct Readers {
     counts: Arc<watch::Sender<BTreeMap<PodIndex, usize>>>,
-    /// The released types that are given `Readers` have no field for it.
-    pub(crate) client: Client,
 }
 
 /// Somebody reads, until this is dropped.
 #[derive(Debug)]
-pub struct Reading {
+pub(crate) struct Reading {
     readers: Readers,
     pod: PodIndex,
 }
 
 impl Readers {
-    pub(crate) fn new(client: Client) -> Self {
-        Readers {
-            counts: Arc::default(),
-            client,
-        }
-    }
-
     /// Somebody begins to read a pod's database.
     #[must_use]
-    pub fn begin(&self, pod: PodIndex) -> Reading {
+    pub(crate) fn begin(&self, pod: PodIndex) -> Reading {
         self.counts
             .send_modify(|counts| *counts.entry(pod).or_insert(0) += 1);
         Reading {
@@ -46,7 +35,7 @@ impl Readers {
     }
 
     /// Waits until nobody reads a pod's database any more; whether that was so in time.
-    pub async fn have_ended(&self, pod: PodIndex, within: Duration) -> bool {
+    pub(crate) async fn have_ended(&self, pod: PodIndex, within: Duration) -> bool {
         let mut counts = self.counts.subscribe();
         let ended = counts.wait_for(|counts| !counts.contains_key(&pod));
         timeout(within, ended).await.is_ok()

@@ -256,11 +256,12 @@ pub(crate) struct Begun {
 /// Begins a snapshot of the best member that can give one. Says why if there is none.
 pub(crate) async fn begin_any(
     published: &Published,
+    client: &Client,
     readers: &Readers,
     donors: Donors,
     initiator: Initiator,
 ) -> Result<(Source, Begun, Reading), String> {
-    let client = readers.client.on_behalf_of(initiator);
+    let client = client.on_behalf_of(initiator);
     let mut failures = Vec::new();
     let is_newest = !are_left(published, donors);
     for source in sources(published, donors) {

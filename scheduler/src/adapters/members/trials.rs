@@ -15,7 +15,7 @@ const ETCD: &str = "etcd";
 /// # Errors
 ///
 /// When that etcd is not to be had any more.
-pub fn request(
+pub(crate) fn request(
     id: &str,
     programs: Option<&Programs>,
     (tuning, user): (&Tuning, Option<&String>),

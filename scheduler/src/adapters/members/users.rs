@@ -8,6 +8,7 @@ use super::auth_state::AuthReader;
 use super::client::{Client, is_password_change_unsafe};
 use super::snapshots;
 use crate::adapters::credential_file;
+use crate::adapters::secrets::SecretReader;
 
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
@@ -27,6 +28,7 @@ impl Client {
 /// read once: they may count requests. Also reads back what etcd has. A retired password is neither set nor compared.
 pub(crate) async fn watch_password(
     client: Client,
+    secrets: SecretReader,
     published: PublishedReceiver,
     results: mpsc::Sender<Event>,
 ) {
@@ -41,7 +43,7 @@ pub(crate) async fn watch_password(
         let known_of = |it: &str| known.as_ref().is_some_and(|(place, _)| place == it);
         let mut has_changed = false;
         if let Some(place) = place.filter(|it| it.starts_with('/') || !known_of(it))
-            && let Ok(password) = client.secrets.root_password_to_set(Some(place)).await
+            && let Ok(password) = secrets.root_password_to_set(Some(place)).await
         {
             let read = password.map(|password| (place.to_owned(), password));
             if read != known {

@@ -36,17 +36,17 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) const EVENT_QUEUE: usize = 256;
 
 /// Looks for an earlier service.
-pub struct Looker {
+pub(crate) struct Looker {
     /// The master.
-    pub master: OperatorClient,
+    pub(crate) master: OperatorClient,
     /// What the master has to show.
-    pub witness: Witness,
+    pub(crate) witness: Witness,
     /// What is recorded.
-    pub published: PublishedReceiver,
+    pub(crate) published: PublishedReceiver,
     /// To the event loop.
-    pub results: mpsc::Sender<Event>,
+    pub(crate) results: mpsc::Sender<Event>,
     /// Whether the lost state store had the authorities of members with TLS.
-    pub had_authorities: bool,
+    pub(crate) had_authorities: bool,
 }
 
 /// What has become of the lost state's copy in the backup store. Nothing is adopted or bootstrapped before that is

@@ -51,7 +51,7 @@ const RENEWED_WITHIN: Duration = Duration::from_secs(2);
 ///
 /// It also has the list itself, which is too long to be copied into the published state at every turn.
 #[derive(Clone, Debug, Default)]
-pub struct ListAge(watch::Sender<Age>, watch::Sender<Option<Arc<AgentList>>>);
+pub(crate) struct ListAge(watch::Sender<Age>, watch::Sender<Option<Arc<AgentList>>>);
 
 /// All agents in an answer of the master.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl ListAge {
     }
 
     /// Has the master asked if the list is old, and waits until the event loop has the answer.
-    pub async fn renew(&self) {
+    pub(crate) async fn renew(&self) {
         let mut age = self.0.subscribe();
         self.0.send_modify(|age| {
             if *age == Age::Old {

@@ -17,7 +17,7 @@ struct Head {
 /// What an executor said.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "released, and never stored")]
-pub enum Told {
+pub(crate) enum Told {
     /// For the planner.
     Event(Event),
     /// The planner has no part in this.
@@ -25,7 +25,7 @@ pub enum Told {
 }
 
 /// What an executor said, if this release can read it.
-pub fn read(data: &[u8]) -> Option<Told> {
+pub(crate) fn read(data: &[u8]) -> Option<Told> {
     match parse(data) {
         Ok(told) => Some(told),
         Err(Unread::Newer { format }) => {

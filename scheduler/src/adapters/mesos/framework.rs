@@ -26,7 +26,7 @@ const CAPABILITIES: [Capability; 4] = [
 /// The role that new places are reserved for. Where an administrator has
 /// reserved the resources, Mesos takes only a role below theirs on top, and the
 /// SDK's is the service's own.
-pub fn role_of_new_places(service: &ServiceOptions) -> String {
+pub(crate) fn role_of_new_places(service: &ServiceOptions) -> String {
     match &service.pre_reserved_role {
         Some(pre_reserved) => format!("{pre_reserved}/{}", service.role()),
         None => service.role(),
@@ -34,7 +34,7 @@ pub fn role_of_new_places(service: &ServiceOptions) -> String {
 }
 
 /// What of the offered resources is for this service.
-pub fn claims(service: &ServiceOptions) -> Claims {
+pub(crate) fn claims(service: &ServiceOptions) -> Claims {
     Claims {
         service: service.name.as_str().to_owned(),
         role: role_of_new_places(service),
@@ -44,7 +44,7 @@ pub fn claims(service: &ServiceOptions) -> Claims {
 
 /// The roles to subscribe with. A place that was reserved under other options is
 /// offered to no other role than its own, and it may hold data.
-pub fn roles(service: &ServiceOptions, record: &Record) -> Vec<String> {
+pub(crate) fn roles(service: &ServiceOptions, record: &Record) -> Vec<String> {
     let used = places(record).filter_map(|placement| placement.role.clone());
     let roles: BTreeSet<String> = [service.role(), role_of_new_places(service)]
         .into_iter()
@@ -55,7 +55,7 @@ pub fn roles(service: &ServiceOptions, record: &Record) -> Vec<String> {
 
 /// Gives the framework and each place without a user this one. A new record has none, and neither has a volume that
 /// was adopted without a running task.
-pub fn name_users(record: &mut Record, user: &str) {
+pub(crate) fn name_users(record: &mut Record, user: &str) {
     record.framework_user.get_or_insert_with(|| user.to_owned());
     for placement in places_mut(record) {
         placement.user.get_or_insert_with(|| user.to_owned());
@@ -72,7 +72,7 @@ fn places_mut(record: &mut Record) -> impl Iterator<Item = &mut Placement> {
 }
 
 /// Every place that the service has or has had, and may still hold.
-pub fn places(record: &Record) -> impl Iterator<Item = &Placement> {
+pub(crate) fn places(record: &Record) -> impl Iterator<Item = &Placement> {
     let abandoned = record.abandoned.iter().map(|place| &place.placement);
     let of_pods = record.seats.values();
     of_pods
@@ -81,7 +81,7 @@ pub fn places(record: &Record) -> impl Iterator<Item = &Placement> {
 }
 
 /// The framework as it subscribes.
-pub fn framework_info(options: &Options, record: &Record) -> v1::FrameworkInfo {
+pub(crate) fn framework_info(options: &Options, record: &Record) -> v1::FrameworkInfo {
     let service = &options.service;
     let failover_timeout = options.scheduler.framework_failover_timeout;
     // DC/OS' masters offer nothing without a CPU and a port, but a member may need only more memory. An empty list
@@ -132,7 +132,7 @@ fn host(options: &Options) -> String {
 
 /// What all launches have in common. The framework's id is not
 /// known before the first subscription.
-pub fn launch_frame(
+pub(crate) fn launch_frame(
     options: &Options,
     framework_id: Option<&FrameworkId>,
 ) -> LaunchFrame {
@@ -166,7 +166,7 @@ pub(crate) fn mesos_dns_name(service: &str, pod: etcd_launch::PodIndex) -> Strin
 }
 
 /// What follows a task's name in its DNS name.
-pub fn dns_domain(options: &Options) -> String {
+pub(crate) fn dns_domain(options: &Options) -> String {
     let service = &options.service;
     let name = service.name.without_slashes().replace('_', "-");
     // dcos-net makes one label of the service's name. Mesos-DNS keeps its dots.

@@ -12,7 +12,7 @@ use crate::adapters::artifacts::ARTIFACT_PATH;
 
 /// Whose lines are wanted. Lines whose writer is not known, as after a crash, are in both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writer {
+pub(crate) enum Writer {
     /// The member.
     Etcd,
     /// The executor, and Mesos before it.
@@ -37,7 +37,11 @@ const LEFT_OUT: &str = r#""left out""#;
 
 /// The lines of a part of a log that are wanted, as text for people. Mesos' fetcher logs the URL of
 /// `backup.restore_from`, which leads to all data.
-pub fn shown(lines: &[u8], writer: Writer, restore_from: Option<&str>) -> Vec<String> {
+pub(crate) fn shown(
+    lines: &[u8],
+    writer: Writer,
+    restore_from: Option<&str>,
+) -> Vec<String> {
     let lines = lines.split_inclusive(|byte| *byte == b'\n');
     let lines = lines.map(String::from_utf8_lossy);
     let lines = lines.filter(|line| is_wanted(line, writer));
@@ -124,7 +128,7 @@ fn first_line(piece: &[u8], is_first: bool) -> usize {
 /// a line that is longer than a piece, only the beginning counts.
 ///
 /// Other pieces than the first must begin one byte early, to see whether a line begins there.
-pub fn whole_lines(piece: &[u8], is_first: bool, is_last: bool) -> Range<usize> {
+pub(crate) fn whole_lines(piece: &[u8], is_first: bool, is_last: bool) -> Range<usize> {
     let begin = first_line(piece, is_first);
     let lines = &piece[begin..];
     let is_full = piece.len() as u64 >= FILE_PIECE;
@@ -139,7 +143,7 @@ pub fn whole_lines(piece: &[u8], is_first: bool, is_last: bool) -> Range<usize> 
 
 /// Counts wanted lines from the end of a piece, down to zero. Returns where the last counted line
 /// begins.
-pub fn count_back(
+pub(crate) fn count_back(
     piece: &[u8],
     is_first: bool,
     writer: Writer,

@@ -32,7 +32,7 @@ const PIECES_BACK: usize = 64;
 
 /// Why there is no log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoLog {
+pub(crate) enum NoLog {
     /// It waits for a place, or for its turn.
     #[error(
         "{0} is not launched yet, so it has no log. `status` says what it waits for."
@@ -83,7 +83,7 @@ const BEFORE: &str = "stderr.1";
 
 /// A place in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub(crate) struct Mark {
     agent: AgentId,
     executor: ExecutorId,
     file: &'static str,
@@ -142,7 +142,7 @@ impl FromStr for Mark {
 
 /// Where to begin.
 #[derive(Clone, Debug)]
-pub enum Start {
+pub(crate) enum Start {
     /// So many lines before the end.
     Last(usize),
     /// After an earlier answer.
@@ -151,29 +151,29 @@ pub enum Start {
 
 /// A part of a log.
 #[derive(Debug)]
-pub struct Part {
+pub(crate) struct Part {
     /// Where the pod was launched last.
-    pub host: Hostname,
+    pub(crate) host: Hostname,
     /// The lines, oldest first.
-    pub lines: Vec<String>,
+    pub(crate) lines: Vec<String>,
     /// Where the next part begins.
-    pub next: Mark,
+    pub(crate) next: Mark,
     /// Whether there is a next part already.
-    pub more: bool,
+    pub(crate) more: bool,
     /// Whether the next part is from a newer launch.
-    pub restarted: bool,
+    pub(crate) restarted: bool,
 }
 
 /// Reads the log of a pod.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     /// Knows the way to the agents.
-    pub master: &'a OperatorClient,
+    pub(crate) master: &'a OperatorClient,
     /// Says where the pod is and was.
-    pub published: &'a Published,
+    pub(crate) published: &'a Published,
     /// The pod.
-    pub pod: PodIndex,
+    pub(crate) pod: PodIndex,
     /// Whose lines are wanted.
-    pub writer: Writer,
+    pub(crate) writer: Writer,
 }
 
 impl Reader<'_> {
@@ -182,7 +182,7 @@ impl Reader<'_> {
     /// # Errors
     ///
     /// When there is no log, or the agent does not show it.
-    pub async fn read(&self, start: Start) -> Result<Part, NoLog> {
+    pub(crate) async fn read(&self, start: Start) -> Result<Part, NoLog> {
         let reading = async {
             // It is never closed.
             let _turn = READERS.acquire().await;
@@ -197,7 +197,7 @@ impl Reader<'_> {
     /// # Errors
     ///
     /// As [`Reader::read`].
-    pub async fn last_lines(&self, count: usize) -> Result<Vec<String>, NoLog> {
+    pub(crate) async fn last_lines(&self, count: usize) -> Result<Vec<String>, NoLog> {
         let mut start = Start::Last(count);
         let mut lines = Vec::new();
         loop {
@@ -212,7 +212,7 @@ impl Reader<'_> {
     }
 
     /// Why there is no log when the time is over.
-    pub fn late(&self, within: Duration) -> NoLog {
+    pub(crate) fn late(&self, within: Duration) -> NoLog {
         self.launch()
             .map_or(NoLog::NotLaunched(self.pod), |launch| {
                 NoLog::Late(self.host(&launch.agent_id), within.as_secs())

@@ -1,20 +1,18 @@
 //! Mesos and DC/OS as the scheduler meets them: its framework, agents, offers, tasks,
 //! logins.
 
-pub mod adoption;
-pub mod agents;
+pub(crate) mod adoption;
+pub(crate) mod agents;
 pub(crate) mod credential;
-pub mod executor_messages;
+pub(crate) mod executor_messages;
 pub(crate) mod executor_tls;
 pub(crate) mod fetch_errors;
-pub mod framework;
-pub mod log_lines;
-pub mod logs;
+pub(crate) mod framework;
+pub(crate) mod log_lines;
+pub(crate) mod logs;
 pub(crate) mod role;
 pub(crate) mod sandbox_files;
 pub(crate) mod task_list;
-pub mod translate;
-pub mod unused;
-pub mod witness;
-
-pub use super::service_account;
+pub(crate) mod translate;
+pub(crate) mod unused;
+pub(crate) mod witness;

@@ -13,7 +13,7 @@ use crate::state::published::PublishedReceiver;
 /// # Errors
 ///
 /// When the master does not answer, or refuses.
-pub async fn find(
+pub(crate) async fn find(
     master: &OperatorClient,
     published: &PublishedReceiver,
 ) -> Result<Vec<Idle>, OperatorError> {
@@ -30,7 +30,10 @@ pub async fn find(
 /// # Errors
 ///
 /// When the master refuses, for example because a task has begun to use them.
-pub async fn free(master: &OperatorClient, unused: &Unused) -> Result<(), OperatorError> {
+pub(crate) async fn free(
+    master: &OperatorClient,
+    unused: &Unused,
+) -> Result<(), OperatorError> {
     let reservation = unused.reservation();
     let agent_id = || reservation.agent_id.clone();
     let volumes = unused.volumes();

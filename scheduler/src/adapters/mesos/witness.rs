@@ -17,7 +17,7 @@ const REGISTERED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Why there is no such framework.
 #[derive(Debug)]
-pub enum NoWitness {
+pub(crate) enum NoWitness {
     /// No master has taken it yet.
     NotYet(String),
     /// The master refuses frameworks like this one for good.
@@ -25,7 +25,7 @@ pub enum NoWitness {
 }
 
 /// The framework. It is registered from the first question on.
-pub struct Witness {
+pub(crate) struct Witness {
     config: SessionConfig,
     session: Option<mpsc::Receiver<SessionEvent>>,
     /// Its id at the leading master, or why it has none.
@@ -34,7 +34,7 @@ pub struct Witness {
 
 impl Witness {
     /// One that resembles this framework. It has another name, so that nobody takes it for the service.
-    pub fn of(mut config: SessionConfig) -> Self {
+    pub(crate) fn of(mut config: SessionConfig) -> Self {
         let framework = &mut config.framework;
         framework.id = None;
         framework.name.push_str(".starting");
@@ -48,12 +48,12 @@ impl Witness {
     }
 
     /// The roles that it is registered with.
-    pub fn roles(&self) -> &[String] {
+    pub(crate) fn roles(&self) -> &[String] {
         &self.config.framework.roles
     }
 
     /// The principal that the service names to the master.
-    pub fn principal(&self) -> &str {
+    pub(crate) fn principal(&self) -> &str {
         self.config.framework.principal()
     }
 
@@ -62,7 +62,7 @@ impl Witness {
     /// # Errors
     ///
     /// When the master does not know it now.
-    pub async fn id(&mut self) -> Result<String, NoWitness> {
+    pub(crate) async fn id(&mut self) -> Result<String, NoWitness> {
         let session = match &mut self.session {
             Some(session) => session,
             none => {

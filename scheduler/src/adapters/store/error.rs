@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// What can go wrong with the state store. No variant is ever answered by
 /// starting anew.
 #[derive(Debug, thiserror::Error)]
-pub enum StoreError {
+pub(crate) enum StoreError {
     /// Another process holds the state directory.
     #[error(
         "another scheduler{} uses the state directory {}. Stop that scheduler first, or \
@@ -150,7 +150,7 @@ impl StoreError {
 
     /// Whether a scheduler that runs can wait for its end.
     #[must_use]
-    pub fn passes_by(&self) -> bool {
+    pub(crate) fn passes_by(&self) -> bool {
         matches!(self, StoreError::Unreachable { .. })
     }
 }

@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Another scheduler may be active.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the scheduler cannot confirm its lock in ZooKeeper")]
-pub struct LockNotHeld;
+pub(crate) struct LockNotHeld;
 
 /// A state directory has no election: the kernel holds its lock as long as the process runs.
 #[derive(Clone, Debug, Default)]

@@ -58,7 +58,7 @@ impl Store {
     /// # Errors
     ///
     /// When they cannot be read.
-    pub fn options_before(
+    pub(crate) fn options_before(
         &self,
         present: &TargetId,
     ) -> Result<Option<Value>, StoreError> {
@@ -83,7 +83,11 @@ impl Store {
     /// # Errors
     ///
     /// When it cannot be written.
-    pub fn note_change(&self, from: &TargetId, to: &TargetId) -> Result<(), StoreError> {
+    pub(crate) fn note_change(
+        &self,
+        from: &TargetId,
+        to: &TargetId,
+    ) -> Result<(), StoreError> {
         let (Some(before), Some(after)) = (self.given(from)?, self.given(to)?) else {
             return Ok(());
         };

@@ -36,7 +36,7 @@ mod partial_restore;
 mod past;
 mod rollback_point;
 mod sealed;
-pub mod stable_uuid;
+pub(crate) mod stable_uuid;
 mod upgrade;
 mod zookeeper;
 
@@ -51,12 +51,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub(crate) use entry::Entry;
-pub use error::StoreError;
+pub(crate) use error::StoreError;
 pub(crate) use fence::Fence;
-pub use fence::LockNotHeld;
+pub(crate) use fence::LockNotHeld;
 use file::FileStore;
-pub use past::PAST_LIMIT_BYTES;
-pub use zookeeper::ZooKeeperPlace;
+pub(crate) use past::PAST_LIMIT_BYTES;
+pub(crate) use zookeeper::ZooKeeperPlace;
 pub(crate) use zookeeper::election::{Readiness, holder as this_scheduler};
 pub(crate) use zookeeper::servers::resolve as resolve_zookeeper;
 pub(crate) use zookeeper::standbys::StandbyReport;
@@ -65,7 +65,7 @@ pub(crate) use zookeeper::{
 };
 
 /// Name of the store's file in the state directory.
-pub const STORE_FILE: &str = "scheduler.redb";
+pub(crate) const STORE_FILE: &str = "scheduler.redb";
 
 /// A target is a page of numbers and its options a page of text; the bound only
 /// keeps a slip (a whole file as an option) out of the store.
@@ -100,7 +100,7 @@ enum Backend {
 }
 
 /// The open store. One process at a time holds it; dropping it lets go.
-pub struct Store {
+pub(crate) struct Store {
     /// The file, or the place in ZooKeeper, for messages.
     path: PathBuf,
     backend: Backend,
@@ -108,27 +108,27 @@ pub struct Store {
 
 /// The record as it is stored. The version belongs to it: the two must never be torn apart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredRecord {
+pub(crate) struct StoredRecord {
     /// Raised by one with every [`Store::save`].
-    pub version: u64,
+    pub(crate) version: u64,
     /// The record.
-    pub record: Record,
+    pub(crate) record: Record,
 }
 
 /// A stored target.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct StoredTarget {
+pub(crate) struct StoredTarget {
     /// What plans are made from.
-    pub target: Target,
+    pub(crate) target: Target,
     /// All options that it was made from.
-    pub options: serde_json::Value,
+    pub(crate) options: serde_json::Value,
     /// Those of them that somebody gave, as an options file holds them: what the
     /// next change is merged onto. None if the options are lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub given: Option<serde_json::Value>,
+    pub(crate) given: Option<serde_json::Value>,
     /// The [`etcd_config::DEFAULTS_REVISION`] of the release that stored it. 0 before release 2.0.0.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub defaults_revision: u32,
+    pub(crate) defaults_revision: u32,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -139,7 +139,7 @@ impl StoredTarget {
     /// The id: a UUID made from the content, so that the same options give the
     /// same id and a restart with nothing changed stores nothing new.
     #[must_use]
-    pub fn id(&self) -> TargetId {
+    pub(crate) fn id(&self) -> TargetId {
         let mut hash = Sha256::new();
         // All is plain data with string keys; turning it into JSON cannot fail.
         hash.update(serde_json::to_vec(&self.target).unwrap_or_default());
@@ -186,23 +186,12 @@ impl Store {
     ///
     /// When another scheduler holds the directory, when the file is damaged or
     /// of a newer release, and when the system refuses to read or write it.
-    pub fn open(directory: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn open(directory: &Path) -> Result<Self, StoreError> {
         let path = directory.join(STORE_FILE);
         guarded::against_panics(&path, || {
             let file = FileStore::open(directory)?;
             Self::read_whole(file.path().to_owned(), Backend::File(file))
         })
-    }
-
-    /// Opens the store in ZooKeeper; makes it if there is none. Waits for a scheduler that
-    /// has just ended: ZooKeeper notices that only when its session expires.
-    ///
-    /// # Errors
-    ///
-    /// When another scheduler holds the store, when ZooKeeper cannot be reached, and as
-    /// [`Store::open`].
-    pub fn open_in_zookeeper(place: &ZooKeeperPlace) -> Result<Self, StoreError> {
-        Ok(Self::open_when_ready(place, None)?.with_unsupervised_tasks())
     }
 
     /// Runs the tasks of [`Store::lock_holder`] until the store is dropped, for callers that have no supervisor.
@@ -218,7 +207,8 @@ impl Store {
         self.zookeeper()?.lock_holder()
     }
 
-    /// Opens the store in ZooKeeper. With its readiness, a standby waits without a time limit.
+    /// Opens the store in ZooKeeper; makes it if there is none. Waits for a scheduler that has just ended: ZooKeeper
+    /// notices that only when its session expires. With its readiness, a standby waits without a time limit.
     pub(crate) fn open_when_ready(
         place: &ZooKeeperPlace,
         standby: Option<tokio::sync::watch::Receiver<Readiness>>,
@@ -299,7 +289,7 @@ impl Store {
     /// # Errors
     ///
     /// See [`StoreError::passes_by`].
-    pub fn confirm(&self, version: u64) -> Result<(), StoreError> {
+    pub(crate) fn confirm(&self, version: u64) -> Result<(), StoreError> {
         let Backend::ZooKeeper(zookeeper) = &self.backend else {
             // The kernel holds the lock of the directory for us.
             return Ok(());
@@ -326,7 +316,7 @@ impl Store {
     /// # Errors
     ///
     /// When the file cannot be deleted, or ZooKeeper does not answer.
-    pub fn delete(&self) -> Result<(), StoreError> {
+    pub(crate) fn delete(&self) -> Result<(), StoreError> {
         match &self.backend {
             Backend::File(_) => {
                 // It may not be there.
@@ -343,7 +333,7 @@ impl Store {
     /// # Errors
     ///
     /// When it is damaged or of a newer release.
-    pub fn load(&self) -> Result<Option<StoredRecord>, StoreError> {
+    pub(crate) fn load(&self) -> Result<Option<StoredRecord>, StoreError> {
         let Some(json) = self.get(Table::Records, RECORD_KEY)? else {
             return Ok(None);
         };
@@ -365,7 +355,7 @@ impl Store {
     /// [`StoreError::TooLarge`], and whatever the disk says. After an error of
     /// the disk nobody knows whether the record was saved: the process has to
     /// start again and load.
-    pub fn save(
+    pub(crate) fn save(
         &self,
         record: &Record,
         expected_version: u64,
@@ -400,7 +390,7 @@ impl Store {
     /// # Errors
     ///
     /// [`StoreError::TargetExists`] when another target has this id.
-    pub fn put_target(
+    pub(crate) fn put_target(
         &self,
         id: &TargetId,
         wanted: &StoredTarget,
@@ -423,7 +413,10 @@ impl Store {
     /// # Errors
     ///
     /// When it is damaged or of a newer release.
-    pub fn target(&self, id: &TargetId) -> Result<Option<StoredTarget>, StoreError> {
+    pub(crate) fn target(
+        &self,
+        id: &TargetId,
+    ) -> Result<Option<StoredTarget>, StoreError> {
         let Some(json) = self.get(Table::Targets, &id.0)? else {
             return Ok(None);
         };
@@ -439,7 +432,7 @@ impl Store {
     /// # Errors
     ///
     /// When they are damaged.
-    pub fn start_options(&self) -> Result<Option<serde_json::Value>, StoreError> {
+    pub(crate) fn start_options(&self) -> Result<Option<serde_json::Value>, StoreError> {
         self.value(START_OPTIONS_KEY, "the start options")
     }
 
@@ -448,7 +441,10 @@ impl Store {
     /// # Errors
     ///
     /// When they are too large or cannot be written.
-    pub fn put_start_options(&self, given: &serde_json::Value) -> Result<(), StoreError> {
+    pub(crate) fn put_start_options(
+        &self,
+        given: &serde_json::Value,
+    ) -> Result<(), StoreError> {
         if self.start_options()?.as_ref() == Some(given) {
             return Ok(());
         }
@@ -478,7 +474,7 @@ impl Store {
     /// # Errors
     ///
     /// When they are damaged.
-    pub fn authorities(&self) -> Result<Option<String>, StoreError> {
+    pub(crate) fn authorities(&self) -> Result<Option<String>, StoreError> {
         self.value(AUTHORITIES_KEY, "the CAs")
     }
 
@@ -487,7 +483,7 @@ impl Store {
     /// # Errors
     ///
     /// When they cannot be written.
-    pub fn put_authorities(&self, encrypted: &str) -> Result<(), StoreError> {
+    pub(crate) fn put_authorities(&self, encrypted: &str) -> Result<(), StoreError> {
         let what = "the CAs";
         self.put_value(AUTHORITIES_KEY, what, &encrypted, TARGET_LIMIT_BYTES)
     }
@@ -497,7 +493,7 @@ impl Store {
     /// # Errors
     ///
     /// When the file cannot be read.
-    pub fn targets(&self) -> Result<Vec<TargetId>, StoreError> {
+    pub(crate) fn targets(&self) -> Result<Vec<TargetId>, StoreError> {
         let names = self.names(Table::Targets)?;
         Ok(names.into_iter().map(TargetId).collect())
     }

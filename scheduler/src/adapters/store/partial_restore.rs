@@ -23,7 +23,7 @@ impl Store {
     /// # Errors
     ///
     /// When it is damaged or of a newer release.
-    pub fn partial_restore(&self) -> Result<Option<PartialRestore>, StoreError> {
+    pub(crate) fn partial_restore(&self) -> Result<Option<PartialRestore>, StoreError> {
         let Some(json) = self.get(Table::Records, KEY)? else {
             return Ok(None);
         };
@@ -37,7 +37,10 @@ impl Store {
     /// # Errors
     ///
     /// When it cannot be written.
-    pub fn put_partial_restore(&self, restore: PartialRestore) -> Result<(), StoreError> {
+    pub(crate) fn put_partial_restore(
+        &self,
+        restore: PartialRestore,
+    ) -> Result<(), StoreError> {
         let entry = Entry {
             format: FORMAT,
             restore,

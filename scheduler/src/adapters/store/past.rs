@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use super::{Backend, Store, Table, sealed};
 
 /// ZooKeeper takes less than 1 MB.
-pub const PAST_LIMIT_BYTES: usize = 512 * 1024;
+pub(crate) const PAST_LIMIT_BYTES: usize = 512 * 1024;
 
 const PAST_KEY: &str = "past";
 
@@ -18,7 +18,7 @@ impl Store {
     /// # Errors
     ///
     /// When it is damaged or cannot be read.
-    pub fn past(&self) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn past(&self) -> io::Result<Option<Vec<u8>>> {
         let sealed = match &self.backend {
             Backend::File(_) => read(self.past_file())?,
             Backend::ZooKeeper(zookeeper) => zookeeper
@@ -37,7 +37,7 @@ impl Store {
     /// # Errors
     ///
     /// When it cannot be written.
-    pub fn put_past(&self, past: &[u8]) -> io::Result<()> {
+    pub(crate) fn put_past(&self, past: &[u8]) -> io::Result<()> {
         let sealed = sealed::seal(past);
         match &self.backend {
             Backend::File(_) => {

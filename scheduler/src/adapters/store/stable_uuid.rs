@@ -5,7 +5,7 @@ use sha2::{Digest, Sha256};
 
 /// The UUID of a list of names. Names are kept apart by a byte that no name
 /// holds, so that `["ab", "c"]` and `["a", "bc"]` differ.
-pub fn from_names(names: &[&str]) -> String {
+pub(crate) fn from_names(names: &[&str]) -> String {
     let mut hash = Sha256::new();
     for name in names {
         hash.update(name.as_bytes());
@@ -16,7 +16,7 @@ pub fn from_names(names: &[&str]) -> String {
 
 /// The first half of a SHA-256 in the form of a UUID: version 8 (made by the
 /// application's own rule), variant 1.
-pub fn from_digest(digest: &[u8; 32]) -> String {
+pub(crate) fn from_digest(digest: &[u8; 32]) -> String {
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&digest[..16]);
     uuid::Builder::from_custom_bytes(bytes)

@@ -61,7 +61,7 @@ pub(crate) const REFUSES: &str = "not authorized: scheduler.zookeeper_credential
 
 /// Where in ZooKeeper, and as whom. It holds a secret, so it cannot be printed.
 #[derive(Clone)]
-pub struct ZooKeeperPlace {
+pub(crate) struct ZooKeeperPlace {
     servers: String,
     path: String,
     credentials: Option<Arc<Credentials>>,
@@ -76,7 +76,7 @@ impl ZooKeeperPlace {
     /// # Errors
     ///
     /// When the file with the credentials cannot be read.
-    pub fn new(
+    pub(crate) fn new(
         url: &str,
         credentials: Option<&Path>,
         service: &str,

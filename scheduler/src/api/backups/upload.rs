@@ -65,7 +65,7 @@ mod tests {
         ] {
             let body =
                 Body::from_stream(stream::iter([Err::<Bytes, _>(io::Error::from(kind))]));
-            let import = |upload| Box::pin(backups.import(upload, "alice", false));
+            let import = |upload| Box::pin(backups.full.import(upload, "alice", false));
             let refused = receive(body, None, import).await.unwrap_err();
             assert_eq!(refused.into_response().status(), status);
         }

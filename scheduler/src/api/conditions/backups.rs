@@ -154,7 +154,7 @@ pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Cond
         .filter(|restore| restore.saved_newer_data_at.is_some())?;
     let (catalog, cluster_id) = (
         state.backups.repository.catalog(),
-        state.backups.cluster_id(),
+        state.backups.context.cluster_id(),
     );
     let manifests = catalog
         .listing()
@@ -178,9 +178,13 @@ pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Cond
             && other.ended_at_ms < restore.since.0
             && other.revision >= safety.revision
     });
-    let is_merged = state.backups.partial_restore().is_ok_and(|merge| {
-        merge.state == PartialState::Complete && merge.order.backup == safety.id
-    });
+    let is_merged = state
+        .backups
+        .prefix_restore
+        .partial_restore()
+        .is_ok_and(|merge| {
+            merge.state == PartialState::Complete && merge.order.backup == safety.id
+        });
     notices::newer_data(&published.record, published.at, &safety.id)
         .filter(|_| !is_repeat && !is_merged)
 }

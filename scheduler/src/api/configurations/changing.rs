@@ -183,7 +183,7 @@ pub(crate) async fn change(
                 &options,
                 body,
                 &names,
-                &state.readers.client.secrets,
+                &state.backups.context.secrets,
             ))
             .await
         {
@@ -292,7 +292,7 @@ async fn propose(
     if brought::is_touched(&proposal.changes)
         && let Ok(options) = proposal.options()
     {
-        let refusals = brought::validate(&options, &state.readers.client.secrets).await;
+        let refusals = brought::validate(&options, &state.backups.context.secrets).await;
         if !refusals.is_empty() {
             return Err(NotProposed::Refused(refusals).into());
         }

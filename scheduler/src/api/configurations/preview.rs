@@ -52,7 +52,7 @@ pub(super) async fn build(
         client_impact: client_impact::of(
             changes,
             &rollout,
-            &state.readers.client,
+            &state.backups.context.members,
             published,
         )
         .await,

@@ -233,8 +233,7 @@ impl Monitor {
         }
         warnings.extend(
             self.context
-                .readers
-                .client
+                .members
                 .breaker
                 .suspensions()
                 .iter()
@@ -291,7 +290,7 @@ impl Monitor {
                 reported.clone_from(&checks);
                 let observation = Observation::VolumeBackups(checks);
                 self.context
-                    .members()
+                    .members
                     .report(clock::monotonic_time(), observation)
                     .await;
             }

@@ -165,7 +165,7 @@ impl NewestFinder {
 
     async fn send(&self, backups: &StoredBackups) {
         let observation = Observation::Backups(backups.clone());
-        let client = &self.context.readers.client;
+        let client = &self.context.members;
         client.report(clock::monotonic_time(), observation).await;
     }
 

@@ -326,7 +326,7 @@ impl Repository {
     async fn settings(&self) -> Result<Vec<(String, String)>, NoBackup> {
         let (config, from) = (self.config(), self.source_of_settings());
         let opened =
-            match settings::read(self.context.secrets(), config.credentials.as_deref())
+            match settings::read(&self.context.secrets, config.credentials.as_deref())
                 .await
             {
                 Ok(settings) => {

@@ -24,7 +24,6 @@ use crate::adapters::members::snapshots::watchable;
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
-use crate::controllers::keyspace::Doing;
 use crate::state::published::Published;
 use crate::state::{clock, freshness};
 use crate::told::events::NewEvent;
@@ -81,8 +80,7 @@ impl RestoredUsers {
 
     /// The users and roles of the cluster, with every change that was acknowledged before.
     pub(crate) async fn read_current(&self, job: &Job) -> Result<AuthData, NoBackup> {
-        let doing = Doing::default().for_job(job.clone());
-        match self.snapshots.keys.keys_now(&no_keys(), &doing).await {
+        match self.snapshots.keys.keys_now(&no_keys(), job).await {
             Ok((database, _)) => Ok(database.auth),
             Err(why) => Err(NoBackup::UsersUnknown("the cluster", why.to_string())),
         }
@@ -102,11 +100,7 @@ impl RestoredUsers {
         if !is_compared && !has_authentication && !self.wants_authentication() {
             return Ok(Vec::new());
         }
-        let doing = Doing::default().for_job(job.clone());
-        let backup = self
-            .snapshots
-            .keys_of(&manifest.id, &no_keys(), &doing)
-            .await;
+        let backup = self.snapshots.keys_of(&manifest.id, &no_keys(), job).await;
         let backup = backup
             .map(|database| database.auth)
             .map_err(|why| why.to_string());
@@ -158,7 +152,7 @@ impl RestoredUsers {
         if backup.has_only_root() {
             // Most clusters with authentication have no other user either, and then need no snapshot.
             let others = job
-                .wait_for(Box::pin(self.context.members().users(&published)))
+                .wait_for(Box::pin(self.context.members.users(&published)))
                 .await;
             if others.is_some_and(|others| others.is_empty()) {
                 return Ok(());
@@ -219,7 +213,7 @@ impl RestoredUsers {
         let members = watchable(&published);
         for member in &members {
             let asked = async {
-                let client = self.context.members().connect(&member.url).await?;
+                let client = self.context.members.connect(&member.url).await?;
                 client.authentication().await
             };
             match asked.await {
@@ -284,7 +278,7 @@ impl RestoredUsers {
                 if !now.target.tuning.client_cert_auth {
                     break;
                 }
-                if let Some(users) = self.context.members().users(&now).await {
+                if let Some(users) = self.context.members.users(&now).await {
                     self.announce(users.into_iter().map(|(name, _)| name).collect());
                     break;
                 }

@@ -33,7 +33,7 @@ use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
-use crate::controllers::jobs::Job;
+use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::aside;
 use crate::controllers::options::etcd_choice;
 use crate::state::freshness;
@@ -69,8 +69,7 @@ impl RestoreChecker {
     }
 
     /// Checks a backup before it is restored. With `must_save` and not `without_saving`, the store also has
-    /// to take writes. The flag in the result says whether the current data is in a backup, and is false:
-    /// that data is saved after the members have stopped.
+    /// to take writes.
     ///
     /// # Errors
     ///
@@ -80,8 +79,21 @@ impl RestoreChecker {
         request: &str,
         must_save: bool,
         without_saving: bool,
+    ) -> Result<RestoreSource, NoBackup> {
+        let check = |job| self.check_source(request, must_save, without_saving, job);
+        self.context
+            .jobs
+            .run(JobKind::RestoreCheck, &Job::default(), check)
+            .await?
+    }
+
+    async fn check_source(
+        &self,
+        request: &str,
+        must_save: bool,
+        without_saving: bool,
         job: Job,
-    ) -> Result<(RestoreSource, bool), NoBackup> {
+    ) -> Result<RestoreSource, NoBackup> {
         let (id, choice) = backup_id::split_user_choice(request);
         let (backup, _) = backup_id::split(id);
         self.full.preempt().await;
@@ -132,10 +144,7 @@ impl RestoreChecker {
         let announced = self.candidate().filter(
             |source| matches!(source, RestoreSource::Backup { id, .. } if *id == manifest.id),
         );
-        Ok((
-            announced.unwrap_or_else(|| self.source(&manifest, current)),
-            false,
-        ))
+        Ok(announced.unwrap_or_else(|| self.source(&manifest, current)))
     }
 
     /// The backup, if the cluster is lost and the manifest alone shows that the service can use it. Its archive is then read
@@ -505,7 +514,7 @@ pub(super) async fn current_revision(context: &Context) -> Option<i64> {
     let members = running_members(&context.published.borrow());
     let asked = members.into_iter().map(|(_, url)| async move {
         let client = context
-            .members()
+            .members
             .connect_with(&url, CallLimits::default())
             .await
             .ok()?;

@@ -32,7 +32,7 @@ use super::repository::Repository;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
 use crate::controllers::jobs::Job;
-use crate::controllers::keyspace::{Coming, Doing, KeyReader};
+use crate::controllers::keyspace::{Coming, KeyReader};
 
 /// A diff reads two.
 const CACHED: usize = 2;
@@ -251,21 +251,21 @@ impl Snapshots {
         self: &Arc<Self>,
         id: &str,
         wanted: &Wanted,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<Database, NoKeys> {
-        let _turn = self.keys.turn(doing).await;
-        doing.set(match backup_id::is_moment(id) {
+        let _turn = self.keys.turn(job).await;
+        job.set_step(match backup_id::is_moment(id) {
             true => format!("building {id} from a full backup and segments"),
             false => format!("waiting for the store to send backup {id}"),
         });
-        let (manifest, pieces) = self.read(id, 0, doing.job()).await?;
+        let (manifest, pieces) = self.read(id, 0, job).await?;
         let coming = Coming {
             name: format!("backup {}", manifest.id),
             bytes: manifest.archive_bytes,
             is_archive: true,
             pieces: pieces.map_err(|why| NoBackup::from(why).into()).boxed(),
         };
-        self.keys.read_keys(coming, wanted, doing).await
+        self.keys.read_keys(coming, wanted, job).await
     }
 }
 

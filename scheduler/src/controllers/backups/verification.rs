@@ -33,7 +33,7 @@ use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
 use crate::controllers::jobs::{Job, JobKind};
-use crate::controllers::keyspace::{Doing, KeyReader, aside};
+use crate::controllers::keyspace::{KeyReader, aside};
 
 /// How long an agent with enough resources is looked for.
 const BEGUN_WITHIN: Duration = Duration::from_secs(600);
@@ -424,8 +424,8 @@ impl Verifier {
         cluster_id: &str,
         job: Job,
     ) -> Result<(i64, Option<String>), NoKeys> {
-        let (wanted, doing) = (Wanted::default(), Doing::default().for_job(job));
-        let (live, _) = self.keys.keys_now(&wanted, &doing).await?;
+        let wanted = Wanted::default();
+        let (live, _) = self.keys.keys_now(&wanted, &job).await?;
         let revision = live.revision.max(1);
         let (expected, leases) =
             aside(move || Ok((live.digest(live.revision)?, live.leases))).await?;
@@ -438,7 +438,7 @@ impl Verifier {
         let mut bases = timeline.bases.iter().rev().take(2);
         let base = bases.rfind(|it| timeline.chain(it.revision, revision).is_some());
         let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
-        let built = self.snapshots.keys_of(&id, &wanted, &doing).await?;
+        let built = self.snapshots.keys_of(&id, &wanted, &job).await?;
         let wrong_ttls = self.recorder.count_wrong_ttls(&leases, &built).await;
         let found = aside(move || Ok(built.digest(built.revision)?)).await?;
         let differing = if found != expected {

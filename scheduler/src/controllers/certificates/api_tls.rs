@@ -25,7 +25,7 @@ const KEY: &str = "scheduler.tls_key";
 const CLIENT_CA: &str = "scheduler.client_ca";
 
 /// The certificate of the API, and its key.
-pub struct Tls {
+pub(crate) struct Tls {
     certificate: PathBuf,
     files: Arc<CredentialFile<Loaded>>,
 }
@@ -49,7 +49,7 @@ impl Tls {
     /// # Errors
     ///
     /// When they cannot be used.
-    pub fn new(
+    pub(crate) fn new(
         certificate: &Path,
         key: &Path,
         clients: Option<&Path>,
@@ -156,7 +156,7 @@ fn read(certificate: &Path, key: &Path) -> Result<Pair, Unusable> {
 /// # Errors
 ///
 /// What is wrong, and what would be right.
-pub fn judge(certificate: &Path, key: &Path) -> Result<(), Unusable> {
+pub(crate) fn judge(certificate: &Path, key: &Path) -> Result<(), Unusable> {
     let pair = read(certificate, key)?;
     let is_valid = reading::read(&pair.certificates[0], reading::is_valid);
     let is_valid = is_valid.unwrap_or_else(|| Err("it cannot be read".to_owned()));

@@ -21,7 +21,7 @@
 //! | how are self-signed certificates trusted? | `self_signed.rs` |
 
 pub(crate) mod api_ca;
-pub mod api_tls;
+pub(crate) mod api_tls;
 mod authorities;
 mod dcos;
 pub(crate) mod expiry;
@@ -69,7 +69,7 @@ use sealing::Sealing;
 
 pub(crate) use given::validate_given;
 pub(crate) use key_file::Key;
-pub use requests::{NoCertificates, Refusals, Wanted};
+pub(crate) use requests::{NoCertificates, Refusals, Wanted};
 pub(crate) use sealing::KEY_FILE;
 pub(crate) use sealing::validate_key;
 pub(crate) use transfer::provided_keys;
@@ -84,7 +84,7 @@ const OWN_NAME: &str = "root";
 
 /// Why the authorities cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum CertificateError {
+pub(crate) enum CertificateError {
     /// A file cannot be read or written.
     #[error("cannot use {}: {source}", .path.display())]
     File {
@@ -164,7 +164,7 @@ struct Pair {
 }
 
 /// All certificate authorities of the service.
-pub struct Certificates {
+pub(crate) struct Certificates {
     store: Arc<Store>,
     service: String,
     state_dir: PathBuf,
@@ -249,7 +249,7 @@ impl Certificates {
 
     /// Gets what is elsewhere: the key of the authorities, or the authority of DC/OS or of an
     /// operator.
-    pub async fn prepare(&self) {
+    pub(crate) async fn prepare(&self) {
         // `open` says what is missing.
         let _ = self.look_for_given().await;
         if self.signer == Signer::Dcos && self.dcos.is_none() {
@@ -278,7 +278,7 @@ impl Certificates {
     /// # Errors
     ///
     /// Why that is not known.
-    pub async fn look_for_given(&self) -> Result<(), CertificateError> {
+    pub(crate) async fn look_for_given(&self) -> Result<(), CertificateError> {
         match &self.given {
             Some(given) => Ok(given.fetch(&self.secrets).await?),
             None => Ok(()),
@@ -291,7 +291,7 @@ impl Certificates {
     ///
     /// When the store, a file or a key cannot be used. Members keep the certificates that they
     /// have.
-    pub fn open(&self, numbers: &Numbers) -> Result<(), CertificateError> {
+    pub(crate) fn open(&self, numbers: &Numbers) -> Result<(), CertificateError> {
         let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         let result = self.try_open(numbers);
         let failure = result.as_ref().err().map(ToString::to_string);
@@ -352,19 +352,19 @@ impl Certificates {
 
     /// Whether the authorities are open.
     #[must_use]
-    pub fn are_open(&self) -> bool {
+    pub(crate) fn are_open(&self) -> bool {
         self.signer == Signer::Members || !self.opened().pairs.is_empty()
     }
 
     /// Why the authorities cannot be used.
     #[must_use]
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         self.opened().failure.clone()
     }
 
     /// Whether the authorities are ours, so that we can exchange them.
     #[must_use]
-    pub fn are_own(&self) -> bool {
+    pub(crate) fn are_own(&self) -> bool {
         self.signer == Signer::Scheduler
     }
 
@@ -405,7 +405,7 @@ impl Certificates {
 
     /// Why members that start would get no certificates.
     #[must_use]
-    pub fn cannot_sign(&self, numbers: &Numbers) -> Option<String> {
+    pub(crate) fn cannot_sign(&self, numbers: &Numbers) -> Option<String> {
         let signs = self.signer != Signer::Members;
         let trusted = signs.then(|| self.trusted(&numbers.trusted()))?;
         trusted.err().map(|why| why.to_string())
@@ -416,7 +416,10 @@ impl Certificates {
     /// # Errors
     ///
     /// When there are none.
-    pub fn for_clients(&self, numbers: &Numbers) -> Result<String, CertificateError> {
+    pub(crate) fn for_clients(
+        &self,
+        numbers: &Numbers,
+    ) -> Result<String, CertificateError> {
         if self.signer == Signer::Members {
             let opened = self.opened();
             let certificates = opened.self_signed.values().map(|(_, it)| it.as_str());
@@ -434,7 +437,7 @@ impl Certificates {
 
     /// What operators have to exchange soon.
     #[must_use]
-    pub fn warning(&self, numbers: &Numbers) -> Option<String> {
+    pub(crate) fn warning(&self, numbers: &Numbers) -> Option<String> {
         self.expiry(numbers)
             .map(|condition| format!("{condition}."))
     }
@@ -467,7 +470,7 @@ impl Certificates {
     /// # Errors
     ///
     /// When there is no authority, or the request cannot be read.
-    pub async fn issue(
+    pub(crate) async fn issue(
         &self,
         numbers: &Numbers,
         request: &ClientRequest,
@@ -558,7 +561,7 @@ impl Certificates {
     /// # Errors
     ///
     /// When the authorities cannot sign, or a file cannot be written.
-    pub async fn renew_own(
+    pub(crate) async fn renew_own(
         &self,
         numbers: &Numbers,
     ) -> Result<Duration, CertificateError> {
@@ -625,7 +628,7 @@ fn renew_after(certificate: &str) -> time::Duration {
 
 /// Whether members use TLS, or will.
 #[must_use]
-pub fn are_needed(target: &Target, record: &Record) -> bool {
+pub(crate) fn are_needed(target: &Target, record: &Record) -> bool {
     let mut recipes = record.recipes();
     target.tls.has_certificates() || recipes.any(|it| it.tls.has_certificates())
 }

@@ -23,7 +23,7 @@ const CLOCKS_DIFFER_AT_MOST_MS: u64 =
 
 /// Why an executor gets no certificates.
 #[derive(Debug, thiserror::Error)]
-pub enum NoCertificates {
+pub(crate) enum NoCertificates {
     /// Another executor, or none, runs the pod.
     #[error("this executor does not run the pod")]
     NotItsPod,
@@ -39,13 +39,13 @@ pub enum NoCertificates {
 }
 
 /// What an executor may have signed.
-pub struct Wanted {
+pub(crate) struct Wanted {
     pub(super) numbers: Numbers,
     pub(super) reached_at: Vec<String>,
     pub(super) extra_names: Vec<String>,
     pub(super) executor: String,
     /// The request.
-    pub request: CertificateRequest,
+    pub(crate) request: CertificateRequest,
 }
 
 impl Certificates {
@@ -55,7 +55,7 @@ impl Certificates {
     /// # Errors
     ///
     /// When the executor does not run the pod, or may not have what it asks for.
-    pub fn judge(
+    pub(crate) fn judge(
         record: &Record,
         frame: &LaunchFrame,
         (agent, executor): (&str, &str),
@@ -107,7 +107,7 @@ impl Certificates {
     /// # Errors
     ///
     /// When the authorities cannot sign.
-    pub async fn sign(
+    pub(crate) async fn sign(
         &self,
         wanted: &Wanted,
     ) -> Option<Result<ForMember, NoCertificates>> {
@@ -133,14 +133,14 @@ fn has_other_name(request: &str, task: &str) -> bool {
 /// Remembers refusals, so that the log has each one once. Executors ask again every few
 /// seconds.
 #[derive(Debug, Default)]
-pub struct Refusals(BTreeMap<String, String>);
+pub(crate) struct Refusals(BTreeMap<String, String>);
 
 /// Executors that are remembered. They are few, unless somebody plays with us.
 const REMEMBERED: usize = 100;
 
 impl Refusals {
     /// Logs a refusal, unless it is known.
-    pub fn note(&mut self, executor: &str, pod: PodIndex, why: &NoCertificates) {
+    pub(crate) fn note(&mut self, executor: &str, pod: PodIndex, why: &NoCertificates) {
         let why = why.to_string();
         if self.0.get(executor) == Some(&why) {
             return;

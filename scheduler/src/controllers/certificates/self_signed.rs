@@ -27,7 +27,7 @@ impl Certificates {
     /// # Errors
     ///
     /// When a healthy member presents no certificate, or none is known at all.
-    pub async fn complete_self_signed(
+    pub(crate) async fn complete_self_signed(
         &self,
         now: &Published,
     ) -> Result<(), CertificateError> {

@@ -7,8 +7,8 @@ use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
 
-pub use no_backup::NoBackup;
-pub use no_keys::NoKeys;
+pub(crate) use no_backup::NoBackup;
+pub(crate) use no_keys::NoKeys;
 
 /// Makes an error of a panic, for example of a store's library. Else nobody would hear of the end.
 pub(crate) async fn caught<T>(

@@ -11,7 +11,7 @@ use crate::adapters::store::LockNotHeld;
 
 /// Why there is no backup.
 #[derive(Debug, thiserror::Error)]
-pub enum NoBackup {
+pub(crate) enum NoBackup {
     /// Two at once would only disturb each other.
     #[error("backup {0} is in progress")]
     Busy(String),

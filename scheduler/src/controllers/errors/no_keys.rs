@@ -8,7 +8,7 @@ use super::NoBackup;
 
 /// Why keys cannot be read or written back.
 #[derive(Debug, thiserror::Error)]
-pub enum NoKeys {
+pub(crate) enum NoKeys {
     /// The backup or its store is the cause.
     #[error(transparent)]
     Backup(#[from] NoBackup),

@@ -12,7 +12,7 @@ use etcd_planner::observed::HashSeen;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{Doing, KeyReader, aside};
+use super::{KeyReader, aside};
 use crate::adapters::members::hashing::fit_in_memory;
 use crate::controllers::context::Context;
 use crate::controllers::jobs::{Job, JobKind};
@@ -63,7 +63,7 @@ impl MemberComparison {
                 .is_ok_and(|it| it.hashes.len() == published.serving.len());
             if let Ok(round) = round {
                 let hashes = Observation::Hashes(round.revision, round.hashes);
-                self.context.members().report(at, hashes).await;
+                self.context.members.report(at, hashes).await;
             }
             sleep(if is_complete {
                 COMPARE_INTERVAL
@@ -88,7 +88,6 @@ impl MemberComparison {
     }
 
     async fn compare(&self, job: Job) -> Result<Comparison, String> {
-        let doing = Doing::default().for_job(job);
         let mut round = Comparison {
             revision: 0,
             hashes: Default::default(),
@@ -97,7 +96,7 @@ impl MemberComparison {
         for pod in pods {
             let read = self
                 .keys
-                .keys_from(Some(pod), &Wanted::default(), &doing)
+                .keys_from(Some(pod), &Wanted::default(), &job)
                 .await;
             let (database, source) = read.map_err(|why| why.to_string())?;
             if round.hashes.is_empty() {

@@ -5,7 +5,7 @@ pub(crate) mod usage;
 
 use std::io;
 use std::io::Read;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use etcd_backup::unpacking::Unpacked;
@@ -24,44 +24,9 @@ use crate::controllers::jobs::Job;
 /// The network and the reader work side by side.
 const PIECES_AHEAD: usize = 8;
 
-/// What a long piece of work is doing, in words for operators. Clones say the same.
-#[derive(Clone, Debug, Default)]
-pub struct Doing {
-    text: Arc<Mutex<String>>,
-    /// The job that the work belongs to. Released functions have no other parameter for it.
-    job: Job,
-}
-
-impl Doing {
-    /// Shares the progress text with work that belongs to `job`.
-    pub(crate) fn for_job(&self, job: Job) -> Self {
-        Doing {
-            text: Arc::clone(&self.text),
-            job,
-        }
-    }
-
-    pub(crate) fn job(&self) -> &Job {
-        &self.job
-    }
-
-    /// Says something else from now on.
-    pub fn set(&self, text: impl Into<String>) {
-        *self.text.lock().unwrap_or_else(PoisonError::into_inner) = text.into();
-    }
-
-    /// What it says.
-    pub fn get(&self) -> String {
-        self.text
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-}
-
 /// Begins work with files, on a thread of its own. The allocator hands the heap of a thread that has ended
 /// to the next one, whereas each thread of a pool would keep some megabytes.
-pub fn aside<T: Send + 'static>(
+pub(crate) fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, NoKeys> + Send + 'static,
 ) -> impl Future<Output = Result<T, NoKeys>> {
     let (sender, ended) = oneshot::channel();
@@ -117,9 +82,9 @@ impl KeyReader {
     pub(crate) async fn keys_now(
         &self,
         wanted: &Wanted,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<(Database, Source), NoKeys> {
-        self.keys_from(None, wanted, doing).await
+        self.keys_from(None, wanted, job).await
     }
 
     /// The same from one member, or from the best one.
@@ -127,16 +92,17 @@ impl KeyReader {
         &self,
         pod: Option<PodIndex>,
         wanted: &Wanted,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<(Database, Source), NoKeys> {
-        let _turn = self.turn(doing).await;
-        doing.set("waiting for a follower to start a snapshot");
+        let _turn = self.turn(job).await;
+        job.set_step("waiting for a follower to start a snapshot");
         let published = snapshots::source_candidates(&self.context.published).await;
         let begun = snapshots::begin_any(
             &published,
+            &self.context.members,
             &self.context.readers,
             pod.map_or(Donors::Healthy, Donors::Only),
-            doing.job.initiator(),
+            job.initiator(),
         )
         .await;
         let (source, begun, _reading) = begun.map_err(NoKeys::NoSnapshot)?;
@@ -149,19 +115,21 @@ impl KeyReader {
             is_archive: false,
             pieces: stream::iter([Ok(begun.first.into())]).chain(rest).boxed(),
         };
-        Ok((self.read_keys(coming, wanted, doing).await?, source))
+        Ok((self.read_keys(coming, wanted, job).await?, source))
     }
 
-    pub(crate) async fn turn(&self, doing: &Doing) -> tokio::sync::MutexGuard<'_, ()> {
-        doing.set("waiting until the scheduler has read a database for another request");
-        doing.job.wait_for(self.reading_keys.lock()).await
+    pub(crate) async fn turn(&self, job: &Job) -> tokio::sync::MutexGuard<'_, ()> {
+        job.set_step(
+            "waiting until the scheduler has read a database for another request",
+        );
+        job.wait_for(self.reading_keys.lock()).await
     }
 
     pub(crate) async fn read_keys(
         &self,
         mut coming: Coming<'_>,
         wanted: &Wanted,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<Database, NoKeys> {
         // Both kinds of stream compare their checksums at their end.
         let (sender, reading) = spawn_parser(
@@ -172,10 +140,10 @@ impl KeyReader {
         );
         let mut received = 0;
         while let Some(piece) = coming.pieces.try_next().await? {
-            doing.job.progress();
+            job.progress();
             received += piece.len() as u64;
             let percent = (received * 100 / coming.bytes.max(1)).min(100);
-            doing.set(format!("reading {}: {percent} %", coming.name));
+            job.set_step(format!("reading {}: {percent} %", coming.name));
             if sender.send(piece).await.is_err() && !coming.is_archive {
                 // The reader says why it has ended.
                 break;
@@ -183,7 +151,7 @@ impl KeyReader {
         }
         drop(sender);
         let database = reading.await?;
-        doing.set("sorting the keys");
+        job.set_step("sorting the keys");
         Ok(database)
     }
 }

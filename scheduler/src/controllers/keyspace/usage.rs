@@ -10,7 +10,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::alarms::{COMPACT_FROM_PERCENT, megabytes, quota};
 use tokio::time::{sleep, timeout};
 
-use super::{Doing, KeyReader, aside};
+use super::{KeyReader, aside};
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoKeys;
 use crate::controllers::jobs::{Job, JobKind};
@@ -34,11 +34,11 @@ const PAGE_WAITS: Duration = Duration::from_secs(3);
 
 /// A measurement that has ended.
 #[derive(Clone, Debug)]
-pub struct Measured {
+pub(crate) struct Measured {
     /// When, in milliseconds since 1970.
-    pub at_ms: u64,
+    pub(crate) at_ms: u64,
     /// What fills the database, or why that is not known.
-    pub usage: Result<Usage, String>,
+    pub(crate) usage: Result<Usage, String>,
     at: Instant,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Usages {
     /// For the page, by prefix.
     recent: BTreeMap<String, Measured>,
     /// The one measurement that pages wait for.
-    running: Option<Doing>,
+    running: Option<Job>,
     /// For `status`, and how full the database was then.
     of_full: Option<(Measured, Fill)>,
 }
@@ -167,15 +167,15 @@ impl UsageMeter {
         &self,
         prefix: &str,
         depth: u8,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<Usage, NoKeys> {
         let wanted = Wanted::of(prefix, None, false);
-        let (database, _) = self.keys.keys_now(&wanted, doing).await?;
+        let (database, _) = self.keys.keys_now(&wanted, job).await?;
         aside(move || Ok(etcd_keys::usage::of(&database, &wanted.prefix, depth)?)).await
     }
 
-    async fn measure(&self, prefix: &str, doing: &Doing) -> Measured {
-        let usage = Box::pin(self.usage(prefix, etcd_keys::usage::DEPTH, doing)).await;
+    async fn measure(&self, prefix: &str, job: &Job) -> Measured {
+        let usage = Box::pin(self.usage(prefix, etcd_keys::usage::DEPTH, job)).await;
         Measured::now(usage.map_err(|why| why.to_string()))
     }
 
@@ -193,12 +193,12 @@ impl UsageMeter {
             usages.recent.retain(|_, it| it.is_fresh());
             let is_needed =
                 usages.running.is_none() && !usages.recent.contains_key(prefix);
-            is_needed.then(|| usages.running.insert(Doing::default()).clone())
+            is_needed.then(|| usages.running.insert(Job::default()).clone())
         };
-        if let Some(doing) = begun {
+        if let Some(job) = begun {
             let (this, prefix) = (Arc::clone(self), prefix.to_owned());
             let measuring = self.context.jobs.spawn(async move {
-                let measured = this.measure(&prefix, &doing).await;
+                let measured = this.measure(&prefix, &job).await;
                 let usages = &mut this.state();
                 usages.recent.insert(prefix, measured);
                 usages.running = None;
@@ -207,8 +207,8 @@ impl UsageMeter {
             let _ = timeout(PAGE_WAITS, measuring).await;
         }
         let usages = &self.state();
-        let doing = || usages.running.as_ref().map(Doing::get).unwrap_or_default();
-        usages.recent.get(prefix).cloned().ok_or_else(doing)
+        let step = || usages.running.as_ref().map(Job::step).unwrap_or_default();
+        usages.recent.get(prefix).cloned().ok_or_else(step)
     }
 
     /// Measures a database that is nearly full, for as long as the scheduler runs.
@@ -225,7 +225,7 @@ impl UsageMeter {
                     .context
                     .jobs
                     .run(JobKind::Usage, &Job::default(), |job| async move {
-                        self.measure("", &Doing::default().for_job(job)).await
+                        self.measure("", &job).await
                     })
                     .await;
                 self.state().of_full = measured.ok().zip(Some(fill));

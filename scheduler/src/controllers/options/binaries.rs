@@ -21,7 +21,9 @@ const NOT_SET: &str = "not set";
 /// # Errors
 ///
 /// When an option is missing, or holds no checksum.
-pub fn sources(options: &Options) -> Result<(ExecutorSource, EtcdSource), Unusable> {
+pub(crate) fn sources(
+    options: &Options,
+) -> Result<(ExecutorSource, EtcdSource), Unusable> {
     let scheduler = &options.scheduler;
     let executor = match (&scheduler.executor_uri, &scheduler.executor_sha256) {
         (Some(uri), Some(sha256)) => ExecutorSource::Uri {

@@ -19,7 +19,7 @@ const SWITCHES: [&str; 6] = [
 
 /// Whether a change makes members use other certificates, keys or passwords.
 #[must_use]
-pub fn is_touched(changes: &[Change]) -> bool {
+pub(crate) fn is_touched(changes: &[Change]) -> bool {
     changes.iter().any(|it| SWITCHES.contains(&it.option))
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn validate(options: &Options, secrets: &SecretReader) -> Vec<R
 
 /// What the API of a new service could not use.
 #[must_use]
-pub fn judge_api(options: &Options) -> Option<Refusal> {
+pub(crate) fn judge_api(options: &Options) -> Option<Refusal> {
     let scheduler = &options.scheduler;
     let (certificate, key) = (&scheduler.tls_certificate, &scheduler.tls_key);
     let judged = api_tls::judge(certificate.as_ref()?, key.as_ref()?);

@@ -16,25 +16,25 @@ const RESTORE_TOOL: &str = "etcdutl";
 
 /// What a start brings for agents to fetch.
 #[derive(Clone, Debug)]
-pub struct Served {
+pub(crate) struct Served {
     /// The programs.
-    pub programs: Programs,
+    pub(crate) programs: Programs,
     /// What is wrong with the version that they are said to have, if anything is.
-    pub contradiction: Option<String>,
+    pub(crate) contradiction: Option<String>,
     /// What members could not use of that which the options name.
-    pub unusable: Vec<Refusal>,
+    pub(crate) unusable: Vec<Refusal>,
 }
 
 impl Served {
     /// What these options bring. Runs etcd to hear its version, if we serve it.
-    pub async fn with(options: &Options, artifacts: &Artifacts) -> Self {
+    pub(crate) async fn with(options: &Options, artifacts: &Artifacts) -> Self {
         let etcd = artifacts.served_etcd();
         Served::asking(artifacts.served().clone(), etcd, options).await
     }
 
     /// What a start with these options would bring: these programs. Runs etcd where it
     /// lies, unless agents get it from elsewhere.
-    pub async fn preview(options: &Options, programs: Programs) -> Self {
+    pub(crate) async fn preview(options: &Options, programs: Programs) -> Self {
         let directory = options.scheduler.etcd_dir.as_ref();
         let etcd = directory.map(|directory| directory.join(ETCD_FILES[0]));
         Served::asking(programs, etcd, options).await
@@ -90,7 +90,7 @@ impl Served {
 }
 
 /// What speaks against a first start with this etcd.
-pub fn judge_first(served: &Served, options: &Options) -> Vec<Refusal> {
+pub(crate) fn judge_first(served: &Served, options: &Options) -> Vec<Refusal> {
     let programs = &served.programs;
     let mut reasons = Vec::from_iter(served.contradiction.clone());
     reasons.extend(dangers(programs, options));
@@ -113,7 +113,7 @@ pub fn judge_first(served: &Served, options: &Options) -> Vec<Refusal> {
 }
 
 /// What speaks against bringing members to this etcd from what they have.
-pub fn judge(
+pub(crate) fn judge(
     served: &Served,
     present: &Programs,
     record: &Record,
@@ -160,7 +160,7 @@ fn dangers(programs: &Programs, options: &Options) -> impl Iterator<Item = Strin
 }
 
 /// What this etcd has not got of what the options ask for.
-pub fn judge_options(programs: &Programs, options: &Options) -> Option<Refusal> {
+pub(crate) fn judge_options(programs: &Programs, options: &Options) -> Option<Refusal> {
     let version = programs.version?;
     (options.etcd.enable_v2 && !version.accepts_enable_v2()).then(|| Refusal {
         option: "etcd.enable_v2",

@@ -6,17 +6,17 @@ use etcd_config::{GivenOptions, Options, ServiceName};
 
 /// The variables that matter here. Without Marathon, none is set.
 #[derive(Clone, Debug, Default)]
-pub struct Marathon {
+pub(crate) struct Marathon {
     /// The app that runs the scheduler. Then DC/OS keeps the options of the service.
-    pub app: Option<String>,
+    pub(crate) app: Option<String>,
     /// DC/OS removes the service.
-    pub removes_service: bool,
+    pub(crate) removes_service: bool,
     /// The role of the app's group, if all apps of the group must have it.
     group_role: Option<String>,
     /// The secret of the service account: JSON, or the file that has it.
-    pub service_account: Option<String>,
+    pub(crate) service_account: Option<String>,
     /// Where metrics are sent, as `host:port`.
-    pub statsd: Option<String>,
+    pub(crate) statsd: Option<String>,
     /// The etcd that the package gives a service without `etcd.uri`.
     pub(crate) package_etcd: Option<Box<GivenOptions>>,
     /// `service.name` as the app has it, even if the scheduler refuses it.
@@ -37,7 +37,7 @@ pub(crate) struct Sandbox {
 impl Marathon {
     /// Reads the variables. Empty ones count as not set.
     #[must_use]
-    pub fn new(variable: impl Fn(&str) -> Option<String>) -> Self {
+    pub(crate) fn new(variable: impl Fn(&str) -> Option<String>) -> Self {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
         let is_on = |value: String| value.eq_ignore_ascii_case("true");
         let must_have_role =
@@ -75,7 +75,7 @@ impl Marathon {
     }
 
     /// Fills in what the options leave open.
-    pub fn complete(&self, options: &mut Options) {
+    pub(crate) fn complete(&self, options: &mut Options) {
         let role = &mut options.service.role;
         *role = role.take().or_else(|| self.group_role.clone());
         if self.removes_service && self.is_of_other_service(options) {
@@ -87,7 +87,7 @@ impl Marathon {
     /// Whether the app has another name than the service: `dcos package install` takes
     /// `--app-id` beside the options. The state belongs to the service of that name.
     #[must_use]
-    pub fn is_of_other_service(&self, options: &Options) -> bool {
+    pub(crate) fn is_of_other_service(&self, options: &Options) -> bool {
         let name = self.service_name(options).trim_matches('/');
         let app = self.app.as_deref();
         app.is_some_and(|app| app.trim_matches('/') != name)

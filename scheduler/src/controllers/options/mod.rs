@@ -1,13 +1,12 @@
 //! Which options apply, what they name, and what they mean for the planner.
 
 pub(crate) mod binaries;
-pub mod brought;
+pub(crate) mod brought;
 pub(crate) mod client_impact;
-pub mod etcd_choice;
+pub(crate) mod etcd_choice;
 mod hazards;
-pub mod marathon;
-pub mod options_in_use;
-pub mod target;
+pub(crate) mod marathon;
+pub(crate) mod options_in_use;
+pub(crate) mod target;
 
-pub use crate::adapters::secrets;
 pub(crate) mod zookeeper_place;

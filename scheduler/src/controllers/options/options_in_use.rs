@@ -43,29 +43,29 @@ mod unreadable;
 
 pub(crate) use found::effective;
 use found::{Found, Verdict};
-pub use preview::{Preview, affected, preview};
+pub(crate) use preview::{Preview, preview};
 pub(crate) use proposal::{Combination, propose_for, validate_hazards, validate_signer};
-pub use proposal::{NotProposed, Proposal, judge_quota, propose};
+pub(crate) use proposal::{NotProposed, Proposal, judge_quota};
 pub(crate) use restored::propose_restored;
-pub use stored::in_full;
+pub(crate) use stored::in_full;
 use stored::{PERMISSION, is_about_the_service, options_of, store_target};
 pub(crate) use unreadable::with_estimated_options;
 
 /// How this scheduler was started.
 #[derive(Clone, Debug)]
-pub struct Started {
+pub(crate) struct Started {
     /// With which options.
-    pub options: Options,
+    pub(crate) options: Options,
     /// The options of the service that are not defaults.
-    pub given: GivenOptions,
+    pub(crate) given: GivenOptions,
     /// What Marathon said, if it runs the scheduler.
-    pub marathon: Marathon,
+    pub(crate) marathon: Marathon,
 }
 
 impl Started {
     /// From loaded options, and from what Marathon said.
     #[must_use]
-    pub fn with(loaded: &Loaded, marathon: Marathon) -> Self {
+    pub(crate) fn with(loaded: &Loaded, marathon: Marathon) -> Self {
         Started {
             options: loaded.options.clone(),
             given: GivenOptions::of(loaded).only(is_about_the_service),
@@ -75,20 +75,20 @@ impl Started {
 }
 
 /// What the scheduler begins with.
-pub struct Beginning {
+pub(crate) struct Beginning {
     /// What is stored, under the target that applies.
-    pub model: Model,
+    pub(crate) model: Model,
     /// The stored record's version.
-    pub version: u64,
+    pub(crate) version: u64,
     /// The options that hold.
-    pub options: Options,
+    pub(crate) options: Options,
     /// The defaults of this release that take effect with this start.
-    pub new_defaults: Vec<Change>,
+    pub(crate) new_defaults: Vec<Change>,
 }
 
 /// Why a scheduler does not begin.
 #[derive(Debug, thiserror::Error)]
-pub enum BeginError {
+pub(crate) enum BeginError {
     /// The store cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -115,7 +115,7 @@ fn lines(refusals: &[Refusal]) -> String {
 /// # Errors
 ///
 /// When the store cannot be read or written, and when the first start of a service or of an upgrade is refused.
-pub fn begin(
+pub(crate) fn begin(
     store: &Store,
     started: &Started,
     served: &Served,

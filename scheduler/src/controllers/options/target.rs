@@ -9,7 +9,7 @@ use etcd_planner::offer::MilliCpus;
 use etcd_planner::programs::Programs;
 use etcd_planner::target::{DefragmentWhen, DiskWish, Needs, Network, VirtualNetwork};
 
-pub use crate::adapters::mesos::framework::dns_domain;
+pub(crate) use crate::adapters::mesos::framework::dns_domain;
 
 /// An option that is off at 0.
 fn milliseconds(seconds: Seconds) -> Option<u64> {
@@ -17,7 +17,7 @@ fn milliseconds(seconds: Seconds) -> Option<u64> {
 }
 
 /// What the options ask for, with the programs that are to run.
-pub fn target(options: &Options, program: Programs) -> Target {
+pub(crate) fn target(options: &Options, program: Programs) -> Target {
     let (node, etcd, scheduler) = (&options.node, &options.etcd, &options.scheduler);
     Target {
         service: options.service.name.as_str().to_owned(),

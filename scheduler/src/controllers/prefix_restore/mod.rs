@@ -23,7 +23,7 @@ use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
 use crate::controllers::jobs::{Job, JobKind};
-use crate::controllers::keyspace::{Doing, KeyReader, aside};
+use crate::controllers::keyspace::{KeyReader, aside};
 
 use crate::state::commands::Actor;
 use crate::told::events::NewEvent;
@@ -59,7 +59,8 @@ pub(crate) struct PrefixRestore {
     /// The newest one.
     restore: watch::Sender<Option<PartialRestore>>,
     is_stopped: watch::Sender<bool>,
-    doing: Doing,
+    /// The root of the jobs of the newest restore.
+    request: watch::Sender<Job>,
     /// Held by the request that begins or stops one.
     asked: tokio::sync::Mutex<()>,
 }
@@ -79,7 +80,7 @@ impl PrefixRestore {
             full,
             restore: watch::Sender::default(),
             is_stopped: watch::Sender::default(),
-            doing: Doing::default(),
+            request: watch::Sender::default(),
             asked: tokio::sync::Mutex::default(),
         }
     }
@@ -102,7 +103,7 @@ impl PrefixRestore {
         let restore = self.restore.borrow().clone();
         let mut restore = restore.ok_or(NoKeys::NoRestore)?;
         if runs(&restore) {
-            restore.why = Some(self.doing.get()).filter(|it| !it.is_empty());
+            restore.why = Some(self.request.borrow().step()).filter(|it| !it.is_empty());
         }
         Ok(restore)
     }
@@ -213,11 +214,11 @@ impl PrefixRestore {
     }
 
     fn run_partial(self: &Arc<Self>, store: &Arc<Store>, restore: PartialRestore) {
-        self.doing.set("");
         self.is_stopped.send_replace(false);
         let hold = self.repository.hold(&restore.order.backup);
         self.repository.pin_restore_source(&restore.order.backup);
         let request = self.context.operator_request(restore.begun_at_ms);
+        self.request.send_replace(request.clone());
         self.restore.send_replace(Some(restore));
         let (this, store) = (Arc::clone(self), Arc::clone(store));
         self.context.jobs.spawn(async move { let mut is_stopped = this.is_stopped.subscribe();
@@ -271,7 +272,7 @@ impl PrefixRestore {
         store: &Arc<Store>,
         job: Job,
     ) -> Result<(), NoKeys> {
-        let (order, doing) = (self.get().order, &self.doing.for_job(job));
+        let (order, job) = (self.get().order, &job);
         let (mut backup, mut most) = (None, 0);
         let hold_saved = || self.get().saved_as.map(|id| self.repository.hold(&id));
         let mut hold = hold_saved();
@@ -282,14 +283,14 @@ impl PrefixRestore {
                 // Read first: a damaged backup must not cost another one.
                 let backup = match &backup {
                     Some(read) => read,
-                    None => &*backup.insert(self.values_for(&order, doing).await?),
+                    None => &*backup.insert(self.values_for(&order, job).await?),
                 };
-                self.save_present(store, doing.job()).await?;
+                self.save_present(store, job).await?;
                 hold = hold_saved();
                 let written = self.context.fence.run(self.write_back(
                     &order,
                     Arc::clone(backup),
-                    doing,
+                    job,
                 ));
                 written.await.map_err(NoBackup::from)?
             };
@@ -306,7 +307,7 @@ impl PrefixRestore {
                 return Err(why);
             }
             warn!(%why, "the partial restore is tried again");
-            doing.set(format!("waiting to try again: {why}"));
+            job.set_step(format!("waiting to try again: {why}"));
             failures += 1;
             sleep(BACKOFF.delay(failures)).await;
         }
@@ -328,7 +329,9 @@ impl PrefixRestore {
         if !can_be_taken(&published, Donors::Healthy) {
             return Err(NoKeys::NoSnapshot(snapshots::why_no_source(&published)));
         }
-        self.doing.set("saving the current data as a backup");
+        self.request
+            .borrow()
+            .set_step("saving the current data as a backup");
         let restored = format!("{} {}", BackupKind::OF_A_PREFIX, restore.order.backup);
         let request = BackupRequest::safety(&restored, job);
         // A backup comes to its end also if the restore is stopped.
@@ -350,7 +353,7 @@ impl PrefixRestore {
             };
             // At worst the next scheduler runs it again, and writes no key twice.
             warn!(%why, "the end of the partial restore is not stored");
-            self.doing.set(why.to_string());
+            self.request.borrow().set_step(why.to_string());
             sleep(BACKOFF.delay(1)).await;
         }
         let id = ended.order.backup.clone();
@@ -377,16 +380,16 @@ mod tests {
         let scheduler = || samples::backups(directory.path(), published.clone());
         let (first, next, by) = (scheduler(), scheduler(), Actor::named("alice"));
         // Neither gets its turn to read the backup.
-        let doing = Doing::default();
-        let _turns = (first.keys.turn(&doing).await, next.keys.turn(&doing).await);
+        let job = Job::default();
+        let _turns = (first.keys.turn(&job).await, next.keys.turn(&job).await);
         let begin = |backup: &str| {
             let order = PrefixOrder {
                 backup: backup.into(),
                 prefix: "/secret/".into(),
-                cluster_id: first.cluster_id(),
+                cluster_id: first.context.cluster_id(),
                 ..PrefixOrder::default()
             };
-            Arc::clone(&first).begin_partial_restore(
+            first.prefix_restore.begin_partial_restore(
                 Arc::clone(&store),
                 order,
                 by.clone(),
@@ -396,19 +399,23 @@ mod tests {
         assert_eq!(begin("1").await.unwrap().begun_at_ms, begun.begun_at_ms);
         assert!(matches!(begin("2").await, Err(NoKeys::Busy)));
 
-        next.resume_partial_restore(&store).await;
+        next.prefix_restore.resume_partial_restore(&store).await;
         assert!(
             next.repository.in_use().is_restored("1")
                 && !next.repository.in_use().is_restored("2")
         );
-        let warning = next.partial_restore_warning().unwrap();
+        let warning = next.prefix_restore.partial_restore_warning().unwrap();
         assert!(warning.contains("1 is in progress") && !warning.contains("secret"));
 
-        let stopped = next.stop_partial_restore(&store, by.clone()).await.unwrap();
+        let stopped = next
+            .prefix_restore
+            .stop_partial_restore(&store, by.clone())
+            .await
+            .unwrap();
         assert_eq!(stopped.state, PartialState::Stopped);
         assert!(!next.repository.in_use().is_restored("1"));
         let last = scheduler();
-        last.resume_partial_restore(&store).await;
-        assert_eq!(last.partial_restore().unwrap(), stopped);
+        last.prefix_restore.resume_partial_restore(&store).await;
+        assert_eq!(last.prefix_restore.partial_restore().unwrap(), stopped);
     }
 }

@@ -17,8 +17,8 @@ use crate::adapters::members::breaker::Initiator;
 use crate::controllers::errors::NoKeys;
 use crate::controllers::jobs::Job;
 
+use crate::controllers::keyspace::aside;
 use crate::controllers::keyspace::usage::Fill;
-use crate::controllers::keyspace::{Doing, aside};
 
 /// At the quota, etcd would refuse the writes of all clients. So a restore ends at this share of it.
 const FILLS_UP_TO_PERCENT: u64 = 95;
@@ -75,15 +75,12 @@ impl PrefixRestore {
     pub(crate) async fn preview(
         self: &Arc<Self>,
         mut order: PrefixOrder,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<PrefixPreview, NoKeys> {
-        let doing = &doing.for_job(Job::root(Initiator::DryRun));
+        let job = &job.on_behalf_of(Initiator::DryRun);
         let wanted = order.wanted(false);
-        let backup = self
-            .snapshots
-            .keys_of(&order.backup, &wanted, doing)
-            .await?;
-        let (cluster, _) = self.keys.keys_now(&wanted, doing).await?;
+        let backup = self.snapshots.keys_of(&order.backup, &wanted, job).await?;
+        let (cluster, _) = self.keys.keys_now(&wanted, job).await?;
         self.judge_cluster(&order)?;
         if order.revision == 0 {
             order.revision = cluster.revision;
@@ -108,10 +105,10 @@ impl PrefixRestore {
     pub(crate) async fn values_for(
         self: &Arc<Self>,
         order: &PrefixOrder,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<Arc<Database>, NoKeys> {
         let wanted = order.wanted(true);
-        let read = self.snapshots.keys_of(&order.backup, &wanted, doing);
+        let read = self.snapshots.keys_of(&order.backup, &wanted, job);
         Ok(Arc::new(read.await?))
     }
 
@@ -120,14 +117,14 @@ impl PrefixRestore {
         self: &Arc<Self>,
         order: &PrefixOrder,
         backup: Arc<Database>,
-        doing: &Doing,
+        job: &Job,
     ) -> Result<(), NoKeys> {
         let wanted = order.wanted(false);
-        let (cluster, source) = self.keys.keys_now(&wanted, doing).await?;
+        let (cluster, source) = self.keys.keys_now(&wanted, job).await?;
         let url = &source.url;
         let member = self
             .context
-            .members()
+            .members
             .connect_with(url, CallLimits::default())
             .await?;
         let (sender, mut batches) = mpsc::channel(1);
@@ -161,8 +158,8 @@ impl PrefixRestore {
             }
         });
         while let Some((writes, reply)) = batches.recv().await {
-            doing.job().progress();
-            doing.set(format!("writing to {}", source.pod));
+            job.progress();
+            job.set_step(format!("writing to {}", source.pod));
             self.judge_cluster(order)?;
             // Clients write, too.
             if writes.iter().any(|write| write.value.is_some()) {

@@ -155,7 +155,7 @@ impl SecretWatcher {
             .retain(|option, _| watched.paths.contains_key(option.as_str()));
         let changes = revocations.update(&host, &snapshot);
         self.context
-            .secrets()
+            .secrets
             .revoked
             .replace(revocations.retired_secrets());
         for (option, how) in changes {

@@ -36,7 +36,7 @@ impl Backups {
             if published.target.keeps_history || !is_due {
                 continue;
             }
-            let (client, at) = (self.context.members(), clock::monotonic_time());
+            let (client, at) = (&self.context.members, clock::monotonic_time());
             match Box::pin(reader.read(client, &published)).await {
                 Ok(None) => continue,
                 Ok(Some(revisions)) => {

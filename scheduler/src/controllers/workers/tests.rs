@@ -11,11 +11,18 @@ mod weeks;
 use std::future::pending;
 use std::time::Duration;
 
+use bytes::Bytes;
+use etcd_api::keys::PrefixOrder;
+use etcd_backup::Manifest;
 use etcd_launch::verification::{DataSeen, Verified};
 use etcd_launch::{ClusterId, MemberId};
+use etcd_planner::Event;
 use etcd_planner::Timestamp;
 use etcd_planner::record::Cluster;
+use futures_util::stream::BoxStream;
+use mesos_v1::v1;
 use tempfile::TempDir;
+use tokio::sync::mpsc;
 
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, advance, sleep};
@@ -24,9 +31,12 @@ use super::*;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::client::tests::Etcd;
 
+use crate::controllers::jobs::Job;
 use crate::samples;
 use crate::state::clock::Clock;
+use crate::state::commands::Actor;
 use crate::state::published::Published;
+use crate::told::events::EventLog;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -80,10 +90,10 @@ impl Service {
 
         let (sender, published) = watch::channel(Arc::new(published));
         let (results, events) = mpsc::channel(1000);
-        let readers = Readers::new(Client::without_store(&published));
+        let members = Client::without_store(&published);
         let log = Arc::new(EventLog::starting("test", calendar));
         let mut context =
-            Context::new(&options, published, readers, results, log, Arc::default());
+            Context::new(&options, published, members, results, log, Arc::default());
         context.clock = Clock::simulated(calendar);
         Service {
             backups: Arc::new(Backups::with_context(
@@ -111,7 +121,7 @@ impl Service {
     async fn report_verification(&self, result: &Verified) {
         let verifier = &self.backups.verifier;
         until("a verification", || verifier.verifying_task().is_some()).await;
-        self.backups.note_status(&v1::TaskStatus {
+        self.backups.verifier.note_status(&v1::TaskStatus {
             task_id: v1::TaskId {
                 value: verifier.verifying_task().unwrap().0,
             },
@@ -208,8 +218,22 @@ async fn a_rebuild_from_the_former_store_learns_where_the_backups_went() {
         .to_string();
     assert!(refusal.contains(&url(&next).unwrap()), "{refusal}");
     assert!(rebuilt.repository.moved_condition().is_some());
-    assert!(rebuilt.show(LATEST).await.unwrap().skips_recoverable_data);
-    assert!(!rebuilt.show(&last).await.unwrap().skips_recoverable_data);
+    assert!(
+        rebuilt
+            .monitor
+            .show(LATEST)
+            .await
+            .unwrap()
+            .skips_recoverable_data
+    );
+    assert!(
+        !rebuilt
+            .monitor
+            .show(&last)
+            .await
+            .unwrap()
+            .skips_recoverable_data
+    );
 }
 
 #[tokio::test(start_paused = true)]

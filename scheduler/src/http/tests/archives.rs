@@ -30,7 +30,7 @@ async fn with_backup() -> (Service, Manifest) {
     let database = database();
     let manifest = Manifest {
         id: etcd_backup::store::id(samples::NOW.0),
-        cluster_id: backups.cluster_id(),
+        cluster_id: backups.context.cluster_id(),
         begun_at_ms: samples::NOW.0,
         database_bytes: database.len() as u64,
         ..Manifest::default()

@@ -11,7 +11,7 @@ use crate::start::EXIT_SYSTEM;
 /// Prints a new random secret, for a token, a password or the CA encryption key.
 #[derive(Debug, Parser)]
 #[command(name = "secret")]
-pub struct NewSecret {
+pub(crate) struct NewSecret {
     /// Prints a line with a backup encryption key instead.
     #[arg(long)]
     backup_key: bool,
@@ -20,7 +20,7 @@ pub struct NewSecret {
 impl NewSecret {
     /// Exits with 71 if it cannot be generated or printed.
     #[must_use]
-    pub fn run(&self) -> ExitCode {
+    pub(crate) fn run(&self) -> ExitCode {
         let secret = if self.backup_key {
             let (name, key) = etcd_backup::generate_key();
             Ok(format!("{name}={key}"))

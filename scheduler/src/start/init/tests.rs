@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
+use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::controllers::certificates::api_ca;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::http::access::Access;
@@ -65,7 +66,11 @@ async fn the_files_are_usable_and_private() {
         (8192, Some("zk://127.0.0.1:1"))
     );
     assert!(scheduler.standby && options.etcd.auth_enabled);
-    Access::from_file(scheduler.token_file.as_ref().unwrap()).unwrap();
+    Access::from_file(
+        scheduler.token_file.as_ref().unwrap(),
+        RevokedSecrets::default(),
+    )
+    .unwrap();
     Tls::new(&directory.join("api.crt"), &directory.join("api.key"), None).unwrap();
     assert!(
         contents(directory)["backup-credentials"]

@@ -317,6 +317,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
         let client = Client::without_store(&published.subscribe());
         let watcher = tokio::spawn(crate::adapters::members::users::watch_password(
             client,
+            crate::adapters::secrets::SecretReader::default(),
             published.subscribe(),
             results,
         ));

@@ -14,7 +14,10 @@ use super::offers;
 
 /// Every agent that the master knows. Of those that have not come back since
 /// its election it knows nothing but how they were registered.
-pub fn agents(answer: &master::response::GetAgents, service: &str) -> Vec<AgentFacts> {
+pub(crate) fn agents(
+    answer: &master::response::GetAgents,
+    service: &str,
+) -> Vec<AgentFacts> {
     let present = answer.agents.iter().filter_map(|agent| {
         let facts = facts(&agent.agent_info)?;
         Some(AgentFacts {
@@ -93,7 +96,7 @@ fn facts(agent: &v1::AgentInfo) -> Option<AgentFacts> {
 }
 
 /// Adds what the maintenance schedule says of agents.
-pub fn note_maintenance(
+pub(crate) fn note_maintenance(
     agents: &mut [AgentFacts],
     schedule: &maintenance::Schedule,
     now: Timestamp,
@@ -184,7 +187,7 @@ pub(super) fn domain(domain: Option<&v1::DomainInfo>) -> Option<Domain> {
 }
 
 /// The region in which a master says it is.
-pub fn region(master: &v1::MasterInfo) -> Option<String> {
+pub(crate) fn region(master: &v1::MasterInfo) -> Option<String> {
     domain(master.domain.as_ref()).map(|domain| domain.region)
 }
 

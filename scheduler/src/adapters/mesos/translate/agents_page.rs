@@ -23,7 +23,7 @@ struct Page {
 /// # Errors
 ///
 /// When it is another page.
-pub fn read(page: &[u8]) -> serde_json::Result<GetAgents> {
+pub(crate) fn read(page: &[u8]) -> serde_json::Result<GetAgents> {
     let page: Page = serde_json::from_slice(page)?;
     Ok(GetAgents {
         agents: page.slaves.iter().map(agent).collect(),

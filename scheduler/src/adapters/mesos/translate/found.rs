@@ -23,19 +23,19 @@ use super::{agents, bases, disks, offers, statuses, tasks};
 const CLIENT_URL: &str = "ETCDCTL_ENDPOINTS";
 
 /// What the master knows of a framework.
-pub struct Known<'m> {
+pub(crate) struct Known<'m> {
     /// The framework.
-    pub framework: &'m v1::FrameworkInfo,
+    pub(crate) framework: &'m v1::FrameworkInfo,
     /// All agents.
-    pub agents: &'m [Agent],
+    pub(crate) agents: &'m [Agent],
     /// The framework's tasks.
-    pub tasks: &'m [v1::Task],
+    pub(crate) tasks: &'m [v1::Task],
     /// The framework's executors.
-    pub executors: &'m [v1::ExecutorInfo],
+    pub(crate) executors: &'m [v1::ExecutorInfo],
 }
 
 /// Whether a task is a member that has not ended.
-pub fn is_member(task: &v1::Task) -> bool {
+pub(crate) fn is_member(task: &v1::Task) -> bool {
     let state = v1::TaskState::try_from(task.state);
     let is_alive =
         state.is_ok_and(|it| matches!(statuses::verdict(it), TaskVerdict::Alive(_)));
@@ -53,13 +53,13 @@ pub(crate) fn client_url(executor: &v1::ExecutorInfo) -> Option<&str> {
 
 impl Known<'_> {
     /// Where the members serve clients.
-    pub fn client_urls(&self) -> Vec<String> {
+    pub(crate) fn client_urls(&self) -> Vec<String> {
         let urls = self.executors.iter().filter_map(client_url);
         urls.map(str::to_owned).collect()
     }
 
     /// The service, without its members' answers.
-    pub fn service(&self, target: &Target) -> Found {
+    pub(crate) fn service(&self, target: &Target) -> Found {
         let framework_id = self.framework.id.clone();
         let framework_id =
             FrameworkId(framework_id.map(|id| id.value).unwrap_or_default());

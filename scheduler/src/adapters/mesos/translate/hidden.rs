@@ -19,7 +19,7 @@ struct Role {
 
 /// Whether the master's page `/roles` lacks one of these, with which a framework is registered.
 /// Reservations for such a role are left out in answers, too.
-pub fn are_roles_hidden(page: &[u8], registered: &[String]) -> bool {
+pub(crate) fn are_roles_hidden(page: &[u8], registered: &[String]) -> bool {
     let Ok(page) = serde_json::from_slice::<Page>(page) else {
         return true;
     };
@@ -28,7 +28,7 @@ pub fn are_roles_hidden(page: &[u8], registered: &[String]) -> bool {
 }
 
 /// Whether one of these frameworks uses resources, and the master shows no task of it.
-pub fn are_tasks_hidden(frameworks: &[Framework], shown: &GetTasks) -> bool {
+pub(crate) fn are_tasks_hidden(frameworks: &[Framework], shown: &GetTasks) -> bool {
     let GetTasks {
         tasks,
         unreachable_tasks: lost,
@@ -46,7 +46,7 @@ pub fn are_tasks_hidden(frameworks: &[Framework], shown: &GetTasks) -> bool {
 
 /// Whether one of these tasks runs on an agent that the master reaches, and the master does not show its
 /// executor.
-pub fn are_executors_hidden(tasks: &[v1::Task], shown: &GetExecutors) -> bool {
+pub(crate) fn are_executors_hidden(tasks: &[v1::Task], shown: &GetExecutors) -> bool {
     let is_reached = |task: &&v1::Task| task.state() != v1::TaskState::TaskUnreachable;
     tasks.iter().filter(is_reached).any(|task| {
         let mut executors = shown.executors.iter().map(|it| &it.executor_info);

@@ -1,18 +1,18 @@
 //! Protobuf to the planner's types and back. The only place that knows both.
 
-pub mod agents;
-pub mod agents_page;
+pub(crate) mod agents;
+pub(crate) mod agents_page;
 mod bases;
 mod disks;
-pub mod found;
-pub mod hidden;
+pub(crate) mod found;
+pub(crate) mod hidden;
 mod network;
-pub mod offers;
-pub mod operations;
-pub mod reservations;
-pub mod statuses;
-pub mod tasks;
-pub mod unused;
+pub(crate) mod offers;
+pub(crate) mod operations;
+pub(crate) mod reservations;
+pub(crate) mod statuses;
+pub(crate) mod tasks;
+pub(crate) mod unused;
 
 #[cfg(test)]
 mod goldens;

@@ -18,21 +18,21 @@ use super::{agents, bases, disks};
 
 /// Which of the resources that Mesos offers are for this service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claims {
+pub(crate) struct Claims {
     /// The service's name, slashes included: what our own labels say.
-    pub service: String,
+    pub(crate) service: String,
     /// The role that new places are reserved for. Offers to another role of
     /// ours show the places that are reserved for that one, and nothing free.
-    pub role: String,
+    pub(crate) role: String,
     /// New places are made only of what is reserved for this role; if none,
     /// only of what nobody has reserved.
-    pub pre_reserved_role: Option<String>,
+    pub(crate) pre_reserved_role: Option<String>,
 }
 
 /// Translates an offer. What we cannot use (revocable or shared resources,
 /// devices without a file system, what others have reserved) is left out, so
 /// the planner never counts it.
-pub fn offer(offer: &v1::Offer, claims: &Claims, received: Timestamp) -> Offer {
+pub(crate) fn offer(offer: &v1::Offer, claims: &Claims, received: Timestamp) -> Offer {
     let allocation = offer.allocation_info.as_ref();
     let role = allocation
         .and_then(|it| it.role.clone())

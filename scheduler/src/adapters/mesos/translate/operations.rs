@@ -17,7 +17,7 @@ const OF_PROVIDER: &str = "__of_provider";
 /// Whether an agent tells what becomes of operations: only then may they have
 /// names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Feedback {
+pub(crate) enum Feedback {
     /// It does.
     Available,
     /// It does not, or that is not known: the next offers show what became of
@@ -26,7 +26,7 @@ pub enum Feedback {
 }
 
 /// An operation as Mesos wants it. None for a launch, which is a task.
-pub fn messages(
+pub(crate) fn messages(
     reserver: &Reserver,
     pod: PodIndex,
     operation: &effect::Operation,
@@ -86,7 +86,7 @@ fn resize_volume(
 }
 
 /// The operations that give a place back: its volume, and what else of it is shown.
-pub fn release(
+pub(crate) fn release(
     reserver: &Reserver,
     pod: PodIndex,
     placement: &Placement,
@@ -140,7 +140,7 @@ fn with_id(operation: Operation, value: String, feedback: Feedback) -> Operation
 
 /// Translates a status; none for one of an operation that has no name, or in
 /// a state that this release does not know.
-pub fn status(status: &v1::OperationStatus) -> Option<OperationStatus> {
+pub(crate) fn status(status: &v1::OperationStatus) -> Option<OperationStatus> {
     let state = v1::OperationState::try_from(status.state).ok()?;
     let id = &status.operation_id.as_ref()?.value;
     Some(OperationStatus {

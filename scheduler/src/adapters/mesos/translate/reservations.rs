@@ -10,37 +10,41 @@ use mesos_v1::v1;
 use super::{bases, disks};
 
 /// Label that names one placement. The SDK's name for it.
-pub const RESOURCE_ID: &str = "resource_id";
+pub(crate) const RESOURCE_ID: &str = "resource_id";
 /// Label that names the framework that reserved. The SDK's name.
-pub const FRAMEWORK_ID: &str = "framework_id";
+pub(crate) const FRAMEWORK_ID: &str = "framework_id";
 /// Label that names the service.
-pub const SERVICE: &str = "service";
+pub(crate) const SERVICE: &str = "service";
 /// Label that names the pod.
-pub const POD: &str = "pod";
+pub(crate) const POD: &str = "pod";
 
 /// Who reserves.
 #[derive(Clone, Debug)]
-pub struct Reserver {
+pub(crate) struct Reserver {
     /// The service's name, slashes included.
-    pub service: String,
+    pub(crate) service: String,
     /// The role of placements that do not name theirs.
-    pub role: String,
+    pub(crate) role: String,
     /// The principal that reserves; it must be the framework's.
-    pub principal: String,
+    pub(crate) principal: String,
     /// The framework's id.
-    pub framework_id: String,
+    pub(crate) framework_id: String,
     /// The framework that reservations name.
-    pub reserved_as: String,
+    pub(crate) reserved_as: String,
 }
 
 impl Reserver {
     /// All resources of a placement before its volume is created.
-    pub fn reserved(&self, pod: PodIndex, placement: &Placement) -> Vec<v1::Resource> {
+    pub(crate) fn reserved(
+        &self,
+        pod: PodIndex,
+        placement: &Placement,
+    ) -> Vec<v1::Resource> {
         self.with_volume(pod, placement, &placement.amounts())
     }
 
     /// What the volume of a placement is made of, and these amounts.
-    pub fn with_volume(
+    pub(crate) fn with_volume(
         &self,
         pod: PodIndex,
         placement: &Placement,
@@ -51,7 +55,7 @@ impl Reserver {
     }
 
     /// Amounts of resources under the reservation of a placement.
-    pub fn amounts(
+    pub(crate) fn amounts(
         &self,
         pod: PodIndex,
         placement: &Placement,
@@ -69,7 +73,7 @@ impl Reserver {
     }
 
     /// The placement's persistent volume.
-    pub fn volume(&self, pod: PodIndex, placement: &Placement) -> v1::Resource {
+    pub(crate) fn volume(&self, pod: PodIndex, placement: &Placement) -> v1::Resource {
         let mut volume = volumes_disk(placement, placement.volume_size());
         let disk = volume.disk.get_or_insert_default();
         disk.persistence = Some(v1::resource::disk_info::Persistence {
@@ -86,7 +90,11 @@ impl Reserver {
 
     /// What the executor uses: its own share, and the volume, so that the
     /// volume is there for as long as the container is.
-    pub fn of_executor(&self, pod: PodIndex, placement: &Placement) -> Vec<v1::Resource> {
+    pub(crate) fn of_executor(
+        &self,
+        pod: PodIndex,
+        placement: &Placement,
+    ) -> Vec<v1::Resource> {
         let share = Bundle {
             cpus: placement.needs.executor_cpus,
             mem: placement.needs.executor_mem,
@@ -99,7 +107,11 @@ impl Reserver {
     }
 
     /// What the task uses.
-    pub fn of_task(&self, pod: PodIndex, placement: &Placement) -> Vec<v1::Resource> {
+    pub(crate) fn of_task(
+        &self,
+        pod: PodIndex,
+        placement: &Placement,
+    ) -> Vec<v1::Resource> {
         let share = Bundle {
             cpus: placement.needs.cpus,
             mem: placement.needs.mem,
@@ -110,7 +122,7 @@ impl Reserver {
     }
 
     /// Resources without a reservation, from an offer for this role.
-    pub fn unreserved(role: &str, amounts: &Bundle) -> Vec<v1::Resource> {
+    pub(crate) fn unreserved(role: &str, amounts: &Bundle) -> Vec<v1::Resource> {
         let resources = scalars(amounts).map(|resource| v1::Resource {
             allocation_info: Some(v1::resource::AllocationInfo {
                 role: Some(role.to_owned()),

@@ -7,7 +7,7 @@ use etcd_planner::offer::{AgentId, TaskId};
 use mesos_v1::v1;
 
 /// Translates a status; none for a state that this release does not know.
-pub fn status(status: &v1::TaskStatus) -> Option<TaskStatus> {
+pub(crate) fn status(status: &v1::TaskStatus) -> Option<TaskStatus> {
     let state = v1::TaskState::try_from(status.state).ok()?;
     let of_memory = v1::task_status::Reason::ContainerLimitationMemory as i32;
     let is_at_own_limit = status.reason == Some(of_memory)

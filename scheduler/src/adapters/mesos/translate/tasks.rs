@@ -17,17 +17,17 @@ use crate::adapters::artifacts::{EXECUTOR_FILE, Fetch, FetchUri};
 
 /// What every launch of this scheduler has in common.
 #[derive(Clone, Debug)]
-pub struct LaunchFrame {
+pub(crate) struct LaunchFrame {
     /// Who reserves and launches.
-    pub reserver: Reserver,
+    pub(crate) reserver: Reserver,
     /// What follows a task's name in its DNS name.
-    pub framework_host: String,
+    pub(crate) framework_host: String,
     /// What follows an endpoint's name in the name of its virtual address.
-    pub framework_vip_host: String,
+    pub(crate) framework_vip_host: String,
 }
 
 /// The TaskInfo of a launch, or why the spec cannot be written.
-pub fn task_info(
+pub(crate) fn task_info(
     frame: &LaunchFrame,
     order: &LaunchOrder,
     fetch: &Fetch,
@@ -188,7 +188,7 @@ fn command(fetch: &Fetch) -> v1::CommandInfo {
 
 /// The TaskInfo that verifies a backup on an agent. The resources are those of the task and of its
 /// executor.
-pub fn verification(
+pub(crate) fn verification(
     frame: &LaunchFrame,
     agent_id: &AgentId,
     verification: &Verification,

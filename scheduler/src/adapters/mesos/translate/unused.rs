@@ -19,23 +19,23 @@ use super::reservations::{FRAMEWORK_ID, POD, SERVICE};
 
 /// A reservation on one agent, with its volume, that no task uses.
 #[derive(Clone, Debug)]
-pub struct Idle {
+pub(crate) struct Idle {
     /// Its id.
-    pub id: ReservationId,
+    pub(crate) id: ReservationId,
     /// The agent.
-    pub agent_id: v1::AgentId,
+    pub(crate) agent_id: v1::AgentId,
     /// The agent's host.
-    pub host: Hostname,
+    pub(crate) host: Hostname,
     /// The role that it is for.
-    pub role: String,
+    pub(crate) role: String,
     /// The service that made it.
-    pub service: String,
+    pub(crate) service: String,
     /// The pod that it was made for.
-    pub pod: PodIndex,
+    pub(crate) pod: PodIndex,
     /// The size of its volume.
-    pub volume: Megabytes,
+    pub(crate) volume: Megabytes,
     /// The framework that it was made for.
-    pub framework_id: Option<String>,
+    pub(crate) framework_id: Option<String>,
     /// Mesos lists this framework among those that it has removed.
     is_removed: bool,
     resources: Vec<v1::Resource>,
@@ -44,11 +44,11 @@ pub struct Idle {
 /// A reservation that may be freed, volume included. It can only be made from what Mesos has said, or
 /// from what an operator has named.
 #[derive(Clone, Debug)]
-pub struct Unused(Idle);
+pub(crate) struct Unused(Idle);
 
 /// The reservations that neither a task nor this record nor a service that Mesos knows needs. `service`
 /// is the name of this one.
-pub fn find(
+pub(crate) fn find(
     agents: &[Agent],
     known: &GetFrameworks,
     (service, record): (&str, &Record),
@@ -152,36 +152,36 @@ fn as_taken(resource: &v1::Resource) -> v1::Resource {
 
 impl Idle {
     /// If Mesos has removed the framework of its service.
-    pub fn if_removed(self) -> Option<Unused> {
+    pub(crate) fn if_removed(self) -> Option<Unused> {
         self.is_removed.then_some(Unused(self))
     }
 
     /// An operator has looked at this one, and says that no service needs it.
-    pub fn as_named_by_operator(self) -> Unused {
+    pub(crate) fn as_named_by_operator(self) -> Unused {
         Unused(self)
     }
 
     /// Whether a service may need it, for all that Mesos says.
-    pub fn is_in_doubt(&self) -> bool {
+    pub(crate) fn is_in_doubt(&self) -> bool {
         !self.is_removed
     }
 }
 
 impl Unused {
     /// What it is.
-    pub fn reservation(&self) -> &Idle {
+    pub(crate) fn reservation(&self) -> &Idle {
         &self.0
     }
 
     /// Its persistent volumes.
-    pub fn volumes(&self) -> Vec<v1::Resource> {
+    pub(crate) fn volumes(&self) -> Vec<v1::Resource> {
         let volumes = self.0.resources.iter();
         let volumes = volumes.filter(|it| offers::persistent_volume(it).is_some());
         volumes.cloned().collect()
     }
 
     /// All that is reserved once the volumes are destroyed.
-    pub fn without_volumes(&self) -> Vec<v1::Resource> {
+    pub(crate) fn without_volumes(&self) -> Vec<v1::Resource> {
         let resources = self.0.resources.iter().cloned().map(|mut resource| {
             let source = resource.disk.take().and_then(|disk| disk.source);
             resource.disk = source.map(|source| v1::resource::DiskInfo {

@@ -36,9 +36,6 @@ pub(super) struct Credentials {
     logins: tokio::sync::Mutex<BTreeSet<(i64, Line)>>,
 }
 
-// The released `ZooKeeperPlace` is unwind safe. A panic leaves each of these sets valid.
-impl std::panic::RefUnwindSafe for Credentials {}
-
 impl Credentials {
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
         let owned = path.to_owned();

@@ -25,11 +25,11 @@ use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::spawn_parser;
 
 /// Data of a client, and how many bytes it has if that was said.
-pub struct Upload {
+pub(crate) struct Upload {
     /// A snapshot, as it is or packed.
-    pub data: BoxStream<'static, Result<Bytes, String>>,
+    pub(crate) data: BoxStream<'static, Result<Bytes, String>>,
     /// Archives tell it themselves.
-    pub length: Option<u64>,
+    pub(crate) length: Option<u64>,
 }
 
 /// A server that says nothing for so long has forgotten us.
@@ -407,7 +407,10 @@ mod tests {
         let mut archive = packer.pack(&snapshot).unwrap();
         archive.extend(packer.finish().unwrap());
         let import = async |data: &[u8], length: Option<u64>| {
-            backups.import(upload(data, length), "alice", false).await
+            backups
+                .full
+                .import(upload(data, length), "alice", false)
+                .await
         };
         let length = snapshot.len() as u64;
         let compressed = zstd::bulk::compress(&snapshot, 0).unwrap();
@@ -428,7 +431,7 @@ mod tests {
             assert!(unpacker.unpack(&pieces.concat()).unwrap() == snapshot);
         }
         // It is not what `latest` means.
-        assert!(backups.show("latest").await.is_err());
+        assert!(backups.monitor.show("latest").await.is_err());
         snapshot[9] ^= 1;
         for (data, length) in [(&snapshot, Some(length)), (&snapshot, None)] {
             assert!(import(data, length).await.is_err(), "{length:?}");
@@ -460,10 +463,16 @@ mod tests {
         let whole = database(30, 10, false);
         // etcd makes its file longer than what is in it.
         let file = [whole.clone(), vec![0; 5 * 4096]].concat();
-        let why = backups.import(upload(&file, None), "alice", false).await;
+        let why = backups
+            .full
+            .import(upload(&file, None), "alice", false)
+            .await;
         let why = why.unwrap_err().to_string();
         assert!(why.contains("--plain-copy"), "{why}");
-        let backup = backups.import(upload(&file, None), "alice", true).await;
+        let backup = backups
+            .full
+            .import(upload(&file, None), "alice", true)
+            .await;
         let (_, pieces) = backups.read(&backup.unwrap().id, 0).await.unwrap();
         let pieces: Vec<Bytes> = pieces.try_collect().await.unwrap();
         let snapshot = Unpacker::default().unpack(&pieces.concat()).unwrap();
@@ -472,8 +481,12 @@ mod tests {
         for length in [0, 100, 4096, whole.len() / 2, whole.len() - 1] {
             for length_told in [None, Some(length as u64)] {
                 let cut = || upload(&file[..length], length_told);
-                backups.import(cut(), "alice", false).await.unwrap_err();
-                backups.import(cut(), "alice", true).await.unwrap_err();
+                backups
+                    .full
+                    .import(cut(), "alice", false)
+                    .await
+                    .unwrap_err();
+                backups.full.import(cut(), "alice", true).await.unwrap_err();
             }
         }
         assert_eq!(backups.list().await.unwrap().backups.len(), 1);
@@ -492,7 +505,7 @@ mod tests {
         tokio::spawn(axum::serve(listener, router).into_future());
         let fetch = async |path: &str| {
             let url = format!("http://127.0.0.1:{port}/{path}?password=secret");
-            let begun = backups.fetch(&url, "alice").unwrap();
+            let begun = backups.full.fetch(&url, "alice").unwrap();
             let failed = backups.full.copy_ended(&begun.id).await;
             failed.and_then(|it| it.error)
         };
@@ -521,7 +534,7 @@ mod tests {
             data: endless.boxed(),
             length: Some(1 << 20),
         };
-        let importing = backups.import(upload, "alice", false);
+        let importing = backups.full.import(upload, "alice", false);
         let canceling = async {
             let begun = backups.full.attempt().unwrap();
             backups.delete(&begun.id).await.unwrap()

@@ -137,6 +137,7 @@ impl FullBackups {
                 let auth = taking::auth(&self, &published).await;
                 let begun = snapshots::begin_any(
                     &published,
+                    &context.members,
                     &context.readers,
                     donors,
                     job.initiator(),

@@ -234,7 +234,7 @@ impl FullBackups {
                     result.map(|stored| VolumeBackup::new(stored.id, is_database_only));
                 let observation = Observation::VolumeUploaded(secret, result);
                 self.context
-                    .members()
+                    .members
                     .report(clock::monotonic_time(), observation)
                     .await;
             }

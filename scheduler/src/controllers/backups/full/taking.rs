@@ -42,7 +42,7 @@ pub(super) async fn auth(backups: &FullBackups, published: &Published) -> Option
         let asked = async {
             backups
                 .context
-                .members()
+                .members
                 .connect(&source.url)
                 .await?
                 .authentication()
@@ -67,7 +67,7 @@ pub(super) async fn content(
     let found = Box::pin(async {
         let member = backups
             .context
-            .members()
+            .members
             .connect_with(url, CallLimits::default())
             .await?;
         if members::hashing::fit_in_memory(published) {

@@ -47,7 +47,12 @@ async fn a_backup_of_a_killed_scheduler_has_its_cause_at_once() {
     let running = start().full.reserve("one", &Job::default()).unwrap().backup;
     let next = start();
     next.full.resume(running.clone());
-    let why = next.show(&running.id).await.unwrap_err().to_string();
+    let why = next
+        .monitor
+        .show(&running.id)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(why.contains("the scheduler restarted"), "{why}");
 }
 
@@ -63,8 +68,13 @@ async fn never_two_at_once() {
         .unwrap_err()
         .to_string();
     assert_eq!(why, format!("backup {} is in progress", first.id));
-    assert_eq!(backups.show(&first.id).await.unwrap().by, "one");
-    let why = backups.show("latest").await.unwrap_err().to_string();
+    assert_eq!(backups.monitor.show(&first.id).await.unwrap().by, "one");
+    let why = backups
+        .monitor
+        .show("latest")
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(why.contains("there is no complete backup latest"), "{why}");
 }
 
@@ -77,7 +87,7 @@ async fn an_upload_waits_for_the_running_backup() {
         data: stream::empty().boxed(),
         length: None,
     };
-    let mut import = Box::pin(backups.import(upload, "two", false));
+    let mut import = Box::pin(backups.full.import(upload, "two", false));
     assert!(futures_util::FutureExt::now_or_never(&mut import).is_none());
     backups
         .full
@@ -150,7 +160,7 @@ fn troubles(backups: &Backups) -> String {
     let metrics = backups
         .context
         .metrics
-        .openmetrics(&backups.context.published.borrow());
+        .page(&backups.context.published.borrow(), &[]);
     let metrics = metrics.unwrap();
     let lines = metrics.lines();
     let troubles =
@@ -274,7 +284,7 @@ async fn a_worse_backup_displaces_no_good_one() {
         [20_000, 30_001]
     );
     let best = &left[0].id;
-    assert_eq!(&backups.show(LATEST).await.unwrap().id, best);
+    assert_eq!(&backups.monitor.show(LATEST).await.unwrap().id, best);
     let warning = &backups.warnings()[0];
     assert!(
         warning.contains(&format!("type `restore {best}`")),
@@ -284,7 +294,7 @@ async fn a_worse_backup_displaces_no_good_one() {
     // The operator agrees.
     backups.delete(best).await.unwrap();
     assert_eq!(backups.warnings(), [""; 0]);
-    assert_eq!(backups.show(LATEST).await.unwrap().id, left[1].id);
+    assert_eq!(backups.monitor.show(LATEST).await.unwrap().id, left[1].id);
     assert_eq!(backups.repository.catalog().doubt(&at(30_002)), None);
 }
 
@@ -379,7 +389,11 @@ async fn a_zip_bomb_does_not_fill_the_store() {
             data: data.boxed(),
             length: None,
         };
-        let why = backups.import(upload, "alice", false).await.unwrap_err();
+        let why = backups
+            .full
+            .import(upload, "alice", false)
+            .await
+            .unwrap_err();
         let (read, copied) = *seen.lock().unwrap();
         (why, read, copied)
     };
@@ -418,6 +432,7 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     };
     assert_eq!(
         backups
+            .monitor
             .show(LATEST)
             .await
             .unwrap()
@@ -433,14 +448,14 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     write(&store, now - 15 * MINUTE, at(7)).await;
     let all = backups.repository.manifests().await;
     assert_eq!(ids(&all), [5, 6, 7]);
-    assert_eq!(backups.show(LATEST).await.unwrap().id, all[2].id);
+    assert_eq!(backups.monitor.show(LATEST).await.unwrap().id, all[2].id);
     assert_eq!(backups.newest(), Some(all[2].begun_at_ms));
 
     assert_eq!(codes(&backups), 1);
     let metrics = backups
         .context
         .metrics
-        .openmetrics(&backups.context.published.borrow());
+        .page(&backups.context.published.borrow(), &[]);
     let newest = format!(
         "newest_backup_timestamp_seconds {}",
         all[2].begun_at_ms / 1000
@@ -517,7 +532,7 @@ async fn backups_of_another_installation_stay_until_they_are_taken_over() {
     assert_eq!(backups.repository.manifests().await.len(), 3);
     let events = backups.context.events.after(None, 10).events;
     assert_eq!(events[1].text, format!("backup {} was deleted", old.id));
-    assert_eq!(backups.show(LATEST).await.unwrap().id, own.id);
+    assert_eq!(backups.monitor.show(LATEST).await.unwrap().id, own.id);
     assert_eq!(backups.newest(), Some(own.begun_at_ms));
 
     backups
@@ -539,7 +554,7 @@ async fn taking_over_an_old_cluster_does_not_hide_newer_backups() {
     backups.repository.edit_config(|settings| {
         (settings.is_own_disk, settings.taken_over) = (false, vec!["aa".into()])
     });
-    assert_eq!(backups.show(LATEST).await.unwrap().id, newest.id);
+    assert_eq!(backups.monitor.show(LATEST).await.unwrap().id, newest.id);
 }
 
 #[tokio::test]
@@ -552,12 +567,12 @@ async fn list_and_status_follow_the_store() {
     std::fs::remove_file(backups.repository.store().await.unwrap().location(&newest))
         .unwrap();
     let listed = backups.list().await.unwrap().backups.pop().unwrap();
-    for backup in [listed, backups.show(&newest.id).await.unwrap()] {
+    for backup in [listed, backups.monitor.show(&newest.id).await.unwrap()] {
         assert!(backup.verified.unwrap().error.unwrap().contains("missing"));
     }
     assert!(backups.warnings()[0].contains("missing"));
     assert_eq!(backups.newest(), Some(older.begun_at_ms));
-    let latest = backups.show(LATEST).await.unwrap();
+    let latest = backups.monitor.show(LATEST).await.unwrap();
     assert_eq!(latest.id, older.id);
     assert!(latest.notes[0].starts_with(&newest.id), "{latest:?}");
     assert!(
@@ -569,7 +584,7 @@ async fn list_and_status_follow_the_store() {
         .repository
         .note_verified(newest.clone(), Some("damaged".into()))
         .await;
-    assert_eq!(backups.show(LATEST).await.unwrap().id, older.id);
+    assert_eq!(backups.monitor.show(LATEST).await.unwrap().id, older.id);
     backups.delete(&newest.id).await.unwrap();
     assert_eq!(backups.warnings(), [""; 0]);
 }

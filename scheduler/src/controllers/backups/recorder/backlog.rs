@@ -71,7 +71,7 @@ impl Recorder {
     fn read_counters(&self) -> impl Stream<Item = (String, WriteCounters)> + use<> {
         let sources = snapshots::watchable(&self.context.published.borrow());
         let readings = sources.into_iter().map(|source| {
-            let tls = self.context.members().tls.clone();
+            let tls = self.context.members.tls.clone();
             async move {
                 let page = client::metrics(&tls, &source.url, METRICS_TIMEOUT).await?;
                 Some((source.url, WriteCounters::parse(&page)?))

@@ -49,7 +49,7 @@ impl Recorder {
             }
             let sources = snapshots::watchable(&self.context.published.borrow());
             if let Some(source) = sources.get(attempt % sources.len().max(1))
-                && let Ok(client) = self.context.members().connect(&source.url).await
+                && let Ok(client) = self.context.members.connect(&source.url).await
                 && request(&client, ttls).await.is_ok()
             {
                 return;

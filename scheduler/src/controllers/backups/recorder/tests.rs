@@ -10,7 +10,6 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::controllers::jobs::Job;
-use crate::controllers::keyspace::Doing;
 use crate::controllers::workers::Backups;
 use crate::samples;
 use crate::state::clock;
@@ -30,7 +29,7 @@ async fn history(backups: &Arc<Backups>) -> Vec<KeyLine> {
     let wanted = Wanted::of("", Some("k"), true);
     backups
         .snapshots
-        .history(&wanted, 0, &Doing::default(), sender)
+        .history(&wanted, 0, &Job::default(), sender)
         .await
         .unwrap();
     let end = lines.try_recv().unwrap();
@@ -52,7 +51,7 @@ async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
         .unwrap()
         .segment_directory()
         .unwrap();
-    let file = directory.join(first.cluster_id()).join(FROZEN_NAME);
+    let file = directory.join(first.context.cluster_id()).join(FROZEN_NAME);
     fs::create_dir_all(file.parent().unwrap()).unwrap();
     fs::write(&file, &frozen).unwrap();
     let change = |revision, version, at_ms, after_ms, value: Option<&str>| {
@@ -90,7 +89,7 @@ async fn a_segment_of_format_1_is_read_unless_it_is_partial_or_damaged() {
             again
                 .repository
                 .catalog()
-                .timeline(&again.cluster_id(), View::Stored)
+                .timeline(&again.context.cluster_id(), View::Stored)
                 .segments[0]
                 .is_damaged
         );

@@ -138,7 +138,7 @@ impl Recorder {
                 recorder: self,
                 config,
                 cluster_id: source.cluster_id.to_string(),
-                client: self.context.members().connect(&source.url).await?,
+                client: self.context.members.connect(&source.url).await?,
             };
             session.run().await
         }

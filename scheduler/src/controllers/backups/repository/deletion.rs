@@ -128,7 +128,7 @@ impl Repository {
         let mut keys = None;
         if new.credentials != old.credentials
             && let Ok(settings) =
-                settings::read(self.context.secrets(), new.credentials.as_deref()).await
+                settings::read(&self.context.secrets, new.credentials.as_deref()).await
         {
             keys = Store::open(&new.url, settings, &self.context.service)
                 .ok()

@@ -54,6 +54,7 @@ async fn damaged_and_strange_archives_are_refused() {
     let length = Some(snapshot.len() as u64);
     let data = stream::iter([Ok(snapshot.into())]).boxed();
     let imported = backups
+        .full
         .import(Upload { data, length }, "alice", false)
         .await;
     let id = imported.unwrap().id;
@@ -63,7 +64,7 @@ async fn damaged_and_strange_archives_are_refused() {
     let archive = fs::read(&file).unwrap();
     let check = async |archive: &[u8], expected: &str| {
         fs::write(&file, archive).unwrap();
-        let refused = backups.prepare_restore(&id, false, false).await;
+        let refused = backups.restore.prepare_restore(&id, false, false).await;
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains(expected), "{refused}");
     };
@@ -205,7 +206,10 @@ async fn damaged_ones_give_way(credentials: &str) {
         let archive = fs::read(file(damaged)).unwrap();
         fs::write(file(damaged), &archive[..archive.len() / 2]).unwrap();
     }
-    let refused = backups.prepare_restore(&all[3].id, false, false).await;
+    let refused = backups
+        .restore
+        .prepare_restore(&all[3].id, false, false)
+        .await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains(&all[3].id), "{refused}");
     // Those before it are damaged, too. Nobody has to find that out one by one.
@@ -217,9 +221,12 @@ async fn damaged_ones_give_way(credentials: &str) {
         told.iter().any(|it| it.text == begins)
     };
     assert!(!is_told());
-    let (source, is_saved) = backups.prepare_restore(LATEST, false, false).await.unwrap();
+    let source = backups
+        .restore
+        .prepare_restore(LATEST, false, false)
+        .await
+        .unwrap();
     assert!(matches!(source, RestoreSource::Backup { id, .. } if id == all[0].id));
-    assert!(!is_saved);
     assert!(is_told());
     // Operators see it.
     let warnings = backups.warnings().join("; ");
@@ -263,6 +270,7 @@ async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_d
     let backups = samples::backups(state.path(), without_data());
     let all = write_good_backups(&backups, 1).await;
     backups
+        .restore
         .prepare_restore(&all[0].id, true, false)
         .await
         .unwrap();
@@ -270,10 +278,14 @@ async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_d
     // Not even root can write a file where a directory is.
     fs::create_dir_all(store.directory().unwrap().join("write-test/in-the-way")).unwrap();
     backups
+        .restore
         .prepare_restore(&all[0].id, false, false)
         .await
         .unwrap();
-    let refused = backups.prepare_restore(&all[0].id, true, false).await;
+    let refused = backups
+        .restore
+        .prepare_restore(&all[0].id, true, false)
+        .await;
     let refused = refused.unwrap_err().to_string();
     assert!(
         refused.ends_with("restore without --delete-old-data"),
@@ -303,6 +315,7 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
         let request = backup_id::with_user_choice(&id, choice);
         let dry_run = backups.restore.check_stored(&id, choice).await.map(drop);
         let real_run = backups
+            .restore
             .prepare_restore(&request, false, false)
             .await
             .map(drop);

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::Snapshots;
 use crate::controllers::backups::recorder::FLUSHED_WITHIN;
 use crate::controllers::errors::NoBackup;
-use crate::controllers::keyspace::Doing;
+use crate::controllers::jobs::Job;
 
 fn gap(first: i64, last: i64, from_ms: u64, until_ms: u64, cause: &str) -> KeyLine {
     let (from, until) = (utc(from_ms), utc(until_ms));
@@ -27,10 +27,10 @@ impl Snapshots {
         &self,
         wanted: &Wanted,
         since_ms: u64,
-        doing: &Doing,
+        job: &Job,
         lines: mpsc::Sender<KeyLine>,
     ) -> Result<(), NoBackup> {
-        doing.set("waiting for the store to list the segments");
+        job.set_step("waiting for the store to list the segments");
         let store = self.repository.store().await?;
         self.repository.listed().await?;
         self.repository.know_segments().await?;
@@ -59,7 +59,7 @@ impl Snapshots {
             let mut reached = timeline.head.map(|it| (it.revision + 1, it.until_ms));
             let mut batches = pin!(self.repository.batches(&store, cluster_id, segments));
             while let Some((segment, batch)) = batches.next().await {
-                doing.set(format!("reading the changes of {}", utc(segment.until_ms)));
+                job.set_step(format!("reading the changes of {}", utc(segment.until_ms)));
                 let (next, next_ms) =
                     reached.unwrap_or((segment.last + 1, segment.until_ms));
                 let mut found = Vec::new();

@@ -14,16 +14,16 @@ use crate::controllers::options::target::target;
 
 /// What a start would change.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Preview {
+pub(crate) struct Preview {
     /// The options that differ.
-    pub changes: Vec<Change>,
+    pub(crate) changes: Vec<Change>,
     /// The programs of the present target.
-    pub present: Programs,
+    pub(crate) present: Programs,
     /// Those that the start would bring.
-    pub wanted: Programs,
+    pub(crate) wanted: Programs,
     /// Members that would be restarted or exchanged for it, and whether a task of
     /// theirs is known to run; those without one first, as it would be.
-    pub members: Vec<(PodIndex, bool)>,
+    pub(crate) members: Vec<(PodIndex, bool)>,
 }
 
 /// What a start would change, or why it would not.
@@ -31,7 +31,7 @@ pub struct Preview {
 /// # Errors
 ///
 /// When the store cannot be read.
-pub fn preview(
+pub(crate) fn preview(
     store: &Store,
     started: &Started,
     served: &Served,
@@ -77,7 +77,7 @@ fn names_a_program(change: &Change) -> bool {
 }
 
 /// Who would be restarted or exchanged, and whether a task of theirs is known to run.
-pub fn affected(
+pub(crate) fn affected(
     record: Record,
     _changes: &[Change],
     target: Target,

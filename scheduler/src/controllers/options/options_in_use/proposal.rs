@@ -18,13 +18,13 @@ use crate::controllers::options::hazards::{self, Setup};
 
 /// A requested change that is allowed.
 #[derive(Clone, Debug)]
-pub struct Proposal {
+pub(crate) struct Proposal {
     /// The target that it leads to.
-    pub wanted: StoredTarget,
+    pub(crate) wanted: StoredTarget,
     /// What differs from the present one.
-    pub changes: Vec<Change>,
+    pub(crate) changes: Vec<Change>,
     /// What the operator should know of the new options.
-    pub warnings: Vec<Warning>,
+    pub(crate) warnings: Vec<Warning>,
 }
 
 impl Proposal {
@@ -38,7 +38,7 @@ impl Proposal {
 
 /// Why a requested change is refused.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum NotProposed {
+pub(crate) enum NotProposed {
     /// What was sent is not understood.
     #[error("{0}")]
     NotUnderstood(LoadErrors),
@@ -63,24 +63,11 @@ pub(crate) enum Combination {
 
 /// Checks requested options, either merged with the current ones or instead of them.
 ///
+/// The members may be known from the `record`.
+///
 /// # Errors
 ///
 /// Every reason why not.
-pub fn propose(
-    started: &Started,
-    present: &StoredTarget,
-    sent: &[u8],
-    replace: bool,
-) -> Result<Proposal, NotProposed> {
-    let combination = if replace {
-        Combination::Replace
-    } else {
-        Combination::Merge
-    };
-    propose_for(None, started, present, sent, combination)
-}
-
-/// Checks requested options like [`propose`], for a service whose members may be known from its `record`.
 pub(crate) fn propose_for(
     record: Option<&Record>,
     started: &Started,
@@ -198,7 +185,7 @@ pub(crate) fn validate_signer(
 /// # Errors
 ///
 /// Why not.
-pub fn judge_quota(proposal: &Proposal, largest: u64) -> Result<(), NotProposed> {
+pub(crate) fn judge_quota(proposal: &Proposal, largest: u64) -> Result<(), NotProposed> {
     let mut changes = proposal.changes.iter();
     let Some(change) = changes.find(|change| change.option == QUOTA) else {
         return Ok(());

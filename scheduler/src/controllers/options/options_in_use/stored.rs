@@ -52,7 +52,7 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 
 /// Stored options, with the defaults of those that did not exist when they were stored.
 #[must_use]
-pub fn in_full(stored: &Value) -> Value {
+pub(crate) fn in_full(stored: &Value) -> Value {
     etcd_config::merged(Options::default().to_json(), stored)
 }
 

@@ -12,6 +12,20 @@ use crate::adapters::store::StoredTarget;
 use crate::controllers::options::target::target;
 use crate::samples;
 
+fn propose(
+    started: &Started,
+    present: &StoredTarget,
+    sent: &[u8],
+    replace: bool,
+) -> Result<Proposal, NotProposed> {
+    let combination = if replace {
+        Combination::Replace
+    } else {
+        Combination::Merge
+    };
+    propose_for(None, started, present, sent, combination)
+}
+
 mod hazardous;
 mod new_defaults;
 mod other_release;

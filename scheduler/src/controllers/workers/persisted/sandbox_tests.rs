@@ -292,7 +292,7 @@ async fn retention_waits_for_the_fetch() {
     for (id, begun_at_ms) in ids.into_iter().zip(1..) {
         let manifest = Manifest {
             id: id.to_owned(),
-            cluster_id: backups.cluster_id(),
+            cluster_id: backups.context.cluster_id(),
             begun_at_ms,
             ..Manifest::default()
         };

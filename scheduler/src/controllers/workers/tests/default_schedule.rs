@@ -72,6 +72,6 @@ async fn in_a_new_installation_latest_stays_the_earlier_ones_backup() {
     advance(HALF_DAY).await;
     new.backups.schedule.take_if_due().await;
     assert_eq!(new.ids().len(), 2);
-    let Backup { id, .. } = new.backups.show(LATEST).await.unwrap();
+    let Backup { id, .. } = new.backups.monitor.show(LATEST).await.unwrap();
     assert_eq!([id], *lost.ids());
 }

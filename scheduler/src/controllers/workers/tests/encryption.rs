@@ -48,7 +48,7 @@ async fn encryption_is_only_switched_off_by_name() {
         length: None,
     };
     let errors = [
-        Box::pin(second.backups.import(upload, "alice", false))
+        Box::pin(second.backups.full.import(upload, "alice", false))
             .await
             .unwrap_err(),
         is_encrypted(&second).await.unwrap_err(),

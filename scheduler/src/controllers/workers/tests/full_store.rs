@@ -53,7 +53,7 @@ async fn service_with_space(
     let mut context = Context::new(
         options,
         old.published.clone(),
-        old.readers.clone(),
+        old.members.clone(),
         old.results.clone(),
         old.events.clone(),
         Arc::default(),
@@ -169,7 +169,7 @@ async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
     };
     let truncated = &whole[..whole.len() / 2];
 
-    let refused = Box::pin(backups.import(upload(truncated), "alice", false)).await;
+    let refused = Box::pin(backups.full.import(upload(truncated), "alice", false)).await;
     assert_eq!(service.ids(), old);
     assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
     let refused = Box::pin(backups.full.inspect(upload(truncated))).await;

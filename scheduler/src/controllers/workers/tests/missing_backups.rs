@@ -25,7 +25,7 @@ async fn empty_backups_from_a_store_that_looked_empty_do_not_displace_the_one_wi
     let folder = store
         .path()
         .join(&backups.context.service)
-        .join(backups.cluster_id())
+        .join(backups.context.cluster_id())
         .join(&good);
 
     std::fs::rename(&folder, &away).unwrap();
@@ -59,7 +59,7 @@ async fn an_archive_without_a_manifest_is_not_complete() {
     let cluster = store
         .path()
         .join(&service.backups.context.service)
-        .join(service.backups.cluster_id());
+        .join(service.backups.context.cluster_id());
     std::fs::remove_file(cluster.join(&id).join("manifest.json")).unwrap();
     let listed = service.backups.list().await.unwrap().backups;
     assert_eq!(listed[0].state, BackupState::Failed);

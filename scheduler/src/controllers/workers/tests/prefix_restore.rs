@@ -103,11 +103,12 @@ impl Site {
         let order = PrefixOrder {
             backup: self.good.clone(),
             prefix: prefix.to_owned(),
-            cluster_id: backups.cluster_id(),
+            cluster_id: backups.context.cluster_id(),
             revision: self.etcd.client.status().await.unwrap().revision,
             ..PrefixOrder::default()
         };
-        Arc::clone(backups)
+        backups
+            .prefix_restore
             .begin_partial_restore(Arc::clone(&self.state), order, Actor::named("alice"))
             .await
             .unwrap();
@@ -116,7 +117,7 @@ impl Site {
             Arc::strong_count(&backups.prefix_restore) == 1
         })
         .await;
-        let ended = backups.partial_restore().unwrap();
+        let ended = backups.prefix_restore.partial_restore().unwrap();
         assert_eq!(ended.state, PartialState::Complete, "{ended:?}");
     }
 

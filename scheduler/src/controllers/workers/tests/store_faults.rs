@@ -389,12 +389,14 @@ async fn a_client_that_follows_a_cancelled_backup_learns_why_it_is_gone() {
     let service = service_with(&etcd, &store, &injection).await;
     let (id, _) = Box::pin(start_until_request(&service, &injection, 0)).await;
     Box::pin(cancel(&service, &id, &injection)).await;
-    let error = Box::pin(service.backups.show(&id)).await.unwrap_err();
+    let error = Box::pin(service.backups.monitor.show(&id))
+        .await
+        .unwrap_err();
     assert_eq!(
         error.to_string(),
         format!("there is no complete backup {id}: it was canceled")
     );
-    let other = Box::pin(service.backups.show("20200101-000000")).await;
+    let other = Box::pin(service.backups.monitor.show("20200101-000000")).await;
     assert!(matches!(other, Err(NoBackup::Unknown(_))));
 }
 

@@ -328,16 +328,16 @@ impl World {
             backup: source.to_owned(),
             prefix: prefix.to_owned(),
             only_missing: true,
-            cluster_id: backups.cluster_id(),
+            cluster_id: backups.context.cluster_id(),
             ..PrefixOrder::default()
         };
-        let doing = Doing::default();
+        let job = Job::default();
         let preview = self
             .retry("a restore's preview", async || {
-                backups.preview(order.clone(), &doing).await
+                backups.prefix_restore.preview(order.clone(), &job).await
             })
             .await;
-        let begun = backups.begin_partial_restore(
+        let begun = backups.prefix_restore.begin_partial_restore(
             self.state_store(),
             preview.order,
             Actor::named("alice"),
@@ -347,7 +347,7 @@ impl World {
 
     async fn finish_restore(&mut self, source: &str, prefix: &str) {
         let backups = self.backups();
-        let restore = || backups.partial_restore().unwrap();
+        let restore = || backups.prefix_restore.partial_restore().unwrap();
         self.run_until("the end of the restore", || {
             restore().state != PartialState::Running
         })
@@ -363,7 +363,7 @@ impl World {
 
     async fn crash_member_under_backup(&mut self) {
         let backups = self.backups();
-        let breaker = &backups.context.members().breaker;
+        let breaker = &backups.context.members.breaker;
         let is_suspended = || !breaker.suspensions().is_empty();
         let state = || backups.full.attempt().map(|backup| backup.state);
         let is_copying = || {
@@ -406,12 +406,12 @@ impl World {
                 },
             };
             let (results, mut events) = mpsc::channel(1);
-            let (readers, metrics) = (context.readers.clone(), Arc::default());
+            let metrics = Arc::default();
             Box::pin(effects::ask_etcd(
                 EffectId(1),
                 effect,
                 urls.clone(),
-                readers,
+                Arc::clone(&context),
                 results,
                 metrics,
             ))

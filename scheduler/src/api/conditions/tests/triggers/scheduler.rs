@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::scenario::{PODS, Scenario};
 use crate::adapters::mesos::framework;
+use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::store::StandbyReport;
 use crate::api::access::Access;
 use crate::api::admin_router::AdminRouter;
@@ -116,7 +117,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::CredentialsUnusable, |scheduler| {
         let file = scheduler.write("tokens", "write:0123456789abcdef");
-        scheduler.state.access = Arc::new(Access::from_file(&file).unwrap());
+        scheduler.state.access =
+            Arc::new(Access::from_file(&file, RevokedSecrets::default()).unwrap());
         scheduler.write("tokens", "write:short");
     }),
     // Certificates.
@@ -206,7 +208,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         store.put_partial_restore(failed).unwrap();
         scheduler
             .runtime
-            .block_on(backups.resume_partial_restore(store));
+            .block_on(backups.prefix_restore.resume_partial_restore(store));
     }),
 ];
 
@@ -325,7 +327,6 @@ impl Scheduler {
             backups: Arc::clone(&state.backups),
             frame: samples::frame(),
             claims: framework::claims(&state.options.service),
-            readers: state.readers.clone(),
             metrics: Arc::clone(&state.metrics),
             certificates: Arc::clone(&state.certificates),
             leaves_nothing: false,

@@ -114,9 +114,9 @@ impl World {
             });
         };
         set_stage(self, RestoreStage::Preparing);
-        let (from, _) = self
+        let from = self
             .retry("the check of a restore", async || {
-                backups.prepare_restore(source, true, false).await
+                backups.restore.prepare_restore(source, true, false).await
             })
             .await;
         let replaced = self.current_cluster().await;

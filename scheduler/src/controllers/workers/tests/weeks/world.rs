@@ -100,7 +100,7 @@ impl Site {
         let mut context = Context::new(
             &self.options,
             published,
-            Readers::new(client),
+            client,
             results,
             log,
             Arc::default(),
@@ -113,7 +113,10 @@ impl Site {
             Arc::new(Backups::open(&self.options, context, &self.state).unwrap());
 
         let supervisor = Supervisor::default();
-        backups.resume_partial_restore(&self.state).await;
+        backups
+            .prefix_restore
+            .resume_partial_restore(&self.state)
+            .await;
         tasks::register_backups(&supervisor, &backups, &self.state);
         supervisor.spawn("breaker", &breaker, Breaker::watch);
         backups.context.jobs.spawn(async move {
@@ -424,7 +427,7 @@ impl World {
                 state: v1::TaskState::TaskRunning.into(),
                 ..v1::TaskStatus::default()
             };
-            backups.note_status(&status);
+            backups.verifier.note_status(&status);
             self.run(sleep(5 * TICK)).await;
             if jobs.are_idle() {
                 advance(self.random.u32(0..50) * MINUTE).await;
@@ -442,7 +445,7 @@ impl World {
             };
             status.state = v1::TaskState::TaskFinished.into();
             status.data = Some(serde_json::to_vec(&restored).unwrap().into());
-            backups.note_status(&status);
+            backups.verifier.note_status(&status);
             self.run_until("the end of a verification", || {
                 verifier.verifying_task().as_ref() != Some(&task)
             })
