@@ -80,7 +80,7 @@ async fn free(
     let (master, found) = find(&state).await?;
     let left = found.into_iter().find(|it| it.id.0 == id);
     let unused = left.and_then(|left| match is_doubt_wanted {
-        true => Some(left.as_named_by_operator()),
+        true => Some(left.into_named_by_operator()),
         false => left.if_removed(),
     });
     let unused = unused.ok_or(Refusal::NotUnused(id))?;

@@ -157,7 +157,7 @@ impl Idle {
     }
 
     /// An operator has looked at this one, and says that no service needs it.
-    pub(crate) fn as_named_by_operator(self) -> Unused {
+    pub(crate) fn into_named_by_operator(self) -> Unused {
         Unused(self)
     }
 

@@ -229,7 +229,7 @@ async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store()
     );
     let mut files = files_below(&store);
     files.retain(|file| file.extension().is_some_and(|extension| extension == "gz"));
-    assert_eq!(files, [PathBuf::new(); 0]);
+    assert_eq!(files, Vec::<PathBuf>::new());
 }
 
 #[tokio::test]

@@ -448,7 +448,7 @@ async fn a_pin_that_the_store_refuses_is_held_until_its_file_is_written() {
     without_state.repository.look().await.unwrap();
     assert!(without_state.repository.pins().has_backup(&old[0]));
     without_state.delete(&old[0]).await.unwrap();
-    assert_eq!(files_of(&service, &store, &old[0]), [PathBuf::new(); 0]);
+    assert_eq!(files_of(&service, &store, &old[0]), Vec::<PathBuf>::new());
 }
 
 #[tokio::test]
