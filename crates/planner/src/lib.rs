@@ -35,25 +35,17 @@ pub mod view;
 pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
 pub use changes::lifecycle::rebuild::awaits_backup;
 pub use changes::update::rolling::restart_order;
-pub use commands::plan_commands;
 pub use health::newer_members::is_unknown_member_task;
 pub use health::other_clusters::needs_task_list;
-pub use health::{alarms, quorum};
 pub use members::recipe::has_failed_update;
-pub use model::{
-    Model, adoption, alarm, effect, event, observed, offer, overrides, plan_command,
-    programs, record, refusal, target, time, versions,
-};
+pub use model::Model;
+pub use model::effect::{Effect, EffectId, Outcome};
+pub use model::event::Event;
+pub use model::record::Record;
+pub use model::target::Target;
+pub use model::time::{Timestamp, Turn};
 pub use places::placing::{impossible, room_for_members};
 pub use places::release_guard::{ReleaseGround, release_ground};
-pub use turn::decision;
-pub use view::plans;
-
-pub use decision::Decision;
-pub use effect::{Effect, EffectId, Outcome};
-pub use event::Event;
 pub use plan::plan;
-pub use record::Record;
-pub use target::Target;
-pub use time::{Timestamp, Turn};
+pub use turn::decision::Decision;
 pub use words::WaitingReason;

@@ -15,13 +15,13 @@ use etcd_launch::{
     ClusterId, ClusterToken, EtcdSigns, LogPosition, MemberId, PodGeneration, PodIndex,
     RoomReport,
 };
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::{MemberAnswer, NoAnswer, TaskState};
-use etcd_planner::offer::{
+use etcd_planner::model::observed::{MemberAnswer, NoAnswer, TaskState};
+use etcd_planner::model::offer::{
     AgentId, ExecutorId, Hostname, ReservationId, TaskId, VolumeId,
 };
-use etcd_planner::record::{
+use etcd_planner::model::record::{
     Cluster, Enrolled, Incarnation, Launch, Membership, Placement, PlacementStage, Seat,
 };
 use etcd_planner::{Event, Model, Timestamp};
@@ -229,7 +229,7 @@ fn voter(index: u16) -> Seat {
             agent_id,
             generation: PodGeneration::default(),
             issued: Timestamp(1),
-            target: etcd_planner::record::TargetId("t".into()),
+            target: etcd_planner::model::record::TargetId("t".into()),
             member_id: None,
             paused: false,
             follows_stop: false,

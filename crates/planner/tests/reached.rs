@@ -14,12 +14,12 @@ use std::time::Duration;
 use etcd_launch::{
     ClusterId, LaunchSpec, LogPosition, MemberId, Phase, PodIndex, Refusal, Report,
 };
-use etcd_planner::effect::Operation;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::effect::Operation;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::{MemberAnswer, TaskEnd};
-use etcd_planner::offer::{OfferId, ReservedBundle};
-use etcd_planner::record::EndKind;
+use etcd_planner::model::observed::{MemberAnswer, TaskEnd};
+use etcd_planner::model::offer::{OfferId, ReservedBundle};
+use etcd_planner::model::record::EndKind;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
 
 use crate::observing::ObserveAt;

@@ -8,8 +8,8 @@ use axum::response::Response;
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::agents::HostNeeded;
-use etcd_planner::offer::{AgentId, Hostname};
-use etcd_planner::record::Placement;
+use etcd_planner::model::offer::{AgentId, Hostname};
+use etcd_planner::model::record::Placement;
 
 use super::refusal::{Answer, Refusal};
 use super::routes::Routes;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use etcd_launch::MemberId;
-use etcd_planner::alarm::{Alarm, AlarmKind};
+use etcd_planner::model::alarm::{Alarm, AlarmKind};
 
 use super::status::pod_of;
 use crate::state::published::Published;

@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, STREAM_KEY_HEADER};
-use etcd_planner::record::{Membership, RestoreSource, RestoreStage};
+use etcd_planner::model::record::{Membership, RestoreSource, RestoreStage};
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 

@@ -7,9 +7,9 @@ use axum::response::Response;
 use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
 use etcd_launch::PodIndex;
 use etcd_planner::WaitingReason;
-use etcd_planner::observed::CertificateSeen;
-use etcd_planner::record::Authority;
-use etcd_planner::record::Seat;
+use etcd_planner::model::observed::CertificateSeen;
+use etcd_planner::model::record::Authority;
+use etcd_planner::model::record::Seat;
 use serde::Deserialize;
 use tracing::info;
 

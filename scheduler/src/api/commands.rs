@@ -9,7 +9,7 @@ use etcd_api::agents::AgentCommandResult;
 use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::{Message, PodCommandResult};
 use etcd_launch::PodIndex;
-use etcd_planner::overrides::PlanName;
+use etcd_planner::model::overrides::PlanName;
 
 use self::parse::Parser;
 use super::pods::known_pod;

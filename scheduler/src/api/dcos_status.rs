@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use etcd_conditions::{Code, Condition, Verdict};
-use etcd_planner::plans::{PlanView, Status};
+use etcd_planner::view::plans::{PlanView, Status};
 
 use super::{ApiState, conditions};
 use crate::state::freshness;

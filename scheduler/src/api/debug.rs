@@ -8,7 +8,7 @@ use etcd_api::debug::{
     DebugPhase, DebugPlan, DebugPlans, DebugStep, ElementKind, InvalidInput, PhaseTasks,
     PlanTasks, Reservations, SchedulerState, StepTask, StepTasks, TopologyElement,
 };
-use etcd_planner::plans::{PlanView, Status, StepView};
+use etcd_planner::view::plans::{PlanView, Status, StepView};
 
 use super::plans::progress;
 use super::pods::newest_launch;

@@ -5,8 +5,8 @@
 //! `/v1/plan` alone. Everything else reads the planner's own plans.
 
 use etcd_launch::PodIndex;
-use etcd_planner::overrides::PlanName;
-use etcd_planner::plans::{PlanView, Status, StepView};
+use etcd_planner::model::overrides::PlanName;
+use etcd_planner::view::plans::{PlanView, Status, StepView};
 
 use crate::state::published::Published;
 

@@ -11,7 +11,7 @@ use etcd_api::diagnostic::{
     KeysHash, ListedMember, LogEntry, MemberList, MemberStatus as Said, SilentMember,
 };
 use etcd_launch::{LogPosition, PodIndex};
-use etcd_planner::observed::DiskRoom;
+use etcd_planner::model::observed::DiskRoom;
 use futures_util::future::join_all;
 
 use super::{ApiState, answer, certificates, status};

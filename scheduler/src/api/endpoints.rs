@@ -6,8 +6,8 @@ use axum::response::Response;
 
 use etcd_api::{Endpoint, ScrapeTarget};
 use etcd_config::Options;
-use etcd_planner::record::{Membership, Seat};
-use etcd_planner::target::Network;
+use etcd_planner::model::record::{Membership, Seat};
+use etcd_planner::model::target::Network;
 
 use super::refusal::{Answer, Refused};
 use super::{ApiState, answer};

@@ -11,9 +11,9 @@ use etcd_conditions::{Code, Condition, explanation};
 
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
-use etcd_planner::observed::MesosLink;
-use etcd_planner::plans::{PlanView, Status};
-use etcd_planner::record::Cluster;
+use etcd_planner::model::observed::MesosLink;
+use etcd_planner::model::record::Cluster;
+use etcd_planner::view::plans::{PlanView, Status};
 
 use super::{ApiState, answer, conditions, status};
 use crate::state::freshness;

@@ -14,9 +14,9 @@ use etcd_api::backup_id::{self, UNLEASED};
 use etcd_api::routes::Who;
 use etcd_api::{DryRun, Message};
 use etcd_conditions::Pod;
-use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::{PlanRefusal, PlanVerb};
-use etcd_planner::plans::PlanView;
+use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
+use etcd_planner::model::plan_command::{PlanRefusal, PlanVerb};
+use etcd_planner::view::plans::PlanView;
 
 use super::access::judge_scope;
 use super::commands::parse::{self, Parser};

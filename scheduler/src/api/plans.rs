@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 
 use etcd_api::{PhaseInfo, PlanInfo, StepInfo};
-use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
+use etcd_planner::view::plans::{PhaseView, PlanView, Status, StepView};
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
@@ -56,7 +56,7 @@ pub(crate) fn progress(plan: &PlanView) -> (usize, usize) {
 }
 
 pub(super) fn no_such_plan(name: &str) -> Refused {
-    let names = etcd_planner::overrides::PlanName::ALL
+    let names = etcd_planner::model::overrides::PlanName::ALL
         .map(|plan| plan.as_str())
         .join(", ");
     Refused::in_words(

@@ -12,7 +12,7 @@ use etcd_api::pods::{
 };
 use etcd_api::{PodInstance, PodTask, PodType, ServicePods, TaskRecord};
 use etcd_launch::PodIndex;
-use etcd_planner::record::{Launch, Placement};
+use etcd_planner::model::record::{Launch, Placement};
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;

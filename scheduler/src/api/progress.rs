@@ -3,7 +3,7 @@
 use etcd_api::status::RestorePhase;
 use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{Phase, PodIndex, TlsStage};
-use etcd_planner::record::Membership;
+use etcd_planner::model::record::Membership;
 
 use crate::state::published::Published;
 

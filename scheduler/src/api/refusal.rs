@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use etcd_backup::BackupError;
 use etcd_planner::changes::agents::AgentRefusal;
-use etcd_planner::plan_commands::PlanRefusal;
+use etcd_planner::commands::plan_commands::PlanRefusal;
 
 use etcd_api::agents::MAY_PASS;
 

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use etcd_planner::record::{Cluster, Membership, Seat, SnapshotTaken};
+use etcd_planner::model::record::{Cluster, Membership, Seat, SnapshotTaken};
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{
@@ -15,9 +15,9 @@ use etcd_launch::{MemberId, Phase, PodIndex};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::Serving;
 use etcd_planner::model::member_status::MemberStatus;
-use etcd_planner::observed::{MesosLink, OfferStream};
-use etcd_planner::overrides::PlanName;
-use etcd_planner::plans::PlanView;
+use etcd_planner::model::observed::{MesosLink, OfferStream};
+use etcd_planner::model::overrides::PlanName;
+use etcd_planner::view::plans::PlanView;
 
 use super::plans::progress;
 use super::{ApiState, alarms, answer, conditions};
@@ -172,7 +172,7 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
         etcd_version: answer.map(|answer| answer.version.clone()),
         db_size_bytes: answer.map(|answer| answer.db_size_bytes),
         db_size_in_use_bytes: answer.map(|answer| answer.db_size_in_use_bytes),
-        db_quota_bytes: etcd_planner::alarms::quota(pod),
+        db_quota_bytes: etcd_planner::health::alarms::quota(pod),
         disk_free_bytes: published.disk_room.get(&index).map(|room| room.free_bytes),
         slow_write_ms: None,
         transfer_percent: super::progress::transfer_percent(published, index),

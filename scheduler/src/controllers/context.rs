@@ -13,9 +13,9 @@ use etcd_conditions::Condition;
 use etcd_config::Options;
 use etcd_keys::Scratch;
 use etcd_planner::Event;
-use etcd_planner::alarms::megabytes;
 use etcd_planner::changes::restore::retained::RetainedVolume;
-use etcd_planner::record::RestoreStage;
+use etcd_planner::health::alarms::megabytes;
+use etcd_planner::model::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 

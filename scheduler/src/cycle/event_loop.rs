@@ -8,16 +8,17 @@ use std::time::{Duration, Instant};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::cycle::{self, Shell};
-use etcd_planner::effect::CompactionScope;
-use etcd_planner::effect::Outcome;
 use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
+use etcd_planner::health::quorum;
+use etcd_planner::model::effect::CompactionScope;
+use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::offer::Offer;
-use etcd_planner::record::{Cluster, Restore};
+use etcd_planner::model::offer::Offer;
+use etcd_planner::model::record::{Cluster, Restore};
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, Record, Timestamp, Turn, WaitingReason,
-    needs_task_list, quorum,
+    needs_task_list,
 };
 use mesos_v1::scheduler::Call;
 use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};

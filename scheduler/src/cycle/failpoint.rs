@@ -13,7 +13,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 use std::{fmt, fs};
 
-use etcd_planner::effect::EffectKind;
+use etcd_planner::model::effect::EffectKind;
 
 /// The environment variable that switches a failpoint on: its name, or its name
 /// and the number of the pass at which it strikes.

@@ -6,7 +6,7 @@ use etcd_api::keys::{KeyRemark, PartialRestore, PartialState};
 use etcd_api::sealed;
 use etcd_launch::{PodIndex, TlsStage};
 use etcd_planner::Record;
-use etcd_planner::record::{
+use etcd_planner::model::record::{
     Cluster, Duty, Exchange, Fate, Membership, ReplaceCause, RestoreSource, RestoreStage,
     TargetId,
 };

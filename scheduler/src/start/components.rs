@@ -5,8 +5,8 @@ use std::sync::Arc;
 use etcd_config::{Options, Signer};
 use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
+use etcd_planner::model::programs::Programs;
 use etcd_planner::model::task_list::TaskList;
-use etcd_planner::programs::Programs;
 use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
 

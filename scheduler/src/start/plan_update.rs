@@ -12,7 +12,7 @@ use etcd_api::token_file::best_token;
 use etcd_config::ChangeClass;
 use etcd_config::load::Loaded;
 use etcd_config::text_file;
-use etcd_planner::programs::Programs;
+use etcd_planner::model::programs::Programs;
 
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::store::{STORE_FILE, StoreError};

@@ -1,9 +1,9 @@
 //! Recovers from the removal of the framework. Mesos has killed the tasks, but keeps reservations and volumes.
 
 use etcd_planner::Event;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::TaskEnd;
-use etcd_planner::offer::FrameworkId;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observed::TaskEnd;
+use etcd_planner::model::offer::FrameworkId;
 
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::options::options_in_use::Beginning;

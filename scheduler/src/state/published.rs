@@ -12,17 +12,18 @@ use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::commands::judging::refused_advice;
+use etcd_planner::health::quorum;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::health::{member_status, planned, tolerance};
 use etcd_planner::model::member_status::MemberStatus;
-use etcd_planner::model::seen::Restarts;
-use etcd_planner::observed::{
+use etcd_planner::model::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
 };
-use etcd_planner::offer::{AgentFacts, AgentId};
-use etcd_planner::plans::{PlanView, plans};
-use etcd_planner::record::{EndKind, Seat, TargetId};
-use etcd_planner::{Model, Record, Target, Timestamp, WaitingReason, quorum};
+use etcd_planner::model::offer::{AgentFacts, AgentId};
+use etcd_planner::model::record::{EndKind, Seat, TargetId};
+use etcd_planner::model::seen::Restarts;
+use etcd_planner::view::plans::{PlanView, plans};
+use etcd_planner::{Model, Record, Target, Timestamp, WaitingReason};
 use tokio::sync::watch;
 
 use super::freshness::Freshness;

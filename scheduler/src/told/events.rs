@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use etcd_api::events::{Event, What};
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::offer::ReservationId;
+use etcd_planner::model::offer::ReservationId;
 use etcd_planner::{Effect, Record, release_ground};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 

@@ -9,10 +9,10 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use etcd_conditions::Condition;
-use etcd_planner::alarm::{Alarm, AlarmKind};
-use etcd_planner::effect::Operation;
-use etcd_planner::observed::{MesosLink, OfferStream};
-use etcd_planner::plans::Status;
+use etcd_planner::model::alarm::{Alarm, AlarmKind};
+use etcd_planner::model::effect::Operation;
+use etcd_planner::model::observed::{MesosLink, OfferStream};
+use etcd_planner::view::plans::Status;
 use etcd_planner::{Effect, Outcome};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
@@ -514,7 +514,7 @@ pub(crate) fn plan_status_number(status: Status) -> i64 {
 mod tests {
     use etcd_launch::PodIndex;
     use etcd_planner::WaitingReason;
-    use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
+    use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 
     use super::*;
     use crate::samples;

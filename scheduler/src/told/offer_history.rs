@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use etcd_api::debug::{DebugOffers, OfferOutcome, PassOrFail};
 use etcd_planner::Timestamp;
-use etcd_planner::decision::{self, Judged};
+use etcd_planner::turn::decision::{self, Judged};
 
 /// The SDK's number: a few rounds of a small Mesos cluster.
 const OUTCOMES_KEPT: usize = 100;
@@ -99,8 +99,8 @@ fn shown(outcome: &decision::OfferOutcome, at: Timestamp) -> OfferOutcome {
 #[cfg(test)]
 mod tests {
     use etcd_launch::PodIndex;
-    use etcd_planner::offer::{AgentId, Hostname, MilliCpus};
-    use etcd_planner::refusal::OfferRefusal;
+    use etcd_planner::model::offer::{AgentId, Hostname, MilliCpus};
+    use etcd_planner::model::refusal::OfferRefusal;
 
     use super::*;
 

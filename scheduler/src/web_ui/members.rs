@@ -6,7 +6,7 @@ use etcd_api::ServiceStatus;
 use etcd_api::agents::{Agent, AgentState};
 use etcd_api::routes::Who;
 use etcd_api::status::{PodStatus, Role};
-use etcd_planner::record::Placement;
+use etcd_planner::model::record::Placement;
 use maud::{Markup, html};
 
 use super::actions::button;

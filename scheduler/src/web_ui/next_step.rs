@@ -5,7 +5,7 @@ use etcd_api::routes::Who;
 use etcd_conditions::{
     Action, Candidate, Code, Condition, PlanCommand, Subject, accepted,
 };
-use etcd_planner::overrides::PlanName;
+use etcd_planner::model::overrides::PlanName;
 use maud::{Markup, html};
 
 use super::actions::button;

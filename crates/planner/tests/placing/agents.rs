@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use etcd_config::PlacementConstraints;
 use etcd_launch::{ClusterId, MemberId, TlsStage, Tuning};
-use etcd_planner::offer::{
+use etcd_planner::model::offer::{
     AgentFacts, AgentId, Attributes, Bundle, Disk, DiskKind, DiskSource, Domain,
     FrameworkId, Hostname, Megabytes, MilliCpus, Offer, OfferId, PortRange,
 };
-use etcd_planner::record::TargetId;
-use etcd_planner::target::{DiskWish, Needs, Network};
+use etcd_planner::model::record::TargetId;
+use etcd_planner::model::target::{DiskWish, Needs, Network};
 use etcd_planner::{Decision, Event, Model, Record, Target, Timestamp, Turn, plan};
 
 /// The moment at which offers come.
@@ -39,7 +39,7 @@ pub(crate) fn target(constraints: &str) -> Target {
         user: "root".into(),
         token_prefix: "dcos".into(),
         tuning: Tuning::default(),
-        program: etcd_planner::programs::Programs {
+        program: etcd_planner::model::programs::Programs {
             directory: ".".into(),
             checksums: BTreeMap::new(),
             archive: None,

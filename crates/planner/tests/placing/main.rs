@@ -10,11 +10,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::{Phase, PodIndex, Refusal, Report};
-use etcd_planner::event::{OperationStatus, OperationVerdict, TaskStatus, TaskVerdict};
-use etcd_planner::observed::{TaskEnd, TaskState};
-use etcd_planner::offer::{ReservationId, ReservedBundle, ReservedFor};
-use etcd_planner::record::PlacementStage;
-use etcd_planner::target::DiskWish;
+use etcd_planner::model::event::{
+    OperationStatus, OperationVerdict, TaskStatus, TaskVerdict,
+};
+use etcd_planner::model::observed::{TaskEnd, TaskState};
+use etcd_planner::model::offer::{ReservationId, ReservedBundle, ReservedFor};
+use etcd_planner::model::record::PlacementStage;
+use etcd_planner::model::target::DiskWish;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
 
 use agents::{T0, decide, facts, offer, places, subscribed, target};

@@ -1,7 +1,7 @@
 //! Agents without the ports that members need: what is said of them, and what helps.
 
-use etcd_planner::offer::{PortRange, ReservedPorts};
-use etcd_planner::record::TargetId;
+use etcd_planner::model::offer::{PortRange, ReservedPorts};
+use etcd_planner::model::record::TargetId;
 
 use super::*;
 

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_planner::effect::Operation;
-use etcd_planner::offer::{AgentId, Offer};
-use etcd_planner::record::Placement;
-use etcd_planner::target::DiskWish;
+use etcd_planner::model::effect::Operation;
+use etcd_planner::model::offer::{AgentId, Offer};
+use etcd_planner::model::record::Placement;
+use etcd_planner::model::target::DiskWish;
 use etcd_planner::{Effect, Event, Target};
 use proptest::prelude::*;
 

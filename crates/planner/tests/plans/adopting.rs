@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use etcd_launch::PodIndex;
-use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
+use etcd_planner::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::MemberSeen;
-use etcd_planner::offer::{
+use etcd_planner::model::observed::MemberSeen;
+use etcd_planner::model::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
-use etcd_planner::programs::{EtcdVersion, ExecutorProgram};
-use etcd_planner::record::ReplaceCause;
-use etcd_planner::record::{HowToReplace, Membership, Record, TargetId};
+use etcd_planner::model::programs::{EtcdVersion, ExecutorProgram};
+use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::record::{HowToReplace, Membership, Record, TargetId};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 
 use super::hosts::{Host, Hosts};

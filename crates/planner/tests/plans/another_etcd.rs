@@ -1,9 +1,9 @@
 //! What has to be before the first member gets another etcd, and who gets which.
 
 use etcd_launch::{Phase, PodGeneration, Report};
-use etcd_planner::effect::{Effect, EffectId, InFlight, Outcome};
-use etcd_planner::programs::{EtcdVersion, Programs};
-use etcd_planner::record::{SnapshotTaken, Updating};
+use etcd_planner::model::effect::{Effect, EffectId, InFlight, Outcome};
+use etcd_planner::model::programs::{EtcdVersion, Programs};
+use etcd_planner::model::record::{SnapshotTaken, Updating};
 
 use super::changes::{settle, taken_by_all};
 use super::*;
@@ -216,10 +216,11 @@ fn what_members_run_decides_and_not_what_they_were_given() {
 fn other_changes_need_no_snapshot() {
     let mut model = wanting("3.4.23", OLD);
     model.target.tuning.heartbeat_interval_ms = 150;
-    model.target.program.executor = Some(etcd_planner::programs::ExecutorProgram {
-        sha256: "e".repeat(64).parse().unwrap(),
-        uri: None,
-    });
+    model.target.program.executor =
+        Some(etcd_planner::model::programs::ExecutorProgram {
+            sha256: "e".repeat(64).parse().unwrap(),
+            uri: None,
+        });
     check_turn(&model, BEGUN);
 }
 
@@ -345,7 +346,7 @@ fn going_back_takes_a_program() {
         pod.generation = pod.generation.next();
         pod.launch.as_mut().unwrap().generation = pod.generation;
         pod.failures.in_a_row = 3;
-        pod.wish.updating = Some(etcd_planner::record::Updating {
+        pod.wish.updating = Some(etcd_planner::model::record::Updating {
             since: Timestamp(1),
             generation: etcd_launch::PodGeneration::default(),
             from,

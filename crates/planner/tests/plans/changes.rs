@@ -2,8 +2,8 @@
 
 use etcd_launch::TrialVerdict;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::Trial;
-use etcd_planner::record::{Duty, HowToReplace, Replace, ReplaceCause};
+use etcd_planner::model::observed::Trial;
+use etcd_planner::model::record::{Duty, HowToReplace, Replace, ReplaceCause};
 
 use super::*;
 use crate::observing::ObserveAt;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use etcd_conditions::{Code, Verdict};
-use etcd_planner::offer::FrameworkId;
-use etcd_planner::record::{AvoidedAgent, RollingRestart};
+use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::model::record::{AvoidedAgent, RollingRestart};
 
 use super::ticking::*;
 use super::*;

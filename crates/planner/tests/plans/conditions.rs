@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use etcd_conditions::{Code, Condition};
 use etcd_launch::{Phase, PodGeneration, Report};
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::NoAnswer;
-use etcd_planner::offer::Bundle;
-use etcd_planner::record::{AbandonedPlacement, Fate, VolumeFault};
+use etcd_planner::model::observed::NoAnswer;
+use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::record::{AbandonedPlacement, Fate, VolumeFault};
 
 use super::lost_hosts::{facts, offer_of};
 use super::resizing::{Run, whole};

@@ -1,7 +1,7 @@
 //! What is done about data that differs.
 
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::HashSeen;
+use etcd_planner::model::observed::HashSeen;
 
 use super::*;
 use crate::observing::ObserveAt;

@@ -2,9 +2,9 @@
 //! test noticing.
 
 use etcd_launch::SupersededIdentity;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::TaskEnd;
-use etcd_planner::record::{Cluster, Duty, PlacementStage, StopCause};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observed::TaskEnd;
+use etcd_planner::model::record::{Cluster, Duty, PlacementStage, StopCause};
 
 use super::changes::settle;
 use super::*;

@@ -7,8 +7,8 @@ use etcd_planner::changes::agents::{
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::offer::{AgentFacts, Bundle};
-use etcd_planner::record::{
+use etcd_planner::model::offer::{AgentFacts, Bundle};
+use etcd_planner::model::record::{
     AbandonedPlacement, AvoidedAgent, Duty, Exchange, Fate, HowToReplace, Membership,
     NewPlace,
 };

@@ -1,7 +1,7 @@
 //! What the master is asked when it tells that an agent or an executor is no more.
 
 use etcd_planner::Effect;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 
 use super::changes::settle;
 use super::*;

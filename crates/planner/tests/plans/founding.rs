@@ -1,9 +1,9 @@
 //! Who founds a cluster.
 
 use etcd_planner::Effect;
-use etcd_planner::effect::Operation;
-use etcd_planner::offer::Bundle;
-use etcd_planner::record::{Membership, Restore, RestoreSource, RestoreStage};
+use etcd_planner::model::effect::Operation;
+use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::record::{Membership, Restore, RestoreSource, RestoreStage};
 
 use super::resizing::{Run, whole};
 use super::*;

@@ -2,9 +2,9 @@
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks};
 use etcd_launch::{FORMAT, PodGeneration};
+use etcd_planner::health::quorum;
 use etcd_planner::health::tolerance::tolerated_failures;
-use etcd_planner::quorum;
-use etcd_planner::record::VolumeFault;
+use etcd_planner::model::record::VolumeFault;
 
 use super::resizing::Run;
 use super::*;

@@ -11,17 +11,17 @@ use etcd_launch::{
     ClusterId, FORMAT, LaunchSpec, LogPosition, Phase, PodIndex, Report, RoomReport,
     SupersededIdentity,
 };
-use etcd_planner::adoption::{Found, PlaceFound, TaskFound};
 use etcd_planner::conditions::{self, command_for};
-use etcd_planner::effect::Operation;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::adoption::{Found, PlaceFound, TaskFound};
+use etcd_planner::model::effect::Operation;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::observed::{TaskEnd, TaskState};
+use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
+use etcd_planner::model::record::Holds;
 use etcd_planner::model::retained::VolumeBackup;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::observed::{TaskEnd, TaskState};
-use etcd_planner::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
-use etcd_planner::plans::plans;
-use etcd_planner::record::Holds;
+use etcd_planner::view::plans::plans;
 use etcd_planner::{Effect, Event, Outcome, Timestamp, adopt_remaining};
 
 use super::lost_hosts::{facts, offer_of_place};

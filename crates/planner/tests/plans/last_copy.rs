@@ -5,7 +5,7 @@ use etcd_launch::SupersededIdentity;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::record::{
+use etcd_planner::model::record::{
     AbandonedPlacement, Fate, Restore, RestoreSource, RestoreStage, VolumeFault,
 };
 

@@ -2,8 +2,8 @@
 
 use etcd_launch::{FORMAT, Phase, PodGeneration, Report, RoomReport};
 use etcd_planner::Effect;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::record::{Duty, Exchange, StopCause};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::record::{Duty, Exchange, StopCause};
 
 use super::lost_hosts::take_turn;
 use super::resizing::Run;

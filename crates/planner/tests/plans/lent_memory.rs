@@ -1,8 +1,8 @@
 //! Starts that need more memory than the member has.
 
 use etcd_launch::{Phase, PodGeneration, Refusal, Report};
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::TaskEnd;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::view::notes::notes;
 
 use super::resizing::{Run, bundle, whole};

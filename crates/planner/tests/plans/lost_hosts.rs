@@ -6,13 +6,15 @@ use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::offer::{
+use etcd_planner::model::offer::{
     AgentFacts, Bundle, Offer, OfferId, PortRange, ReservedBundle, ReservedFor,
     ReservedPorts,
 };
-use etcd_planner::overrides::ForcedStep;
-use etcd_planner::record::ReplaceCause;
-use etcd_planner::record::{AbandonedPlacement, Duty, Fate, HowToReplace, NewPlace};
+use etcd_planner::model::overrides::ForcedStep;
+use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::record::{
+    AbandonedPlacement, Duty, Fate, HowToReplace, NewPlace,
+};
 
 use super::resizing::{Run, whole};
 use super::*;

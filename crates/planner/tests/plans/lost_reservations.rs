@@ -1,7 +1,7 @@
 //! Reservations of a place that are no longer in use, or no longer there.
 
-use etcd_planner::offer::Bundle;
-use etcd_planner::target::VirtualNetwork;
+use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::target::VirtualNetwork;
 
 use super::resizing::{Run, bundle, whole};
 use super::*;

@@ -5,7 +5,7 @@ use etcd_launch::{ClusterId, PodIndex};
 use etcd_planner::changes::restore::retained::{self, SaveError};
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::record::RestoreSource;
+use etcd_planner::model::record::RestoreSource;
 
 use super::hosts::{Host, Hosts};
 

@@ -68,21 +68,22 @@ use std::fmt::Write;
 
 use etcd_config::DeployStrategy;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, PodIndex};
-use etcd_planner::observed::{
+use etcd_planner::commands::plan_commands;
+use etcd_planner::model::observed::{
     MemberAnswer, MemberSeen, MesosLink, OfferStream, Probe, Session, TaskSeen, TaskState,
 };
-use etcd_planner::offer::{
+use etcd_planner::model::offer::{
     AgentId, ExecutorId, Hostname, Megabytes, MilliCpus, ReservationId, TaskId, VolumeId,
 };
-use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::{PlanCommand, PlanVerb};
-use etcd_planner::plans::plans;
-use etcd_planner::record::{
+use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
+use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
+use etcd_planner::model::record::{
     Cluster, EndKind, Enrolled, Incarnation, KeptBack, Launch, LaunchEnd, Membership,
     Placement, PlacementStage, Record, Seat, TargetId, Wish,
 };
-use etcd_planner::target::{DiskWish, Needs, Network};
-use etcd_planner::{Event, Model, Target, Timestamp, Turn, plan, plan_commands};
+use etcd_planner::model::target::{DiskWish, Needs, Network};
+use etcd_planner::view::plans::plans;
+use etcd_planner::{Event, Model, Target, Timestamp, Turn, plan};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 
@@ -108,7 +109,7 @@ fn target(strategy: DeployStrategy) -> Target {
         needs: needs(),
         token_prefix: "dcos".into(),
         tuning: etcd_launch::Tuning::default(),
-        program: etcd_planner::programs::Programs {
+        program: etcd_planner::model::programs::Programs {
             directory: ".".into(),
             checksums: BTreeMap::new(),
             archive: None,

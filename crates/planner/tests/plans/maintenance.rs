@@ -4,10 +4,10 @@ mod history;
 
 use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
-use etcd_planner::effect::Outcome;
+use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::record::{Exchange, MaintenanceRequest, Paused};
-use etcd_planner::target::DefragmentWhen;
+use etcd_planner::model::record::{Exchange, MaintenanceRequest, Paused};
+use etcd_planner::model::target::DefragmentWhen;
 
 use super::*;
 use crate::observing::ObserveAt;

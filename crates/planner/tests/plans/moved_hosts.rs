@@ -4,9 +4,9 @@ use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::{TaskSeen, TaskState};
-use etcd_planner::offer::{AgentFacts, Domain};
-use etcd_planner::record::Membership;
+use etcd_planner::model::observed::{TaskSeen, TaskState};
+use etcd_planner::model::offer::{AgentFacts, Domain};
+use etcd_planner::model::record::Membership;
 
 use super::lost_hosts::facts;
 use super::*;
@@ -179,7 +179,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         .before
         .into_iter()
         .map(|source| match source {
-            etcd_planner::record::RestoreSource::Member { pod, .. } => pod.0,
+            etcd_planner::model::record::RestoreSource::Member { pod, .. } => pod.0,
             other => panic!("{other:?}"),
         });
     assert_eq!(sources.collect::<Vec<_>>(), [1, 0], "etcd-2 has no WAL");

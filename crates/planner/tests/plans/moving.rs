@@ -3,12 +3,12 @@
 
 use etcd_planner::changes::{replacement, rollout};
 use etcd_planner::health::assess;
-use etcd_planner::offer::{Bundle, Domain, Offer, OfferId};
-use etcd_planner::record::ReplaceCause;
-use etcd_planner::record::{
+use etcd_planner::model::offer::{Bundle, Domain, Offer, OfferId};
+use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::record::{
     Duty, Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
 };
-use etcd_planner::target::Recipe;
+use etcd_planner::model::target::Recipe;
 
 use super::lost_hosts::offer_of;
 use super::resizing::{Run, bundle, more_memory, whole};

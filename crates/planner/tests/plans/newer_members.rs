@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use etcd_conditions::Code;
 use etcd_planner::Effect;
-use etcd_planner::adoption::TaskFound;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::adoption::TaskFound;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::observed::TaskEnd;
 
 use super::resizing::Run;
 use super::*;

@@ -6,12 +6,12 @@ use etcd_launch::Phase;
 use etcd_launch::PodIndex;
 use etcd_launch::health::CertificateError;
 use etcd_planner::commands::judging::Command;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::health::serving::{self, Serving};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observed::TaskEnd;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::observed::TaskEnd;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::record::VolumeFault;
+use etcd_planner::model::record::VolumeFault;
 
 use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
 use super::*;
@@ -262,7 +262,7 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
     );
     let seat = service.seat(ONE);
     seat.wish.recipe = Some(recipe);
-    seat.wish.updating = Some(etcd_planner::record::Updating {
+    seat.wish.updating = Some(etcd_planner::model::record::Updating {
         since,
         generation: seat.generation,
         from,

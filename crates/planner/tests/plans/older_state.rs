@@ -5,13 +5,13 @@ use std::time::Duration;
 use etcd_conditions::{Code, Condition};
 use etcd_launch::ClusterId;
 use etcd_planner::Effect;
-use etcd_planner::adoption::TaskFound;
 use etcd_planner::changes::restore::retained;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::adoption::TaskFound;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::observed::TaskEnd;
+use etcd_planner::model::record::{AbandonedPlacement, Fate};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::observed::TaskEnd;
-use etcd_planner::record::{AbandonedPlacement, Fate};
 
 use super::lost_hosts::offer_of_place;
 use super::resizing::Run;

@@ -1,8 +1,8 @@
 //! The only voter may be without service for a while. It is never given up: its data
 //! would go with it.
 
-use etcd_planner::effect::Effect;
-use etcd_planner::record::{Duty, Exchange};
+use etcd_planner::model::effect::Effect;
+use etcd_planner::model::record::{Duty, Exchange};
 
 use super::*;
 

@@ -3,8 +3,8 @@
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Verdict};
 use etcd_planner::commands::judging::Command;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::{TaskEnd, VolumeSeen};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observed::{TaskEnd, VolumeSeen};
 
 use super::ticking::{ONE, Service, Sources, only, refused};
 use super::*;

@@ -1,7 +1,7 @@
 //! Members leave agents that Mesos wants to be empty, and come back.
 
-use etcd_planner::offer::AgentFacts;
-use etcd_planner::record::ReplaceCause;
+use etcd_planner::model::offer::AgentFacts;
+use etcd_planner::model::record::ReplaceCause;
 
 use super::lost_hosts::{facts, take_turn};
 use super::resizing::Run;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_conditions::Code;
 use etcd_planner::changes::restore;
-use etcd_planner::record::{Membership, RestoreSource};
+use etcd_planner::model::record::{Membership, RestoreSource};
 use etcd_planner::{Effect, Outcome};
 
 use super::*;

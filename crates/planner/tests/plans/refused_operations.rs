@@ -2,10 +2,10 @@
 
 use etcd_conditions::Code;
 use etcd_planner::Effect;
-use etcd_planner::event::{OperationStatus, OperationVerdict};
+use etcd_planner::model::event::{OperationStatus, OperationVerdict};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::offer::Bundle;
-use etcd_planner::record::{AbandonedPlacement, Fate};
+use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::record::{AbandonedPlacement, Fate};
 
 use super::resizing::{Run, whole};
 use super::*;
@@ -84,9 +84,9 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
     let mut reserve = Some(Effect::Accept {
         pod,
         generation: etcd_launch::PodGeneration::default(),
-        offer_id: etcd_planner::offer::OfferId("elsewhere".into()),
+        offer_id: etcd_planner::model::offer::OfferId("elsewhere".into()),
         agent_id: elsewhere.agent_id.clone(),
-        operations: vec![etcd_planner::effect::Operation::Reserve(elsewhere)],
+        operations: vec![etcd_planner::model::effect::Operation::Reserve(elsewhere)],
     });
     let mut attempts = Vec::new();
     for second in 0..80 {

@@ -1,7 +1,7 @@
 //! The quorum guard's decision about removals, and the drain before them.
 
 use etcd_planner::Effect;
-use etcd_planner::record::{HowToReplace, NewPlace};
+use etcd_planner::model::record::{HowToReplace, NewPlace};
 
 use super::ticking::{ONE, Service, Sources, answer_of, refused};
 use super::*;

@@ -6,8 +6,8 @@ use etcd_planner::Effect;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::member_status;
 use etcd_planner::model::member_status::{Gap, MemberStatus, Operation, Symptom};
-use etcd_planner::offer::AgentFacts;
-use etcd_planner::record::{
+use etcd_planner::model::offer::AgentFacts;
+use etcd_planner::model::record::{
     Fate, HowToReplace, MaintenanceRequest, NewPlace, StopCause, VolumeFault,
 };
 
@@ -97,7 +97,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
                     service.apply(maintenance(Some(ONE), None));
                     let round = service.model.record.maintenance.round.as_mut().unwrap();
                     round.steps.get_mut(&ONE).unwrap().stage =
-                        etcd_planner::record::Stage::Begun {
+                        etcd_planner::model::record::Stage::Begun {
                             at: service.now,
                             size_before: 0,
                         };
@@ -416,7 +416,7 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
 #[test]
 fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let mut service = Service::healthy(3);
-    let how = etcd_planner::record::HowToReplace::default();
+    let how = etcd_planner::model::record::HowToReplace::default();
     service.report(ONE, crashed(2));
     service.pass(11, |_, sources| refused(sources));
     service.apply(Event::ReplaceAsked { pod: ONE, how });

@@ -8,9 +8,9 @@ use etcd_planner::changes::{pause, restart};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::offer::AgentFacts;
-use etcd_planner::record::ReplaceCause;
-use etcd_planner::record::{Duty, Exchange, HowToReplace, NewPlace};
+use etcd_planner::model::offer::AgentFacts;
+use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::record::{Duty, Exchange, HowToReplace, NewPlace};
 
 use super::changes::settle;
 use super::*;
@@ -130,7 +130,7 @@ fn elsewhere_or_not_at_all() {
     assert!(pod.launch.as_ref().unwrap().stop_asked.is_none());
     let why = pod.duty.given_up().unwrap();
     assert!(why.contains("Add an agent"), "{why}");
-    let plans = etcd_planner::plans::plans(&model, &Default::default());
+    let plans = etcd_planner::view::plans::plans(&model, &Default::default());
     let recovery = plans.iter().find(|plan| plan.name == "recovery").unwrap();
     let undone = format!("etcd-2 was not replaced: {why}");
     assert_eq!(recovery.left_undone, [undone]);

@@ -4,14 +4,16 @@
 use std::time::Duration;
 
 use etcd_planner::Effect;
-use etcd_planner::event::{OperationStatus, OperationVerdict, TaskStatus, TaskVerdict};
+use etcd_planner::model::event::{
+    OperationStatus, OperationVerdict, TaskStatus, TaskVerdict,
+};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::TaskEnd;
-use etcd_planner::offer::{
+use etcd_planner::model::observed::TaskEnd;
+use etcd_planner::model::offer::{
     Bundle, Disk, DiskKind, DiskSource, Offer, OfferId, OperationId, PortRange,
     ReservedBundle,
 };
-use etcd_planner::record::{AbandonedPlacement, Fate, ResizeStage};
+use etcd_planner::model::record::{AbandonedPlacement, Fate, ResizeStage};
 
 use super::changes::settle;
 use super::*;
@@ -779,7 +781,7 @@ fn what_takes_another_place() {
     check(|target| target.needs.peer_port = 2381);
     check(|target| target.disk = DiskWish::Path);
     check(|target| {
-        target.network = Network::Virtual(etcd_planner::target::VirtualNetwork {
+        target.network = Network::Virtual(etcd_planner::model::target::VirtualNetwork {
             name: "dcos".into(),
             labels: Vec::new(),
             maps_ports: false,

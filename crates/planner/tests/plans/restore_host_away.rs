@@ -2,8 +2,10 @@
 
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
-use etcd_planner::plans::Status;
-use etcd_planner::record::{AbandonedPlacement, Fate, Paused, RestoreSource, StopCause};
+use etcd_planner::model::record::{
+    AbandonedPlacement, Fate, Paused, RestoreSource, StopCause,
+};
+use etcd_planner::view::plans::Status;
 use etcd_planner::{Effect, conditions};
 
 use super::lost_hosts::{lose_agent_of, offer_of_place, silence};

@@ -8,10 +8,10 @@ use etcd_launch::{
 };
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
-use etcd_planner::effect::Outcome;
+use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::offer::Bundle;
-use etcd_planner::record::{
+use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::record::{
     EndKind, Enrolled, Incarnation, LaunchEnd, Membership, RestoreSource, RestoreStage,
     VolumeFault,
 };
@@ -268,7 +268,7 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     run.model.apply(Event::EffectDone { id, outcome }, NOW);
     let decision = plan(&run.model, &turn_at(NOW));
     assert_eq!(decision.record.cluster, run.model.record.cluster);
-    let plans = etcd_planner::plans::plans(&run.model, &decision.waiting);
+    let plans = etcd_planner::view::plans::plans(&run.model, &decision.waiting);
     let shown = plans.iter().find(|plan| plan.name == "restore").unwrap();
     assert_eq!((shown.phases.len(), shown.errors.len()), (0, 1));
     let stage = decision.record.restore.unwrap().stage;

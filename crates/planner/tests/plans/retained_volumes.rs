@@ -5,10 +5,10 @@ use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveError};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
+use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::record::{AbandonedPlacement, Fate, PlacementStage};
 use etcd_planner::model::retained::VolumeState;
-use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::record::{AbandonedPlacement, Fate, PlacementStage};
 
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;

@@ -6,7 +6,7 @@ use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::observed::NoAnswer;
+use etcd_planner::model::observed::NoAnswer;
 
 use super::resizing::Run;
 use super::*;

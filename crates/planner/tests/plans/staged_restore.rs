@@ -2,8 +2,8 @@
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
-use etcd_planner::offer::Bundle;
-use etcd_planner::record::{
+use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::record::{
     AbandonedPlacement, Fate, Paused, RestoreSource, RestoreStage,
 };
 use etcd_planner::view::notes::notes;
@@ -162,7 +162,7 @@ impl Run {
         }
     }
 
-    pub(super) fn restore_plan(&self) -> etcd_planner::plans::PlanView {
+    pub(super) fn restore_plan(&self) -> etcd_planner::view::plans::PlanView {
         let plans = plans(&self.model, &BTreeMap::new());
         plans.into_iter().find(|it| it.name == "restore").unwrap()
     }

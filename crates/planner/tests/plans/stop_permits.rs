@@ -1,6 +1,6 @@
 //! What the quorum guard waits for although the quorum would allow a stop, and what it does not wait for.
 
-use etcd_planner::record::StopCause;
+use etcd_planner::model::record::StopCause;
 
 use super::ticking::{ONE, Service, only, refused};
 use super::*;

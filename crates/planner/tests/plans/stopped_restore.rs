@@ -1,6 +1,6 @@
 //! A restore that an operator has stopped is not called complete.
 
-use etcd_planner::record::RestoreStage;
+use etcd_planner::model::record::RestoreStage;
 
 use super::resizing::Run;
 use super::*;

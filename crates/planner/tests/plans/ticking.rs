@@ -6,7 +6,7 @@ use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::health::{Diagnostics, HealthReport, PeerLinks};
 use etcd_launch::{EtcdSigns, FORMAT, Phase, PodGeneration, Report, RoomReport};
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::{Effect, Outcome};

@@ -1,8 +1,8 @@
 //! TLS is switched, and authorities are exchanged, one member and one stage at a time.
 
 use etcd_launch::TlsStage::{self, Off, On, Peers, Prepared};
-use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
-use etcd_planner::record::{RollingRestart, Rotation, RotationStage};
+use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
+use etcd_planner::model::record::{RollingRestart, Rotation, RotationStage};
 use etcd_planner::{Decision, Effect};
 
 use super::changes::settle;
@@ -307,7 +307,7 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
     assert_eq!(switches(&with_users(Peers)), 0);
     let mut restarting = with_users(On);
     let seat = restarting.record.seats.get_mut(PodIndex(2)).unwrap();
-    seat.wish.updating = Some(etcd_planner::record::Updating {
+    seat.wish.updating = Some(etcd_planner::model::record::Updating {
         since: NOW,
         generation: seat.generation,
         from: pod(2).wish.recipe,

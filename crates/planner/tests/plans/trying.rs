@@ -2,8 +2,8 @@
 
 use etcd_launch::{FORMAT, PodGeneration, TrialAnswer, TrialVerdict};
 use etcd_planner::Effect;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::{PlanCommand, PlanVerb};
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::words::WaitingReason;
 
 use super::changes::untried;
@@ -146,7 +146,8 @@ fn an_operator_can_go_on_without_an_etcd_that_only_the_fetcher_gets() {
     let mut model = untried(service(Parallel, 3), Serial);
     let uri = "https://user:secret@example.org/etcd.tar.gz".to_owned();
     let sha256 = "a".repeat(64).parse().unwrap();
-    model.target.program.archive = Some(etcd_planner::programs::Archive { uri, sha256 });
+    model.target.program.archive =
+        Some(etcd_planner::model::programs::Archive { uri, sha256 });
     turn(&mut model, NOW);
     let why = "connection refused".to_owned();
     answer(&mut model, "t2/0", TrialVerdict::NotHad { why });
@@ -174,7 +175,7 @@ fn an_operator_can_go_on_without_an_etcd_that_only_the_fetcher_gets() {
         part: PlanPart::plan(PlanName::Update),
         by: "alice".into(),
     };
-    etcd_planner::plan_commands::judge(&model, &command).unwrap();
+    etcd_planner::commands::plan_commands::judge(&model, &command).unwrap();
     model.apply(Event::PlanCommand(command), later(1));
     assert!(!turn(&mut model, later(2)).contains("trying_options"));
 }

@@ -2,8 +2,8 @@
 
 use etcd_planner::Effect;
 use etcd_planner::commands::judging::Command;
-use etcd_planner::offer::{Offer, OfferId};
-use etcd_planner::record::{RestoreStage, VolumeFault};
+use etcd_planner::model::offer::{Offer, OfferId};
+use etcd_planner::model::record::{RestoreStage, VolumeFault};
 
 use super::resizing::{Run, whole};
 use super::*;

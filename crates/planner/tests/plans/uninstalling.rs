@@ -1,7 +1,7 @@
 //! The removal of the whole service.
 
 use etcd_planner::Effect;
-use etcd_planner::record::Seats;
+use etcd_planner::model::record::Seats;
 
 use super::maintenance::Cared;
 use super::*;

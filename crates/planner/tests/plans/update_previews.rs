@@ -2,7 +2,7 @@
 
 use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout::{self, Circumstances, Outage, Rollout};
-use etcd_planner::offer::{Bundle, MilliCpus};
+use etcd_planner::model::offer::{Bundle, MilliCpus};
 use etcd_planner::{conditions, restart_order};
 
 use super::lost_hosts::{facts, take_turn};

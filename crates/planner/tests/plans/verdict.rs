@@ -3,11 +3,12 @@
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::Phase;
 use etcd_launch::health::{Diagnostics, ProcessState};
+use etcd_planner::Effect;
 use etcd_planner::health::member_status;
+use etcd_planner::health::quorum;
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::member_status::{MemberStatus, Operation, Symptom};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::{Effect, quorum};
 
 use super::ticking::*;
 use super::*;
@@ -178,7 +179,7 @@ fn a_stop_does_not_excuse_a_start_that_has_not_served() {
     service.relaunch(ONE);
     assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Changing);
     service.seat(ONE).launch.as_mut().unwrap().stop_asked =
-        Some(etcd_planner::record::StopCause::Restart);
+        Some(etcd_planner::model::record::StopCause::Restart);
     assert_eq!(service.pass(2, only(ONE, refused)), Verdict::Degraded);
 }
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use etcd_planner::Effect;
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::Verification;
-use etcd_planner::offer::Bundle;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observed::Verification;
+use etcd_planner::model::offer::Bundle;
 
 use super::resizing::Run;
 use super::*;

@@ -8,11 +8,11 @@ use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::{PlanCommand, PlanVerb};
-use etcd_planner::programs::ExecutorProgram;
-use etcd_planner::record::ReplaceCause;
-use etcd_planner::record::{HowToReplace, MaintenanceRequest, Stage};
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
+use etcd_planner::model::programs::ExecutorProgram;
+use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::record::{HowToReplace, MaintenanceRequest, Stage};
 
 use super::ticking::{
     ONE, Service, Sources, answer_of, crashed, no_leader, only, refused,

@@ -3,9 +3,9 @@
 use etcd_conditions::{Code, Verdict};
 use etcd_launch::SupersededIdentity;
 use etcd_planner::health::member_status;
+use etcd_planner::health::quorum;
 use etcd_planner::model::member_status::{MemberStatus, Symptom};
-use etcd_planner::observed::MemberSeen;
-use etcd_planner::quorum;
+use etcd_planner::model::observed::MemberSeen;
 
 use super::ticking::*;
 use super::*;
@@ -143,7 +143,7 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
         });
     }
     let record = &mut service.model.record;
-    etcd_planner::record::upgrade::convert(record, &Default::default());
+    etcd_planner::model::record::upgrade::convert(record, &Default::default());
     service.pass(1, |_, sources| refused(sources));
     for pod in (0..3).map(PodIndex) {
         let seat = service.seat(pod);

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use etcd_launch::{ClusterId, Identity, MemberId};
-use etcd_planner::programs::EtcdVersion;
+use etcd_planner::model::programs::EtcdVersion;
 
 mod quota;
 mod raft;

@@ -15,7 +15,7 @@ use etcd_config::DeployStrategy::Serial;
 use etcd_launch::TlsStage;
 use etcd_planner::Event;
 use etcd_planner::changes::rollout;
-use etcd_planner::record::TargetId;
+use etcd_planner::model::record::TargetId;
 use world::{Change, Faults, HiddenFault, Lie, Row, Service, ViewFault, World};
 
 /// Each turn copies the record. With glibc, that takes a third of the time.

@@ -1,7 +1,7 @@
 //! A procedure that an earlier release has begun continues to its end.
 
 use etcd_launch::PodIndex;
-use etcd_planner::record::{Duty, RestoreStage};
+use etcd_planner::model::record::{Duty, RestoreStage};
 
 use crate::world::earlier_release::{Sample, samples, world_of};
 use crate::world::earlier_restores;

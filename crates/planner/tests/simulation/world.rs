@@ -12,29 +12,30 @@ use etcd_launch::{
     LaunchSpec, LogPosition, MemberId, Phase, PodIndex, Refusal, Report, RoomReport,
     SupersededIdentity, TlsStage, TrialAnswer, TrialVerdict,
 };
+use etcd_planner::commands::plan_commands;
 use etcd_planner::cycle::{self, Shell};
-use etcd_planner::effect::{Operation, Outcome};
-use etcd_planner::event::{TaskStatus, TaskVerdict};
 use etcd_planner::health::member_status;
+use etcd_planner::health::quorum;
+use etcd_planner::model::effect::{Operation, Outcome};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::observed::{
+use etcd_planner::model::observed::{
     CertificateSeen, CertificatesSeen, MemberAnswer, MemberSeen, TaskEnd, TaskState,
 };
-use etcd_planner::offer::{
+use etcd_planner::model::offer::{
     AgentFacts, AgentId, Bundle, Domain, FrameworkId, Hostname, Megabytes, MilliCpus,
     Offer, OfferId, PortRange, ReservationId, ReservedBundle, ReservedFor, ReservedPorts,
     TaskId, VolumeId,
 };
-use etcd_planner::plan_command::PlanCommand;
-use etcd_planner::programs::EtcdVersion;
-use etcd_planner::record::{
+use etcd_planner::model::plan_command::PlanCommand;
+use etcd_planner::model::programs::EtcdVersion;
+use etcd_planner::model::record::{
     Cluster, Placement, Record, Restore, RestoreSource, RestoreStage, SnapshotTaken,
     TargetId,
 };
-use etcd_planner::target::Needs;
+use etcd_planner::model::target::Needs;
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, Target, Timestamp, Turn, plan,
-    plan_commands, quorum,
 };
 
 mod advice;
@@ -404,9 +405,9 @@ pub(crate) fn target(service: Service) -> Target {
             etcd_config::PlacementConstraints::default()
         },
         region: None,
-        disk: etcd_planner::target::DiskWish::Root,
+        disk: etcd_planner::model::target::DiskWish::Root,
         offer_collection_ms: 0,
-        network: etcd_planner::target::Network::Host,
+        network: etcd_planner::model::target::Network::Host,
         user: "root".into(),
         needs: Needs {
             cpus: MilliCpus(1000),
@@ -421,7 +422,7 @@ pub(crate) fn target(service: Service) -> Target {
         },
         token_prefix: "dcos".into(),
         tuning: etcd_launch::Tuning::default(),
-        program: etcd_planner::programs::Programs {
+        program: etcd_planner::model::programs::Programs {
             directory: ".".into(),
             checksums: BTreeMap::new(),
             archive: None,

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use etcd_launch::sealed_snapshot::{SchedulerKey, SealError};
 use etcd_launch::{SNAPSHOT_FILE, Sha256};
-use etcd_planner::programs::{Archive, ExecutorProgram, Programs};
+use etcd_planner::model::programs::{Archive, ExecutorProgram, Programs};
 use sha2::Digest;
 
 pub(crate) mod broadcast;

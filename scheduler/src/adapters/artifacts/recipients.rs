@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use etcd_planner::offer::TaskId;
+use etcd_planner::model::offer::TaskId;
 use tokio::sync::watch;
 
 /// Several times the tasks of the largest service.

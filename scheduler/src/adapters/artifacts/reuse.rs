@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use etcd_launch::EtcdProgram;
 use etcd_launch::reuse::{ID_VARIABLE, LINKED_VARIABLE, ReusableBinaries};
-use etcd_planner::offer::ReservationId;
+use etcd_planner::model::offer::ReservationId;
 
 use super::{EXECUTOR_FILE, Fetch};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use etcd_planner::programs::Programs;
+use etcd_planner::model::programs::Programs;
 
 use super::{Artifacts, Fetch, NotAtHand};
 

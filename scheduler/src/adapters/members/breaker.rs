@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use etcd_admin::counters;
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::offer::TaskId;
+use etcd_planner::model::offer::TaskId;
 use serde::{Deserialize, Serialize};
 
 use super::tls::MemberTls;

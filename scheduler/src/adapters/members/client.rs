@@ -17,7 +17,7 @@ use etcd_admin::member::ClientIdentity;
 use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::observed::MemberAnswer;
+use etcd_planner::model::observed::MemberAnswer;
 use futures_util::FutureExt;
 use tokio::sync::OnceCell;
 
@@ -201,7 +201,7 @@ impl Connection {
         let seat = self
             .pod(&published)
             .and_then(|pod| published.record.seats.get(pod));
-        let quota = seat.and_then(etcd_planner::alarms::quota);
+        let quota = seat.and_then(etcd_planner::health::alarms::quota);
         Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
     }
 

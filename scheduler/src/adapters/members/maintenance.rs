@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_admin::EtcdError;
 use etcd_keys::compaction::{CompactionError, SafeRevisionSearch};
 use etcd_launch::MemberId;
-use etcd_planner::effect::CompactionScope;
+use etcd_planner::model::effect::CompactionScope;
 
 use super::client::Connection;
 use super::snapshots::GuardedStream;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
-use etcd_planner::observed::Probe;
+use etcd_planner::model::observed::Probe;
 use tokio::time::Instant;
 
 /// etcd takes no write while it has this many more entries than it has applied.

@@ -8,7 +8,7 @@ use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::{Serving, Witness};
-use etcd_planner::record::{Cluster, Membership};
+use etcd_planner::model::record::{Cluster, Membership};
 use tokio::sync::mpsc;
 
 use super::breaker::{Initiator, Permit};

@@ -1,7 +1,7 @@
 //! Options that executors try beside their members: what they are sent.
 
 use etcd_launch::{FORMAT, TrialProgram, TrialRecipe, TrialRequest, Tuning};
-use etcd_planner::programs::Programs;
+use etcd_planner::model::programs::Programs;
 use etcd_planner::{Model, room_for_members};
 
 use crate::adapters::artifacts::source::{FileSource, NoCall};
@@ -69,7 +69,7 @@ fn where_to_get(
 
 #[cfg(test)]
 mod tests {
-    use etcd_planner::offer::{AgentFacts, AgentId, Hostname};
+    use etcd_planner::model::offer::{AgentFacts, AgentId, Hostname};
 
     use super::*;
     use crate::samples;

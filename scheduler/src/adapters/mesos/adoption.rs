@@ -10,9 +10,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_planner::adoption::{Found, NotAdopted, TaskFound};
-use etcd_planner::offer::FrameworkId;
-use etcd_planner::{Event, Record, Target, adopt, adopt_remaining, quorum};
+use etcd_planner::health::quorum;
+use etcd_planner::model::adoption::{Found, NotAdopted, TaskFound};
+use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::{Event, Record, Target, adopt, adopt_remaining};
 use futures_util::future::join_all;
 use mesos_v1::master::response::get_frameworks::Framework;
 use mesos_v1::{OperatorClient, OperatorError, SubscriptionError, v1};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use etcd_planner::changes::rollout::AgentTotals;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::MesosLink;
-use etcd_planner::offer::AgentFacts;
+use etcd_planner::model::observed::MesosLink;
+use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::{Event, WaitingReason};
 use mesos_v1::master::response::GetAgents;
 use mesos_v1::{OperatorClient, OperatorError};

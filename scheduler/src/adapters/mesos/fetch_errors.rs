@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use etcd_config::{HIDDEN, hide_url_secrets};
 use etcd_launch::PodIndex;
 use etcd_planner::Target;
-use etcd_planner::offer::TaskId;
-use etcd_planner::record::TargetId;
+use etcd_planner::model::offer::TaskId;
+use etcd_planner::model::record::TargetId;
 use mesos_v1::OperatorClient;
 use tokio::sync::watch;
 

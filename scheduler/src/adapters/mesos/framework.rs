@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use etcd_config::{Options, ServiceOptions};
 use etcd_planner::Record;
-use etcd_planner::offer::FrameworkId;
-use etcd_planner::record::Placement;
+use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::model::record::Placement;
 use mesos_v1::v1;
 use mesos_v1::v1::framework_info::capability::Type as Capability;
 
@@ -179,7 +179,7 @@ pub(crate) fn dns_domain(options: &Options) -> String {
 
 #[cfg(test)]
 mod tests {
-    use etcd_planner::offer::AgentId;
+    use etcd_planner::model::offer::AgentId;
 
     use super::*;
     use crate::samples;
@@ -205,7 +205,7 @@ mod tests {
             (Some("team/db"), Some("ssd"), "ssd/team/db team/db"),
         ];
         for (role, pre_reserved, expected) in cases {
-            let record = Record::new(etcd_planner::record::TargetId("t".into()));
+            let record = Record::new(etcd_planner::model::record::TargetId("t".into()));
             let roles = roles(&options(role, pre_reserved), &record);
             assert_eq!(roles.join(" "), expected, "{role:?} {pre_reserved:?}");
         }

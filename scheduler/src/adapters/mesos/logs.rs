@@ -10,8 +10,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use etcd_launch::PodIndex;
-use etcd_planner::offer::{AgentFacts, AgentId, ExecutorId, Hostname};
-use etcd_planner::record::Launch;
+use etcd_planner::model::offer::{AgentFacts, AgentId, ExecutorId, Hostname};
+use etcd_planner::model::record::Launch;
 use mesos_v1::{FILE_PIECE, OperatorClient, OperatorError};
 use serde::Deserialize;
 use tokio::sync::Semaphore;

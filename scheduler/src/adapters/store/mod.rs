@@ -43,8 +43,8 @@ mod zookeeper;
 use std::path::{Path, PathBuf};
 
 use etcd_api::status::StandbyStatus;
-use etcd_planner::offer::FrameworkId;
-use etcd_planner::record::{RECORD_FORMAT, RECORD_LIMIT_BYTES, TargetId};
+use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::model::record::{RECORD_FORMAT, RECORD_LIMIT_BYTES, TargetId};
 use etcd_planner::{Record, Target};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use etcd_config::GivenOptions;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, PodIndex};
-use etcd_planner::offer::FrameworkId;
-use etcd_planner::record::{
+use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::model::record::{
     Cluster, Duty, Enrolled, Exchange, Incarnation, Membership, Seat,
 };
-use etcd_planner::target::Network;
+use etcd_planner::model::target::Network;
 use etcd_planner::{Model, Timestamp};
 use serde_json::json;
 use tempfile::TempDir;

@@ -17,7 +17,7 @@ mod targets;
 #[cfg(test)]
 pub(super) mod tests;
 
-use etcd_planner::record::RECORD_FORMAT;
+use etcd_planner::model::record::RECORD_FORMAT;
 use tracing::{info, warn};
 
 pub(super) use self::targets::convert_target;

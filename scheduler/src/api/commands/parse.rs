@@ -6,10 +6,10 @@ use etcd_api::asks::Given;
 use etcd_api::asks::arg::{self, MissingArgument};
 use etcd_api::backup_id::{self, UNLEASED, UserChoice};
 use etcd_launch::PodIndex;
-use etcd_planner::offer::Hostname;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::record::{HowToReplace, NewPlace};
+use etcd_planner::model::offer::Hostname;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::record::{HowToReplace, NewPlace};
 
 use crate::api::refusal::Refused;
 use crate::state::commands::Command;

@@ -8,7 +8,7 @@ use etcd_api::tls::LATE_DAYS;
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Severity};
 use etcd_config::extra_flags::hazards;
 use etcd_launch::EtcdVersion;
-use etcd_planner::quorum;
+use etcd_planner::health::quorum;
 
 use super::{Facts, risk};
 use crate::api::alarms;

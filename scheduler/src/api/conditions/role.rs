@@ -1,7 +1,7 @@
 //! The service's Mesos role: its quota, and who shares it.
 
 use etcd_conditions::{Code, Condition, Remedy};
-use etcd_planner::target::Needs;
+use etcd_planner::model::target::Needs;
 
 use super::Facts;
 use crate::adapters::mesos::role::RoleFacts;

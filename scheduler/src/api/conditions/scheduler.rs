@@ -232,7 +232,7 @@ pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Condition> {
     // Before its first subscription, the loop may not have begun.
     let is_connected = matches!(
         published.mesos,
-        etcd_planner::observed::MesosLink::Connected(_)
+        etcd_planner::model::observed::MesosLink::Connected(_)
     );
     if !is_connected || published.taken.elapsed() < PUBLISHED_EXPIRES_AFTER {
         return Vec::new();

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod};
 use etcd_config::Signer;
 use etcd_launch::{PodIndex, TlsStage};
-use etcd_planner::alarms::megabytes;
-use etcd_planner::overrides::PlanName;
+use etcd_planner::health::alarms::megabytes;
+use etcd_planner::model::overrides::PlanName;
 
 use super::{Facts, risk};
 use crate::state::published::Published;

@@ -10,7 +10,7 @@ use etcd_config::load::Origin;
 use etcd_config::{Asked, GivenOptions, Options, judge_change};
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
+use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 use serde_json::json;
 
 use super::{Facts, SchedulerFacts, evaluate};

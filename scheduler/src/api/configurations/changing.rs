@@ -20,7 +20,7 @@ use etcd_config::{
 };
 
 use etcd_planner::Model;
-use etcd_planner::record::TargetId;
+use etcd_planner::model::record::TargetId;
 
 use super::preview;
 use crate::adapters::store::{Store, StoredTarget, option_keys};

@@ -13,7 +13,7 @@ use etcd_api::pods::ResourceValue;
 use etcd_config::ServiceOptions;
 use etcd_launch::DATA_DIRECTORY;
 use etcd_planner::Target;
-use etcd_planner::target::{DiskWish, Network};
+use etcd_planner::model::target::{DiskWish, Network};
 
 /// The one kind of pods that we have, and the program that it runs.
 const ETCD: &str = "etcd";

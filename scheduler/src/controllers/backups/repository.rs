@@ -25,7 +25,7 @@ use etcd_backup::store::{Half, SILENT_FOR};
 use etcd_backup::{BackupError, Known, Manifest, Store, catalog};
 use etcd_config::{BackupOptions, GivenOptions};
 
-use etcd_planner::record::{RestoreSource, RestoreStage};
+use etcd_planner::model::record::{RestoreSource, RestoreStage};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 

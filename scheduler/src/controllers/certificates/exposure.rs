@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_launch::PodIndex;
-use etcd_planner::record::Authority;
+use etcd_planner::model::record::Authority;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::parse_x509_certificate;
 

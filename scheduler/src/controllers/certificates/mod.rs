@@ -3,7 +3,7 @@
 //! The scheduler has two certificate authorities: one for members among themselves, and one for
 //! the port for clients. So no client can speak as a member. An exchange of the authorities
 //! needs the next ones beside the present ones, so authorities have numbers. Which number signs
-//! what, the record says ([`etcd_planner::record::Authority`]).
+//! what, the record says ([`etcd_planner::model::record::Authority`]).
 //!
 //! | question | file |
 //! |---|---|
@@ -52,7 +52,7 @@ use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_config::{Options, Signer};
 use etcd_launch::certificates::Certificates as ForMember;
 use etcd_launch::{FORMAT, PodIndex, write_private};
-use etcd_planner::record::Authority as Numbers;
+use etcd_planner::model::record::Authority as Numbers;
 use etcd_planner::{Record, Target};
 use rcgen::KeyPair;
 use rustls::ClientConfig;

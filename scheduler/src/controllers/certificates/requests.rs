@@ -8,7 +8,7 @@ use etcd_launch::PodIndex;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_launch::spec::bare_host;
 use etcd_planner::Record;
-use etcd_planner::record::{Authority as Numbers, Seat};
+use etcd_planner::model::record::{Authority as Numbers, Seat};
 use rcgen::{CertificateSigningRequestParams, SanType};
 use tracing::warn;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 
 use etcd_config::Signer;
 use etcd_launch::PodIndex;
-use etcd_planner::record::Authority;
+use etcd_planner::model::record::Authority;
 use pem::Pem;
 use tokio::task::JoinSet;
 use tracing::warn;

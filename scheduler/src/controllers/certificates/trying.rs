@@ -9,7 +9,7 @@ use etcd_config::Signer;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_launch::{FORMAT, PodGeneration, PodIndex};
 use etcd_planner::Record;
-use etcd_planner::record::Authority;
+use etcd_planner::model::record::Authority;
 use rcgen::KeyPair;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::aws_lc_rs::default_provider;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use etcd_config::Signer;
 use etcd_launch::PodIndex;
 use etcd_launch::spec::bare_host;
-use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
-use etcd_planner::record::Authority;
+use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
+use etcd_planner::model::record::Authority;
 use etcd_planner::words::UNKNOWN_ISSUER;
 use etcd_planner::{Event, Timestamp};
 use rustls::client::danger::{

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_keys::Wanted;
 use etcd_launch::PodIndex;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::observed::HashSeen;
+use etcd_planner::model::observed::HashSeen;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

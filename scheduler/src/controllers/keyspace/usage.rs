@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etcd_api::keys::{Usage, size};
 use etcd_keys::Wanted;
 use etcd_launch::PodIndex;
-use etcd_planner::alarms::{COMPACT_FROM_PERCENT, megabytes, quota};
+use etcd_planner::health::alarms::{COMPACT_FROM_PERCENT, megabytes, quota};
 use tokio::time::{sleep, timeout};
 
 use super::{KeyReader, aside};
@@ -244,7 +244,7 @@ impl UsageMeter {
 #[cfg(test)]
 mod tests {
     use etcd_api::keys::PrefixUsage;
-    use etcd_planner::record::Compaction;
+    use etcd_planner::model::record::Compaction;
 
     use super::*;
     use crate::samples;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use etcd_config::{OptionRow, Options, Refusal, find_option};
 use etcd_launch::Sha256;
 use etcd_planner::Record;
-use etcd_planner::programs::{Archive, Programs};
+use etcd_planner::model::programs::{Archive, Programs};
 
 use super::etcd_choice::{self, Served};
 use super::options_in_use::{NotProposed, Proposal};

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use etcd_admin::{not_to_be_chosen, program};
 use etcd_config::{Options, Refusal, Value};
-use etcd_planner::programs::{EtcdVersion, Programs};
-use etcd_planner::{Record, versions};
+use etcd_planner::Record;
+use etcd_planner::model::programs::{EtcdVersion, Programs};
+use etcd_planner::model::versions;
 use tracing::warn;
 
 use super::hazards::{self, Setup};

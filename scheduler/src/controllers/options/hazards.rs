@@ -5,7 +5,7 @@
 use etcd_admin::known_bugs::triggered_by_auth_changes;
 use etcd_config::{Options, Refusal, Value, extra_flags};
 use etcd_planner::Record;
-use etcd_planner::programs::{EtcdVersion, Programs};
+use etcd_planner::model::programs::{EtcdVersion, Programs};
 
 /// What members run with.
 #[derive(Clone, Copy)]

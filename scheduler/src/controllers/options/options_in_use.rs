@@ -20,8 +20,8 @@
 
 use etcd_config::load::Loaded;
 use etcd_config::{Change, GivenOptions, Options, Refusal};
-use etcd_planner::offer::FrameworkId;
-use etcd_planner::record::TargetId;
+use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::model::record::TargetId;
 use etcd_planner::{Model, Record};
 
 use crate::adapters::mesos::framework;

@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use etcd_config::{DiskType, Options, Seconds, Signer};
 use etcd_launch::{AutoCompaction, TlsStage, Tuning};
 use etcd_planner::Target;
-use etcd_planner::offer::MilliCpus;
-use etcd_planner::programs::Programs;
-use etcd_planner::target::{DefragmentWhen, DiskWish, Needs, Network, VirtualNetwork};
+use etcd_planner::model::offer::MilliCpus;
+use etcd_planner::model::programs::Programs;
+use etcd_planner::model::target::{
+    DefragmentWhen, DiskWish, Needs, Network, VirtualNetwork,
+};
 
 pub(crate) use crate::adapters::mesos::framework::dns_domain;
 

@@ -8,8 +8,8 @@ use etcd_admin::CallLimits;
 use etcd_api::keys::{PrefixOrder, PrefixPreview, Tally};
 use etcd_keys::Database;
 use etcd_keys::restoring::{BYTES_AT_ONCE, Restore, Write};
-use etcd_planner::alarms::megabytes;
-use etcd_planner::record::RestoreStage;
+use etcd_planner::health::alarms::megabytes;
+use etcd_planner::model::record::RestoreStage;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;

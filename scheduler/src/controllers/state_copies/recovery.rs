@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_backup::store::StateCopyId;
 use etcd_backup::{BackupError, Store};
-use etcd_planner::adoption::NotAdopted;
+use etcd_planner::model::adoption::NotAdopted;
 use etcd_planner::{Event, WaitingReason};
 use tokio::sync::watch;
 

@@ -18,7 +18,7 @@ use etcd_launch::verification::{DataSeen, Verified};
 use etcd_launch::{ClusterId, MemberId};
 use etcd_planner::Event;
 use etcd_planner::Timestamp;
-use etcd_planner::record::Cluster;
+use etcd_planner::model::record::Cluster;
 use futures_util::stream::BoxStream;
 use mesos_v1::v1;
 use tempfile::TempDir;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_planner::changes::planned_maintenance::leaves_in_time;
-use etcd_planner::offer::AgentId;
+use etcd_planner::model::offer::AgentId;
 use etcd_planner::{Model, Timestamp};
 use mesos_v1::scheduler::Call;
 use mesos_v1::v1;

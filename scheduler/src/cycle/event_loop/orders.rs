@@ -2,9 +2,10 @@
 //! decision, and is answered then.
 
 use etcd_launch::{PodIndex, TlsStage};
+use etcd_planner::Event;
 use etcd_planner::changes::restore::retained::{self, SaveError};
-use etcd_planner::overrides::PlanName;
-use etcd_planner::{Event, plan_commands};
+use etcd_planner::commands::plan_commands;
+use etcd_planner::model::overrides::PlanName;
 use tokio::sync::oneshot;
 use tracing::info;
 

@@ -43,7 +43,7 @@ fn first_reason(model: &Model, event: Event, pod: PodIndex) -> Option<WaitingRea
 
 #[cfg(test)]
 mod tests {
-    use etcd_planner::record::StopCause;
+    use etcd_planner::model::record::StopCause;
 
     use super::*;
     use crate::samples;

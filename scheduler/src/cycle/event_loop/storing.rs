@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_planner::programs::Programs;
-use etcd_planner::record::Authority;
+use etcd_planner::model::programs::Programs;
+use etcd_planner::model::record::Authority;
 use etcd_planner::{Record, WaitingReason};
 use tracing::{info, warn};
 

@@ -2,7 +2,7 @@
 
 use etcd_api::tls::{ClientCertificate, ClientRequest, TlsStatus};
 use etcd_launch::TlsStage;
-use etcd_planner::observed::{CertificateSeen, CertificatesSeen};
+use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 use rcgen::{CertificateParams, KeyPair};
 
 use super::*;

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 
 use etcd_launch::TlsStage;
 use etcd_planner::Event;
-use etcd_planner::programs::Programs;
-use etcd_planner::record::{KeptBack, TargetId};
+use etcd_planner::model::programs::Programs;
+use etcd_planner::model::record::{KeptBack, TargetId};
 
 use super::*;
 use crate::adapters::store::StoredTarget;

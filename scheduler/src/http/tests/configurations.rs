@@ -1,8 +1,8 @@
 //! `/v1/configurations`.
 
 use etcd_planner::Target;
-use etcd_planner::record::TargetId;
-use etcd_planner::target::{DiskWish, Network, VirtualNetwork};
+use etcd_planner::model::record::TargetId;
+use etcd_planner::model::target::{DiskWish, Network, VirtualNetwork};
 
 use super::*;
 use crate::adapters::store::StoredTarget;

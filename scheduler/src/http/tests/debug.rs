@@ -1,8 +1,8 @@
 //! `/v1/debug` and `/v2/debug`.
 
-use etcd_planner::decision::{Judged, OfferOutcome};
-use etcd_planner::offer::{AgentId, Hostname};
-use etcd_planner::record::Fate;
+use etcd_planner::model::offer::{AgentId, Hostname};
+use etcd_planner::model::record::Fate;
+use etcd_planner::turn::decision::{Judged, OfferOutcome};
 
 use super::*;
 

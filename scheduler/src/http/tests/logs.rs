@@ -7,7 +7,7 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::routing::get;
 use etcd_api::logs::Log;
-use etcd_planner::offer::{AgentFacts, AgentId, ExecutorId, Hostname};
+use etcd_planner::model::offer::{AgentFacts, AgentId, ExecutorId, Hostname};
 use mesos_v1::{Access as MesosAccess, OperatorClient};
 
 use super::*;

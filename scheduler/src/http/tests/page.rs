@@ -1,7 +1,7 @@
 //! The page for operators: what it shows, whom it lets in, and which requests it takes.
 
 use etcd_api::What;
-use etcd_planner::record::TargetId;
+use etcd_planner::model::record::TargetId;
 use etcd_planner::words::Cause;
 
 use super::*;

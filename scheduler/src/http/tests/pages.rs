@@ -1,6 +1,6 @@
 //! Endpoints, state, health, status, metrics.
 
-use etcd_planner::target::{Network, VirtualNetwork};
+use etcd_planner::model::target::{Network, VirtualNetwork};
 
 use super::*;
 
@@ -94,7 +94,8 @@ async fn health() {
     check(&Service::of(&recovering()).get("/v1/health").await, 203);
 
     let mut published = samples::published(&samples::healthy_model());
-    published.plans[0].phases[0].steps[0].status = etcd_planner::plans::Status::Delayed;
+    published.plans[0].phases[0].steps[0].status =
+        etcd_planner::view::plans::Status::Delayed;
     check(&Service::showing(published).get("/v1/health").await, 208);
 
     let answer = deploying().get("/v1/health?verbose").await.json();
@@ -130,7 +131,7 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     let mut failed_update = samples::healthy_model();
     let target = failed_update.target_id.clone();
     let seat = failed_update.record.seats.get_mut(PodIndex(1)).unwrap();
-    seat.wish.kept_back = Some(etcd_planner::record::KeptBack {
+    seat.wish.kept_back = Some(etcd_planner::model::record::KeptBack {
         target,
         why: "etcd exited 3 times in a row".into(),
         went_back: true,

@@ -1,7 +1,7 @@
 //! Commands to plans: the SDK's words and codes, with a loop that obeys.
 
-use etcd_planner::plan_command::PlanCommand;
-use etcd_planner::plan_commands;
+use etcd_planner::commands::plan_commands;
+use etcd_planner::model::plan_command::PlanCommand;
 
 use super::*;
 
@@ -259,7 +259,7 @@ async fn deploy_shows_and_controls_an_update() {
     assert_eq!(status("/v1/plans/update").await, (202, json!("PENDING")));
 
     let seat = model.record.seats.get_mut(PodIndex(1)).unwrap();
-    seat.wish.kept_back = Some(etcd_planner::record::KeptBack {
+    seat.wish.kept_back = Some(etcd_planner::model::record::KeptBack {
         target: model.target_id.clone(),
         why: "etcd exited".to_owned(),
         went_back: true,

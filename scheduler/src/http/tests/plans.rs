@@ -1,8 +1,8 @@
 //! `/v1/plans`.
 
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanCommand;
-use etcd_planner::plan_command::PlanVerb;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanCommand;
+use etcd_planner::model::plan_command::PlanVerb;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use etcd_planner::changes::pause::PauseRefusal;
 use etcd_planner::changes::replacement::{CancelRefusal, ReplaceRefusal};
-use etcd_planner::record::{Duty, HowToReplace, NewPlace, Paused};
+use etcd_planner::model::record::{Duty, HowToReplace, NewPlace, Paused};
 use etcd_planner::words::WouldLoseQuorum;
 
 use super::*;

@@ -6,7 +6,7 @@ use clap::Parser;
 use etcd_api::configurations::TargetChange;
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::record::{EndKind, LaunchEnd};
+use etcd_planner::model::record::{EndKind, LaunchEnd};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;

@@ -6,14 +6,15 @@ use etcd_api::events::What;
 use etcd_api::tls::LATE_DAYS;
 use etcd_conditions::Code;
 use etcd_launch::{MemberId, Phase, PodIndex};
-use etcd_planner::observed::TaskState;
-use etcd_planner::observed::{MesosLink, TaskSeen};
-use etcd_planner::record::{
+use etcd_planner::WaitingReason;
+use etcd_planner::health::quorum;
+use etcd_planner::model::observed::TaskState;
+use etcd_planner::model::observed::{MesosLink, TaskSeen};
+use etcd_planner::model::record::{
     Cluster, EndKind, Fate, Launch, Membership, Placement, PlacementStage, Record,
     Restore, Seat, Stage, StopCause,
 };
 use etcd_planner::words::Cause;
-use etcd_planner::{WaitingReason, quorum};
 
 use super::NewEvent;
 use super::faults::Faults;

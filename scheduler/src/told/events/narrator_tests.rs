@@ -1,9 +1,9 @@
 //! Events between two published states of the sample service.
 
 use etcd_launch::{Phase, Report};
-use etcd_planner::observed::{CertificateSeen, CertificatesSeen, TaskState};
-use etcd_planner::offer::{ReservationId, TaskId};
-use etcd_planner::record::{
+use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen, TaskState};
+use etcd_planner::model::offer::{ReservationId, TaskId};
+use etcd_planner::model::record::{
     AbandonedPlacement, AvoidedAgent, Duty, EndKind, Enrolled, Fate, LaunchEnd,
 };
 use etcd_planner::{Model, WaitingReason};
@@ -53,11 +53,11 @@ fn check(change: impl FnOnce(&mut Model), expected: &[&str]) {
     assert_eq!(lines(narrator.tell(&after, &after)), [""; 0], "told twice");
 }
 
-fn pod(model: &mut Model) -> &mut etcd_planner::record::Seat {
+fn pod(model: &mut Model) -> &mut etcd_planner::model::record::Seat {
     model.record.seats.get_mut(ONE).unwrap()
 }
 
-fn launch(model: &mut Model) -> &mut etcd_planner::record::Launch {
+fn launch(model: &mut Model) -> &mut etcd_planner::model::record::Launch {
     pod(model).launch.as_mut().unwrap()
 }
 
@@ -72,7 +72,7 @@ fn enrolled(id: u64) -> Enrolled {
 
 #[test]
 fn mesos() {
-    use etcd_planner::observed::MesosLink;
+    use etcd_planner::model::observed::MesosLink;
     check(
         |model| {
             model.observed.mesos = MesosLink::Disconnected {
@@ -93,8 +93,8 @@ fn mesos() {
 
 #[test]
 fn clusters() {
-    use etcd_planner::record::Cluster;
-    let change = |to: fn(etcd_planner::record::Incarnation) -> Cluster| {
+    use etcd_planner::model::record::Cluster;
+    let change = |to: fn(etcd_planner::model::record::Incarnation) -> Cluster| {
         move |model: &mut Model| {
             let incarnation = model.record.cluster.incarnation().unwrap().clone();
             model.record.cluster = to(incarnation);
@@ -118,7 +118,9 @@ fn a_step_of_the_clock_is_no_event() {
     let before = samples::published(&model);
     let tomorrow = samples::NOW.plus(std::time::Duration::from_secs(86_400));
     model.record.adopted = Some(tomorrow);
-    if let etcd_planner::record::Cluster::Formed(cluster) = &mut model.record.cluster {
+    if let etcd_planner::model::record::Cluster::Formed(cluster) =
+        &mut model.record.cluster
+    {
         cluster.since = tomorrow;
     }
     assert!(lines(narrator().tell(&before, &samples::published(&model))).is_empty());
@@ -126,7 +128,7 @@ fn a_step_of_the_clock_is_no_event() {
 
 #[test]
 fn places() {
-    use etcd_planner::record::PlacementStage;
+    use etcd_planner::model::record::PlacementStage;
     check(
         |model| {
             let place = pod(model).placement.as_mut().unwrap();
@@ -174,7 +176,7 @@ fn places() {
 
 #[test]
 fn members() {
-    use etcd_planner::record::Membership;
+    use etcd_planner::model::record::Membership;
     let to = |membership: Membership| {
         move |model: &mut Model| {
             if matches!(membership, Membership::Learner(_)) {
@@ -275,7 +277,7 @@ fn tasks() {
 /// From the wish to the healthy member, with the one who asked.
 #[test]
 fn a_restart_and_who_asked_for_it() {
-    use etcd_planner::record::StopCause;
+    use etcd_planner::model::record::StopCause;
     let log = Arc::new(EventLog::starting("0.1.0", samples::NOW));
     let mut journal = Journal::new(Arc::clone(&log));
     journal.narrator = narrator();
@@ -315,7 +317,7 @@ fn a_restart_and_who_asked_for_it() {
     newest.task_id = next.clone();
     (newest.stop_asked, newest.end) = (None, None);
     turn(&mut journal, &model);
-    let seen = etcd_planner::observed::TaskSeen {
+    let seen = etcd_planner::model::observed::TaskSeen {
         task_id: next,
         ..seen
     };
@@ -461,7 +463,7 @@ fn sentences_of_wait(model: &Model, reason: WaitingReason) -> Vec<String> {
 
 #[test]
 fn a_member_in_maintenance_is_defragmenting_only_once_that_has_begun() {
-    use etcd_planner::record::{Round, Stage, Step};
+    use etcd_planner::model::record::{Round, Stage, Step};
     use etcd_planner::words::Cause;
     let texts = |stage: Stage, what: Cause| {
         let mut model = samples::healthy_model();
@@ -589,7 +591,7 @@ fn an_agent_that_registers_again_repeats_no_crash() {
 
 #[test]
 fn each_automatic_act_against_history_is_one_event() {
-    use etcd_planner::record::{AutomaticRound, Compaction, Maintenance, Round};
+    use etcd_planner::model::record::{AutomaticRound, Compaction, Maintenance, Round};
     let mut model = samples::healthy_model();
     let mut texts = |change: &dyn Fn(&mut Maintenance)| {
         let before = samples::published(&model);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use etcd_api::events::What;
 use etcd_conditions::Code;
 use etcd_launch::PodIndex;
-use etcd_planner::overrides::PlanName;
-use etcd_planner::record::{Seat, Stage};
+use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::record::{Seat, Stage};
 
 use super::NewEvent;
 use crate::state::published::Published;

@@ -8,7 +8,7 @@ use etcd_api::backups::name_some;
 use etcd_api::events::What;
 use etcd_conditions::{Code, Severity};
 use etcd_launch::PodIndex;
-use etcd_planner::alarms::megabytes;
+use etcd_planner::health::alarms::megabytes;
 
 use predicates::Predicate;
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use etcd_planner::effect::CompactionScope;
+use etcd_planner::model::effect::CompactionScope;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::revisions::HistoryReading;
 

@@ -1,9 +1,9 @@
 //! The arguments of an effect that reach Mesos, an executor or etcd, and that its sentence leaves out.
 
 use etcd_planner::Effect;
-use etcd_planner::effect::Operation;
-use etcd_planner::programs::Programs;
-use etcd_planner::record::Placement;
+use etcd_planner::model::effect::Operation;
+use etcd_planner::model::programs::Programs;
+use etcd_planner::model::record::Placement;
 use serde_json::{Value, json};
 
 pub(super) fn arguments(effect: &Effect) -> Value {

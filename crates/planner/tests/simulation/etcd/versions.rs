@@ -6,7 +6,7 @@
 //! cluster works as, or than its data, ends at once, in real life; here that is an
 //! error of whoever started it.
 
-use etcd_planner::programs::EtcdVersion;
+use etcd_planner::model::programs::EtcdVersion;
 
 use super::{Cluster, Member};
 

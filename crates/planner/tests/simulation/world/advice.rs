@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::conditions::command_for;
-use etcd_planner::record::VolumeFault;
+use etcd_planner::model::record::VolumeFault;
 
 use super::shut_out::OBEDIENT;
 use super::{TaskPhase, World};

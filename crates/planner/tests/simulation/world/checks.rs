@@ -1,6 +1,6 @@
 //! What must hold after every step, and in the end.
 
-use etcd_planner::record::Fate;
+use etcd_planner::model::record::Fate;
 
 use super::*;
 
@@ -88,7 +88,7 @@ impl World {
             return Err("the record is not read as it was written".into());
         }
         let bytes = json.len();
-        if bytes > etcd_planner::record::RECORD_LIMIT_BYTES {
+        if bytes > etcd_planner::model::record::RECORD_LIMIT_BYTES {
             return Err(format!("the record has {bytes} bytes"));
         }
         Ok(())
@@ -165,7 +165,7 @@ impl World {
     pub(crate) fn is_well(&self) -> bool {
         let record = &self.model.record;
         let asked = record.rolling_restart.as_ref().map(|asked| asked.since);
-        let restarted_since = |pod: &etcd_planner::record::Seat| {
+        let restarted_since = |pod: &etcd_planner::model::record::Seat| {
             let issued = pod.launch.as_ref().map(|launch| launch.issued);
             asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
         };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition};
-use etcd_planner::offer::TaskId;
+use etcd_planner::model::offer::TaskId;
 
 use super::World;
 

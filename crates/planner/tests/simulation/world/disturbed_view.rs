@@ -8,7 +8,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::health::tolerance;
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::offer::TaskId;
+use etcd_planner::model::offer::TaskId;
 use etcd_planner::{Event, Timestamp};
 
 use super::World;

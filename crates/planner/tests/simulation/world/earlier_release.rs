@@ -2,7 +2,7 @@
 //!
 //! The samples come from the simulated worlds of those releases. Never edit them.
 
-use etcd_planner::record::upgrade;
+use etcd_planner::model::record::upgrade;
 use serde::Deserialize;
 
 use super::*;
@@ -92,7 +92,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
 
 /// The task of a stored launch. Earlier releases set no cluster label.
 pub(super) fn task(
-    launch: &etcd_planner::record::Launch,
+    launch: &etcd_planner::model::record::Launch,
     agent: usize,
     placement: Placement,
     spec: LaunchSpec,

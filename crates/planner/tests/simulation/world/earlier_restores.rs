@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use etcd_launch::{ClusterId, Identity, LaunchSpec, MemberId};
-use etcd_planner::offer::{ReservationId, TaskId};
+use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::{Model, Record, Target, Timestamp};
 use serde::Deserialize;
 

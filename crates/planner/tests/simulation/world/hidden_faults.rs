@@ -6,9 +6,9 @@ use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
 use etcd_launch::{FORMAT, MemberId, Phase, PodIndex, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
-use etcd_planner::event::TaskStatus;
-use etcd_planner::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::record::{Cluster, HowToReplace, NewPlace, VolumeFault};
+use etcd_planner::model::event::TaskStatus;
+use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
+use etcd_planner::model::record::{Cluster, HowToReplace, NewPlace, VolumeFault};
 
 use super::sources::Source;
 use super::{TaskPhase, World};

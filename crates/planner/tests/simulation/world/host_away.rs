@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use etcd_launch::{ClusterId, PodIndex, TlsStage};
 use etcd_planner::commands::judging::Command;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::quorum;
-use etcd_planner::record::{Cluster, HowToReplace, RestoreStage};
+use etcd_planner::health::quorum;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::record::{Cluster, HowToReplace, RestoreStage};
 
 use super::World;
 

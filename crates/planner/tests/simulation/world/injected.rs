@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Action, Code, Condition, Subject};
 use etcd_launch::{MemberId, PodIndex};
-use etcd_planner::record::Seat;
+use etcd_planner::model::record::Seat;
 
 use super::hidden_faults::LOCKS_OUT;
 use super::{TaskPhase, World};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::ClusterId;
 use etcd_planner::Event;
-use etcd_planner::offer::ReservationId;
+use etcd_planner::model::offer::ReservationId;
 
 use super::World;
 use super::lineage::wals;

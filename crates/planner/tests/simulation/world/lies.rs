@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::Timestamp;
-use etcd_planner::observed::{MemberAnswer, MemberSeen};
-use etcd_planner::offer::{ReservationId, TaskId};
+use etcd_planner::model::observed::{MemberAnswer, MemberSeen};
+use etcd_planner::model::offer::{ReservationId, TaskId};
 
 use super::World;
 use crate::chance::Chance;

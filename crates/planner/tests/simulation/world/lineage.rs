@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_conditions::Action;
 use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId};
 use etcd_planner::conditions::command_for;
-use etcd_planner::offer::ReservationId;
-use etcd_planner::record::{Membership, Record, RestoreSource};
+use etcd_planner::model::offer::ReservationId;
+use etcd_planner::model::record::{Membership, Record, RestoreSource};
 
 use super::{Agent, World};
 use crate::etcd::Wal;

@@ -1,10 +1,12 @@
 //! The state store is lost, perhaps together with the framework. The next scheduler takes over what
 //! the master and the members tell.
 
-use etcd_planner::adoption::{Found, NotAdopted, PlaceFound, TaskFound, needs_found};
-use etcd_planner::offer::ExecutorId;
-use etcd_planner::record::{Holds, PlacementStage};
-use etcd_planner::target::Network;
+use etcd_planner::model::adoption::{
+    Found, NotAdopted, PlaceFound, TaskFound, needs_found,
+};
+use etcd_planner::model::offer::ExecutorId;
+use etcd_planner::model::record::{Holds, PlacementStage};
+use etcd_planner::model::target::Network;
 use etcd_planner::{adopt, adopt_remaining};
 
 use super::*;

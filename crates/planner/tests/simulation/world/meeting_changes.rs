@@ -5,10 +5,10 @@ use etcd_planner::Event;
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
 use etcd_planner::health::member_status;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::record::HowToReplace;
-use etcd_planner::record::ReplaceCause;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::record::HowToReplace;
+use etcd_planner::model::record::ReplaceCause;
 
 use super::World;
 

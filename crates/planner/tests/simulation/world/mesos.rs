@@ -1,7 +1,7 @@
 //! The stand-in for Mesos: offers, operations, statuses.
 
-use etcd_planner::offer;
-use etcd_planner::target::DiskWish;
+use etcd_planner::model::offer;
+use etcd_planner::model::target::DiskWish;
 
 use super::updates::Value;
 use super::*;

@@ -1,19 +1,20 @@
 //! An operator who tells plans this and that, and looks whether it is obeyed.
 
 use etcd_conditions::{Action, Code, Condition};
+use etcd_planner::WaitingReason;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::changes::{agents, defragment, pause, replacement, restart, restore};
 use etcd_planner::commands::judging::{Command, CommandRefusal};
 use etcd_planner::health::assess;
-use etcd_planner::model::retained::VolumeState;
-use etcd_planner::overrides::{PhaseName, PlanName, PlanPart};
-use etcd_planner::plan_command::{PlanCommand, PlanVerb};
-use etcd_planner::programs::EtcdVersion;
-use etcd_planner::record::ReplaceCause;
-use etcd_planner::record::{
+use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
+use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
+use etcd_planner::model::programs::EtcdVersion;
+use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::record::{
     EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Placement, Seat,
 };
-use etcd_planner::{WaitingReason, versions};
+use etcd_planner::model::retained::VolumeState;
+use etcd_planner::model::versions;
 
 use super::*;
 

@@ -7,11 +7,11 @@
 use etcd_launch::PodIndex;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::member_status;
-use etcd_planner::observed::TaskEnd;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::quorum;
-use etcd_planner::record::{Cluster, HowToReplace};
+use etcd_planner::health::quorum;
+use etcd_planner::model::observed::TaskEnd;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::record::{Cluster, HowToReplace};
 
 use super::World;
 

@@ -2,9 +2,9 @@
 
 use etcd_launch::PodIndex;
 use etcd_planner::commands::judging::Command;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::record::{HowToReplace, NewPlace};
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::record::{HowToReplace, NewPlace};
 
 use super::World;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use etcd_conditions::Condition;
 use etcd_launch::PodIndex;
-use etcd_planner::effect::Operation;
-use etcd_planner::event::{OperationStatus, OperationVerdict, TaskVerdict};
-use etcd_planner::observed::TaskEnd;
-use etcd_planner::offer::OperationId;
+use etcd_planner::model::effect::Operation;
+use etcd_planner::model::event::{OperationStatus, OperationVerdict, TaskVerdict};
+use etcd_planner::model::observed::TaskEnd;
+use etcd_planner::model::offer::OperationId;
 use etcd_planner::{Effect, Event};
 
 use super::World;

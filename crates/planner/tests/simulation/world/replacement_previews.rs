@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::commands::judging::Command;
-use etcd_planner::offer::VolumeId;
-use etcd_planner::record::{HowToReplace, NewPlace};
+use etcd_planner::model::offer::VolumeId;
+use etcd_planner::model::record::{HowToReplace, NewPlace};
 
 use super::World;
 use crate::chance::by_seed;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_planner::changes::restore::preview::{self, SafetyBackup};
-use etcd_planner::offer::{ExecutorId, ReservationId};
-use etcd_planner::record::VolumeFault;
+use etcd_planner::model::offer::{ExecutorId, ReservationId};
+use etcd_planner::model::record::VolumeFault;
 
 use super::shut_out::OBEDIENT;
 use super::*;
@@ -477,7 +477,7 @@ impl World {
 
     /// The operator gives up data only if `status` has long said that the hosts with it are gone.
     pub(super) fn discard_what_cannot_be_saved(&mut self) {
-        let is_hopeless = |data: &etcd_planner::record::ReplacedData| {
+        let is_hopeless = |data: &etcd_planner::model::record::ReplacedData| {
             let is_seat = |id| {
                 self.stored
                     .seats

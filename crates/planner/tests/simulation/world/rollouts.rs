@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{MemberId, PodIndex};
-use etcd_planner::offer::TaskId;
+use etcd_planner::model::offer::TaskId;
 
 use super::World;
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_launch::{PodIndex, SupersededIdentity};
 use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveResult};
 use etcd_planner::model::observation::Observation;
+use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::retained::{BackupChecks, VolumeBackup, VolumeState};
-use etcd_planner::offer::{ReservationId, TaskId};
 
 use super::{World, lost_record};
 use crate::etcd::Wal;

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use etcd_conditions::Code;
 use etcd_launch::{ClusterId, MemberId};
-use etcd_planner::offer::TaskId;
-use etcd_planner::record::Record;
-use etcd_planner::{Target, quorum};
+use etcd_planner::Target;
+use etcd_planner::health::quorum;
+use etcd_planner::model::offer::TaskId;
+use etcd_planner::model::record::Record;
 
 use super::lineage::wals;
 use super::{TaskPhase, World};

@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
-use etcd_planner::observed::NoAnswer;
+use etcd_planner::model::observed::NoAnswer;
 
 use super::*;
 

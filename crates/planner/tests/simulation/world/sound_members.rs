@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use etcd_conditions::{Action, Code, Condition};
 use etcd_launch::PodIndex;
 use etcd_planner::health::member_status;
-use etcd_planner::observed::TaskState;
-use etcd_planner::offer::TaskId;
+use etcd_planner::model::observed::TaskState;
+use etcd_planner::model::offer::TaskId;
 
 use super::sources::Source;
 use super::{Task, TaskPhase, World};

@@ -6,9 +6,10 @@ use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::PodIndex;
 use etcd_planner::health::tolerance;
-use etcd_planner::overrides::{PlanName, PlanPart};
-use etcd_planner::plan_command::PlanVerb;
-use etcd_planner::{WaitingReason, conditions, plans};
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::view::plans;
+use etcd_planner::{WaitingReason, conditions};
 
 use super::World;
 use super::hidden_faults::SEEN_WITHIN_TICKS;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Condition, Verdict};
 use etcd_launch::{MemberId, PodIndex};
-use etcd_planner::observed::MesosLink;
-use etcd_planner::offer::TaskId;
+use etcd_planner::model::observed::MesosLink;
+use etcd_planner::model::offer::TaskId;
 
 use super::World;
 use super::sources::Source;

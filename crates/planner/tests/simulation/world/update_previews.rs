@@ -9,8 +9,8 @@ use etcd_launch::{EtcdVersion, MemberId, PodIndex};
 use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, Misfit, Outage, Prerequisite, Rollout,
 };
-use etcd_planner::offer::{AgentFacts, ReservedFor, TaskId};
-use etcd_planner::record::TargetId;
+use etcd_planner::model::offer::{AgentFacts, ReservedFor, TaskId};
+use etcd_planner::model::record::TargetId;
 use etcd_planner::{Event, Model, Target, restart_order};
 
 pub(crate) use super::update_table::Case;

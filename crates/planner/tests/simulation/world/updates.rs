@@ -6,9 +6,9 @@ use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Action, Code};
 use etcd_launch::{AutoCompaction, EtcdVersion, PodIndex, TlsStage};
 use etcd_planner::changes::rollout;
-use etcd_planner::offer::TaskId;
-use etcd_planner::record::TargetId;
-use etcd_planner::target::{DiskWish, Network, VirtualNetwork};
+use etcd_planner::model::offer::TaskId;
+use etcd_planner::model::record::TargetId;
+use etcd_planner::model::target::{DiskWish, Network, VirtualNetwork};
 use etcd_planner::{Target, restart_order};
 
 use super::{Task, TaskPhase, World};

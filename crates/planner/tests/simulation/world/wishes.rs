@@ -1,6 +1,6 @@
 //! No decision drops a restart, pause or update that has not been carried out.
 
-use etcd_planner::record::{Seat, StopCause};
+use etcd_planner::model::record::{Seat, StopCause};
 use etcd_planner::{Model, Record};
 
 pub(super) fn check(model: &Model, next: &Record) -> Result<(), String> {

@@ -1,7 +1,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use axum::Router;
-use etcd_planner::record::StopCause;
+use etcd_planner::model::record::StopCause;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use etcd_launch::EtcdVersion;
 use etcd_planner::Event;
-use etcd_planner::record::{Cluster, UnmanagedMember, Updating};
+use etcd_planner::model::record::{Cluster, UnmanagedMember, Updating};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};

@@ -8,7 +8,7 @@ use etcd_admin::known_bugs::{
 };
 use etcd_admin::{DataBug, MemberStatus};
 use etcd_launch::EtcdVersion;
-use etcd_planner::alarm::{Alarm, AlarmKind};
+use etcd_planner::model::alarm::{Alarm, AlarmKind};
 
 use crate::state::published::Published;
 

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::BytesMut;
 use etcd_planner::Model;
-use etcd_planner::record::TargetId;
+use etcd_planner::model::record::TargetId;
 use futures_util::{StreamExt, stream};
 use mesos_v1::master::response::{self, get_executors, get_frameworks};
 use mesos_v1::scheduler::{Event as MesosEvent, event};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use etcd_planner::Timestamp;
 use etcd_planner::changes::rollout::AgentTotals;
-use etcd_planner::offer::{
+use etcd_planner::model::offer::{
     AgentFacts, AgentId, Attributes, Domain, Hostname, ReservedFor, ReservedPorts,
 };
 use mesos_v1::v1::agent_info::capability::Type as Capability;

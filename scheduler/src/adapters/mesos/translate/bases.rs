@@ -1,6 +1,6 @@
 //! Reservations beneath ours, word for word in both directions.
 
-use etcd_planner::offer::BaseReservation;
+use etcd_planner::model::offer::BaseReservation;
 use mesos_v1::v1;
 use mesos_v1::v1::resource::ReservationInfo;
 use mesos_v1::v1::resource::reservation_info::Type;

@@ -1,6 +1,6 @@
 //! Disks beside the ROOT disk, word for word in both directions.
 
-use etcd_planner::offer::{DiskKind, DiskSource};
+use etcd_planner::model::offer::{DiskKind, DiskSource};
 use mesos_v1::v1;
 use mesos_v1::v1::resource::disk_info::Source;
 use mesos_v1::v1::resource::disk_info::source::{Mount, Path, Type};

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use etcd_launch::PodIndex;
-use etcd_planner::adoption::{Found, PlaceFound, TaskFound, needs_found};
-use etcd_planner::event::TaskVerdict;
 use etcd_planner::model::address;
-use etcd_planner::model::task_list::LabelledTask;
-use etcd_planner::offer::{
+use etcd_planner::model::adoption::{Found, PlaceFound, TaskFound, needs_found};
+use etcd_planner::model::event::TaskVerdict;
+use etcd_planner::model::offer::{
     AgentId, Attributes, Disk, Domain, ExecutorId, FrameworkId, Hostname, ReservationId,
     ReservedBundle, TaskId, VolumeId,
 };
-use etcd_planner::record::{Holds, Placement, PlacementStage};
+use etcd_planner::model::record::{Holds, Placement, PlacementStage};
+use etcd_planner::model::task_list::LabelledTask;
 use etcd_planner::{Record, Target, Timestamp};
 use mesos_v1::master::response::GetTasks;
 use mesos_v1::master::response::get_agents::Agent;

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::effect::{LaunchOrder, Operation};
-use etcd_planner::offer::{
+use etcd_planner::model::effect::{LaunchOrder, Operation};
+use etcd_planner::model::offer::{
     BaseReservation, Bundle, Disk, DiskKind, DiskSource, Domain, ExecutorId, Megabytes,
     MilliCpus, PortRange, TaskId,
 };
-use etcd_planner::record::Placement;
-use etcd_planner::target::{Network, VirtualNetwork};
+use etcd_planner::model::record::Placement;
+use etcd_planner::model::target::{Network, VirtualNetwork};
 use mesos_v1::v1;
 
 use super::operations::{self, Feedback};

@@ -4,8 +4,8 @@
 //! (DNS, load balancer, the user interface) finds what it knows.
 
 use etcd_launch::PodIndex;
-use etcd_planner::effect::LaunchOrder;
-use etcd_planner::target::{Network, VirtualNetwork};
+use etcd_planner::model::effect::LaunchOrder;
+use etcd_planner::model::target::{Network, VirtualNetwork};
 use mesos_v1::v1;
 
 use crate::adapters::store::stable_uuid;

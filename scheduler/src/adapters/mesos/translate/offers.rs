@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use etcd_planner::Timestamp;
 use etcd_planner::model::address;
-use etcd_planner::offer::{
+use etcd_planner::model::offer::{
     AgentId, BaseReservation, Bundle, Disk, DiskKind, FrameworkId, Hostname, Megabytes,
     MilliCpus, Offer, OfferId, PortRange, ReservationId, ReservedBundle, ReservedFor,
     VolumeId,

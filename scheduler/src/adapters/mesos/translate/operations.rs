@@ -1,10 +1,10 @@
 //! The operations of an ACCEPT, and what becomes of them.
 
 use etcd_launch::PodIndex;
-use etcd_planner::effect;
-use etcd_planner::event::{OperationStatus, OperationVerdict};
-use etcd_planner::offer::{Bundle, Megabytes, OperationId};
-use etcd_planner::record::Placement;
+use etcd_planner::model::effect;
+use etcd_planner::model::event::{OperationStatus, OperationVerdict};
+use etcd_planner::model::offer::{Bundle, Megabytes, OperationId};
+use etcd_planner::model::record::Placement;
 use mesos_v1::v1;
 use mesos_v1::v1::offer::Operation;
 

@@ -3,8 +3,8 @@
 //! differs from what was reserved is not ours to use.
 
 use etcd_launch::{DATA_DIRECTORY, PodIndex};
-use etcd_planner::offer::{Bundle, Megabytes, PortRange};
-use etcd_planner::record::Placement;
+use etcd_planner::model::offer::{Bundle, Megabytes, PortRange};
+use etcd_planner::model::record::Placement;
 use mesos_v1::v1;
 
 use super::{bases, disks};

@@ -1,9 +1,9 @@
 //! Task statuses as the planner sees them.
 
 use etcd_launch::{FORMAT, Report};
-use etcd_planner::event::{TaskStatus, TaskVerdict};
-use etcd_planner::observed::{TaskEnd, TaskState};
-use etcd_planner::offer::{AgentId, TaskId};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observed::{TaskEnd, TaskState};
+use etcd_planner::model::offer::{AgentId, TaskId};
 use mesos_v1::v1;
 
 /// Translates a status; none for a state that this release does not know.

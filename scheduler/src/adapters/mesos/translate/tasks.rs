@@ -4,9 +4,9 @@ use etcd_launch::LaunchSpec;
 use etcd_launch::certificates::SELF_SIGNED_FILE;
 use etcd_launch::verification::VerifyBackup;
 use etcd_launch::{EtcdProgram, FORMAT};
-use etcd_planner::effect::LaunchOrder;
-use etcd_planner::observed::Verification;
-use etcd_planner::offer::AgentId;
+use etcd_planner::model::effect::LaunchOrder;
+use etcd_planner::model::observed::Verification;
+use etcd_planner::model::offer::AgentId;
 use mesos_v1::v1;
 use reqwest::Url;
 
@@ -352,7 +352,7 @@ mod tests {
         let sandbox = tempfile::tempdir().unwrap();
         let reusable = crate::adapters::artifacts::reuse::Reusable::default();
         let any = crate::adapters::artifacts::reuse::LaunchKind::Any;
-        let reservation = etcd_planner::offer::ReservationId("r".into());
+        let reservation = etcd_planner::model::offer::ReservationId("r".into());
         let now = std::time::Instant::now();
         let launch = |end: &str| {
             let mut fetch = Fetch {

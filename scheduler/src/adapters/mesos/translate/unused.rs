@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::PodIndex;
 use etcd_planner::Record;
-use etcd_planner::offer::{Hostname, Megabytes, ReservationId};
+use etcd_planner::model::offer::{Hostname, Megabytes, ReservationId};
 use mesos_v1::master::response::GetFrameworks;
 use mesos_v1::master::response::get_agents::Agent;
 use mesos_v1::master::response::get_frameworks::Framework;
@@ -196,7 +196,7 @@ impl Unused {
 
 #[cfg(test)]
 mod tests {
-    use etcd_planner::offer::FrameworkId;
+    use etcd_planner::model::offer::FrameworkId;
 
     use super::super::resources::{Made, scalar};
     use super::*;

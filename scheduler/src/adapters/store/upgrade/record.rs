@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use etcd_planner::Record;
-use etcd_planner::record::upgrade::{self, EarlierSeats};
+use etcd_planner::model::record::upgrade::{self, EarlierSeats};
 use serde::Deserialize;
 
 use crate::adapters::store::{

@@ -5,7 +5,7 @@ use etcd_api::backup_id::LATEST;
 use etcd_api::backups::BackupState;
 use etcd_backup::catalog::Trigger;
 use etcd_backup::{Keep, Manifest, Store, store};
-use etcd_planner::record::TargetId;
+use etcd_planner::model::record::TargetId;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};

@@ -8,8 +8,8 @@ use etcd_backup::sandbox::SANDBOX_SCHEME;
 use etcd_backup::store::ARCHIVE;
 use etcd_backup::{Keep, Store};
 use etcd_config::{BackupOptions, GivenOptions};
-use etcd_planner::programs::EtcdVersion;
-use etcd_planner::record::{RestoreSource, RestoreStage, SnapshotTaken};
+use etcd_planner::model::programs::EtcdVersion;
+use etcd_planner::model::record::{RestoreSource, RestoreStage, SnapshotTaken};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Repository;

@@ -5,7 +5,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use etcd_backup::{BackupError, Store};
 use etcd_keys::auth::AuthData;
-use etcd_planner::record::Restore;
+use etcd_planner::model::record::Restore;
 use tracing::warn;
 
 use super::Snapshots;

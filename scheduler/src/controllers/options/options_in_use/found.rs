@@ -3,7 +3,7 @@
 
 use etcd_config::{Asked, Change, GivenOptions, OptionRow, Options, Refusal};
 use etcd_planner::Record;
-use etcd_planner::programs::Programs;
+use etcd_planner::model::programs::Programs;
 use serde_json::Value;
 use tracing::{info, warn};
 

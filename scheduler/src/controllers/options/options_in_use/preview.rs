@@ -3,8 +3,8 @@
 use etcd_config::{Change, ChangeClass, OptionRow, find_option};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::rollout;
-use etcd_planner::programs::Programs;
-use etcd_planner::record::{Seat, TargetId};
+use etcd_planner::model::programs::Programs;
+use etcd_planner::model::record::{Seat, TargetId};
 use etcd_planner::{Model, Record, Target, restart_order};
 
 use super::{Found, NotProposed, Started, options_of};

@@ -5,7 +5,7 @@ use etcd_config::{
     Asked, Change, GivenOptions, KEEP_OPTIONS, OptionRow, Options, Refusal, Warning,
 };
 use etcd_planner::Record;
-use etcd_planner::alarms::megabytes;
+use etcd_planner::health::alarms::megabytes;
 
 use super::scale_in::validate_change;
 use super::stored::{

@@ -10,7 +10,7 @@ use etcd_config::{
 };
 use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout;
-use etcd_planner::record::{Seat, TargetId};
+use etcd_planner::model::record::{Seat, TargetId};
 use etcd_planner::{Model, Record, has_failed_update};
 use serde_json::Value;
 

@@ -32,7 +32,7 @@ pub(super) fn removes_no_voter(record: &Record, count: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use etcd_launch::PodIndex;
-    use etcd_planner::record::Seat;
+    use etcd_planner::model::record::Seat;
 
     use super::*;
     use crate::samples;

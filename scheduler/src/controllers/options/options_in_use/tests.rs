@@ -2,8 +2,8 @@
 //! store.
 
 use etcd_config::load::Origin;
-use etcd_planner::programs::{EtcdVersion, ExecutorProgram, Programs};
-use etcd_planner::record::TargetId;
+use etcd_planner::model::programs::{EtcdVersion, ExecutorProgram, Programs};
+use etcd_planner::model::record::TargetId;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -6,7 +6,7 @@
 
 use etcd_config::{GivenOptions, Options, Signer, option_table};
 use etcd_launch::{AutoCompaction, TlsStage};
-use etcd_planner::target::{DiskWish, Network};
+use etcd_planner::model::target::{DiskWish, Network};
 use etcd_planner::{Record, Target};
 use serde_json::{Value, json};
 

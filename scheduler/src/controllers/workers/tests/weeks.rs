@@ -13,7 +13,7 @@ mod world;
 use etcd_api::backups::PinReason;
 use etcd_api::keys::PartialState;
 use etcd_backup::catalog::Warning;
-use etcd_planner::effect::CompactionScope;
+use etcd_planner::model::effect::CompactionScope;
 use etcd_planner::{Effect, EffectId, Outcome};
 use futures_util::FutureExt;
 

@@ -1,8 +1,8 @@
 use std::fmt::Write;
 
 use etcd_launch::PodIndex;
-use etcd_planner::record::Placement;
-use etcd_planner::target::{Network, VirtualNetwork};
+use etcd_planner::model::record::Placement;
+use etcd_planner::model::target::{Network, VirtualNetwork};
 
 use super::*;
 use crate::adapters::mesos::translate::reservations::Reserver;

@@ -9,20 +9,24 @@ use etcd_launch::{
 };
 use etcd_planner::Event;
 use etcd_planner::Timestamp;
-use etcd_planner::adoption::{NotAdopted, TaskFound};
-use etcd_planner::effect::{Effect, Operation};
+use etcd_planner::model::adoption::{NotAdopted, TaskFound};
+use etcd_planner::model::effect::{Effect, Operation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 
-use etcd_planner::observed::{CertificateSeen, CertificatesSeen, HashSeen, TaskEnd};
-use etcd_planner::offer::{Bundle, Domain, ExecutorId, Megabytes, ReservationId, TaskId};
-use etcd_planner::programs::EtcdVersion;
-use etcd_planner::record::{
+use etcd_planner::model::observed::{
+    CertificateSeen, CertificatesSeen, HashSeen, TaskEnd,
+};
+use etcd_planner::model::offer::{
+    Bundle, Domain, ExecutorId, Megabytes, ReservationId, TaskId,
+};
+use etcd_planner::model::programs::EtcdVersion;
+use etcd_planner::model::record::{
     AbandonedPlacement, Cluster, Fate, Membership, RestoreSource, Rotation,
     RotationStage, VolumeFault,
 };
-use etcd_planner::record::{Resize, ResizeStage};
+use etcd_planner::model::record::{Resize, ResizeStage};
 
 use super::scenario::{PODS, Scenario, placement};
 use crate::api::conditions;
@@ -452,7 +456,7 @@ fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
     let accept = Effect::Accept {
         pod: PodIndex(3),
         generation: Default::default(),
-        offer_id: etcd_planner::offer::OfferId("dropped".into()),
+        offer_id: etcd_planner::model::offer::OfferId("dropped".into()),
         agent_id: placement.agent_id.clone(),
         operations: vec![Operation::Reserve(placement)],
     };
@@ -475,16 +479,16 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
             ),
         ] {
             scenario.apply(Event::OperationStatus(
-                etcd_planner::event::OperationStatus {
+                etcd_planner::model::event::OperationStatus {
                     id,
-                    verdict: etcd_planner::event::OperationVerdict::Failed,
+                    verdict: etcd_planner::model::event::OperationVerdict::Failed,
                     words: words.into(),
                 },
             ));
         }
         placement.reservation_id = ReservationId("never-granted".into());
         placement.stage =
-            etcd_planner::record::PlacementStage::Requested(scenario.model.clock);
+            etcd_planner::model::record::PlacementStage::Requested(scenario.model.clock);
         let former = AbandonedPlacement::new(
             POD,
             placement,

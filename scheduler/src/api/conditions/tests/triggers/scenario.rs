@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_launch::{FORMAT, Phase, PodIndex, Refusal, Report};
-use etcd_planner::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::observed::{MemberAnswer, MemberSeen, TaskEnd, TaskState};
-use etcd_planner::offer::{
+use etcd_planner::model::observed::{MemberAnswer, MemberSeen, TaskEnd, TaskState};
+use etcd_planner::model::offer::{
     AgentFacts, Bundle, FrameworkId, Offer, OfferId, ReservedBundle, ReservedFor,
     ReservedPorts,
 };
-use etcd_planner::record::{Placement, TargetId};
+use etcd_planner::model::record::{Placement, TargetId};
 use etcd_planner::{Event, Model, Outcome, Record, Target, Turn, plan};
 
 use crate::samples;

@@ -13,7 +13,7 @@ use etcd_conditions::{Code, Condition};
 use etcd_config::Options;
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::record::Authority;
+use etcd_planner::model::record::Authority;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio::net::TcpListener;

@@ -1,5 +1,5 @@
 use etcd_config::load::Origin;
-use etcd_planner::programs::{Archive, ExecutorProgram};
+use etcd_planner::model::programs::{Archive, ExecutorProgram};
 use serde_json::json;
 
 use super::*;

@@ -2,8 +2,8 @@
 
 use etcd_backup::unpacking::Unpacker;
 use etcd_planner::changes::restore::retained;
+use etcd_planner::model::record::{AbandonedPlacement, Fate, Restore, RestoreStage};
 use etcd_planner::model::retained::{VolumeBackup, VolumeState};
-use etcd_planner::record::{AbandonedPlacement, Fate, Restore, RestoreStage};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::*;
