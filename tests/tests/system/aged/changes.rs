@@ -6,6 +6,8 @@ pub(crate) const CHANGES: [&[&str]; 7] = [
         "backup create",
         "backup verify latest",
         "backup accept latest",
+        "backup pin latest --for 1h",
+        "backup unpin latest",
         "backup download latest FILE --force",
         "backup import FILE",
         "backup delete latest",
