@@ -26,9 +26,13 @@ pub fn parse(text: &str) -> Result<Json, BrokenJson> {
     serde_json::from_str(text).map_err(|error| {
         // `serde_json` has no accessor for the message without its position.
         let position = format!(" at line {} column {}", error.line(), error.column());
+        // It counts bytes, while editors count characters.
+        let line = text.lines().nth(error.line().saturating_sub(1));
+        let before = line.unwrap_or_default().char_indices();
+        let column = before.take_while(|(at, _)| *at < error.column()).count();
         BrokenJson {
             line: error.line(),
-            column: error.column().max(1),
+            column: column.max(1),
             reason: error.to_string().replace(&position, ""),
         }
     })
@@ -88,5 +92,6 @@ mod tests {
             r#"{"secret": hunter2}"#,
             "line 1, column 12: expected value",
         );
+        check(r#"{"größe": x}"#, "line 1, column 11: expected value");
     }
 }
