@@ -27,6 +27,9 @@ pub(crate) enum StartError {
     /// The service cannot be begun with these options.
     #[error(transparent)]
     Begin(#[from] BeginError),
+    /// A secret prevents the upgrade. Its server may only be down for a moment.
+    #[error(transparent)]
+    UpgradeSecrets(BeginError),
     /// The token file cannot be used.
     #[error(transparent)]
     Tokens(#[from] TokenFileError),
@@ -80,7 +83,9 @@ impl StartError {
             | StartError::ServiceAccount(_)
             | StartError::OtherApp { .. }
             | StartError::Unusable(_) => EXIT_OPTIONS,
-            StartError::Client(_) | StartError::Listen { .. } => EXIT_SYSTEM,
+            StartError::Client(_)
+            | StartError::Listen { .. }
+            | StartError::UpgradeSecrets(_) => EXIT_SYSTEM,
             StartError::Loop(LoopError::Mesos(_) | LoopError::FrameworkRemoved(_)) => {
                 EXIT_MESOS
             }

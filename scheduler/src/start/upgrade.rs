@@ -23,9 +23,11 @@ pub(super) async fn validate(
     }
     let options = options_in_use::effective(store, started)?.0.options;
     let state_dir = &options.scheduler.state_dir;
-    let mut refusals = Vec::from_iter(store.executors_prevent_upgrade(state_dir).await?);
+    if let Some(refusal) = store.executors_prevent_upgrade(state_dir).await? {
+        return Err(BeginError::NotUpgraded(vec![refusal]).into());
+    }
 
-    refusals.extend(masters.as_ref().err().map(Unusable::to_string));
+    let mut refusals = Vec::from_iter(masters.as_ref().err().map(Unusable::to_string));
     if let Err(error) = masters::authorities(&options) {
         refusals.push(error.to_string());
     }
@@ -45,6 +47,8 @@ pub(super) async fn validate(
     if refusals.is_empty() {
         Ok(())
     } else {
-        Err(BeginError::NotUpgraded(refusals).into())
+        Err(StartError::UpgradeSecrets(BeginError::NotUpgraded(
+            refusals,
+        )))
     }
 }

@@ -50,7 +50,7 @@ async fn it_starts_again_after_a_refused_upgrade_but_not_after_an_accepted_one()
     fs::write(&other_key, "another key than that ".repeat(4)).unwrap();
     service.set_option("scheduler", "ca_key_file", json!(other_key));
     restart_with(&mut service, &own);
-    assert_exits(&mut service, 64, "is unchanged:\ncannot use the CAs").await;
+    assert_exits(&mut service, 71, "is unchanged:\ncannot use the CAs").await;
     service.set_option("scheduler", "ca_key_file", json!(key));
     service.set_option("etcd", "initial_cluster_token", json!("other"));
     restart_with(&mut service, &own);
