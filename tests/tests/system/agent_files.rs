@@ -3,6 +3,7 @@
 use etcd_api::backups::BackupList;
 use etcd_local::cluster::{ClusterOptions, MesosTls};
 use etcd_tests::Service;
+use etcd_tests::witness::client_urls;
 use serde_json::json;
 
 use crate::shell::Shell;
@@ -13,11 +14,14 @@ async fn backups_arrive_once_the_agent_is_back() {
     let mut service = Service::on(cluster).await.unwrap();
     let credential = service.cluster.security().unwrap().file("credential");
     service.set_option("scheduler", "mesos_credential", json!(credential));
+    service.set_option("service", "user", json!("nobody"));
     service.set_option("node", "count", json!(1));
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();
     let host = service.move_scheduler_to_agent().await.unwrap();
-    let shell = Shell::for_service(&service, "");
+    let endpoints = client_urls(&service.status().await.unwrap()).join(",");
+    let environment = format!("export ETCDCTL_ENDPOINTS={endpoints}\n");
+    let shell = Shell::for_service(&service, &environment);
     shell.run("head -c 750000 /dev/urandom | base64 -w 0 | etcdctl put large; etcdctl put key saved");
     let id = shell.run("dcos-etcd backup create --json | jq -r .id");
     let id = id.trim();
