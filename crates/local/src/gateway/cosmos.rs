@@ -8,6 +8,8 @@ use axum::body::Bytes;
 use axum::extract::{Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_config::load::{LoadError, LoadErrors, Origin};
 use etcd_config::{GivenOptions, Options};
 use etcd_universe::Package;
@@ -237,6 +239,21 @@ async fn find(call: &Call<'_>, name: &str) -> Result<(Package, String), Problem>
         let message = format!("Version [{version}] of package [{name}] not found");
         Problem::new("VersionNotFound", message)
     })
+}
+
+/// Cosmos has no state of its own about a service, but reads the package and the options from the labels of its app.
+pub(super) async fn service_from_labels(
+    gateway: &Gateway,
+    app: Value,
+) -> Option<Service> {
+    let label = |name: &str| app["labels"][name].as_str();
+    let options = BASE64.decode(label("DCOS_PACKAGE_OPTIONS")?).ok()?;
+    let options = serde_json::from_slice(&options).ok()?;
+    let (name, version) = (label("DCOS_PACKAGE_NAME")?, label("DCOS_PACKAGE_VERSION")?);
+    let mut packages = packages(gateway).await.ok()?.into_iter();
+    let (package, source) = packages
+        .find(|(package, _)| package.name() == name && package.version() == version)?;
+    Some(Service::new(package, source, options, app))
 }
 
 async fn search(call: &Call<'_>) -> Answer {

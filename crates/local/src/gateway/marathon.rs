@@ -1,24 +1,26 @@
-//! Marathon's API: the apps with their tasks and deployments, and their removal and restart.
+//! Marathon's API: the apps with their tasks and deployments, and their update, removal and restart.
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
-use super::Gateway;
 use super::services::{Service, Services, TaskState, app_id};
+use super::{Gateway, cosmos};
 
 /// `/marathon/v2/...`
 pub(super) async fn answer(
     State(gateway): State<Gateway>,
     method: Method,
     Path(path): Path<String>,
+    body: Bytes,
 ) -> Response {
     let services = &gateway.services;
     let path = path.trim_end_matches('/');
     if let Some(app) = path.strip_prefix("apps/") {
-        return answer_about_app(&gateway, &method, app);
+        return answer_about_app(&gateway, &method, app, &body).await;
     }
     let all = services.all();
     let body = match (method, path) {
@@ -37,7 +39,12 @@ pub(super) async fn answer(
     Json(body).into_response()
 }
 
-fn answer_about_app(gateway: &Gateway, method: &Method, path: &str) -> Response {
+async fn answer_about_app(
+    gateway: &Gateway,
+    method: &Method,
+    path: &str,
+    body: &[u8],
+) -> Response {
     let services = &gateway.services;
     let restarted = path.strip_suffix("/restart");
     let id = app_id(restarted.unwrap_or(path));
@@ -49,12 +56,29 @@ fn answer_about_app(gateway: &Gateway, method: &Method, path: &str) -> Response 
         (&Method::GET, None) => {
             return Json(json!({"app": app(services, &service)})).into_response();
         }
+        (&Method::PUT, None) => return update(gateway, &service, body).await,
         (&Method::DELETE, None) => services.forget(&service),
         (&Method::POST, Some(_)) => services.restart(&service),
         _ => return StatusCode::METHOD_NOT_ALLOWED.into_response(),
     }
     Json(json!({"deploymentId": service.deployment_id(), "version": service.version}))
         .into_response()
+}
+
+/// Takes only a whole app of a package, as an upgrade on open DC/OS sends it. Marathon also takes parts of one.
+async fn update(gateway: &Gateway, before: &Service, body: &[u8]) -> Response {
+    let app = serde_json::from_slice(body).unwrap_or_default();
+    let after = cosmos::service_from_labels(gateway, app).await;
+    let Some(after) = after.filter(|after| after.id() == before.id()) else {
+        let body = json!({"message": "Object is not valid"});
+        return (StatusCode::UNPROCESSABLE_ENTITY, Json(body)).into_response();
+    };
+    let body = json!({"deploymentId": after.deployment_id(), "version": after.version});
+    if gateway.services.instance(before).is_deploying || !gateway.services.change(after) {
+        let body = json!({"message": "App is locked by one or more deployments."});
+        return (StatusCode::CONFLICT, Json(body)).into_response();
+    }
+    Json(body).into_response()
 }
 
 fn deployment(services: &Services, service: &Service) -> Option<Value> {
