@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use etcd_api::ServiceStatus;
+use etcd_tests::machine::Machine;
 use etcd_tests::service::{is_healthy, member_ids, task_ids};
 use etcd_tests::{Scheduler, Service, etcd};
 use serde_json::json;
@@ -15,6 +16,28 @@ pub(crate) const VERSIONS: [&str; 2] = ["1.7.0", env!("CARGO_PKG_VERSION")];
 pub(crate) fn programs() -> [PathBuf; 2] {
     let previous = etcd_tests::previous_release::binaries().unwrap();
     [previous, etcd_tests::programs::own_directory().unwrap()]
+}
+
+/// Builds a release into the gateway's directory, with the `etcd-universe` of these programs.
+pub(crate) fn build_package(machine: &Machine, programs: &Path) {
+    let repository = machine.root().join("release");
+    let sums = fs::read_to_string(repository.join("SHA256SUMS")).unwrap();
+    let file = sums.split_whitespace().find(|it| it.contains("/etcd-v"));
+    let (_, name) = file.unwrap().split_once('/').unwrap();
+    let version = name.trim_start_matches("etcd-v").split('-').next().unwrap();
+    let url = machine.variable("DCOS_URL").unwrap() + "/package-files";
+    let archive = machine.root().join(name);
+    fs::copy(repository.join(file.unwrap()), &archive).unwrap();
+    let built = std::process::Command::new(programs.join("etcd-universe"))
+        .args(["build", "--etcd-version", version, "--url", &url, "--etcd"])
+        .arg(archive)
+        .arg("--programs")
+        .arg(programs)
+        .arg("--out")
+        .arg(&repository)
+        .output()
+        .unwrap();
+    assert!(built.status.success(), "{built:?}");
 }
 
 pub(crate) fn is_well(status: &ServiceStatus) -> bool {

@@ -2,10 +2,13 @@
 
 use std::fs;
 
+use etcd_api::ServiceStatus;
 use etcd_api::backups::{Backup, BackupOverview, BackupState, PinReason};
 use serde_json::json;
 
+use super::StrictDcos;
 use super::faults::{assert_contains, deployed};
+use crate::previous_release::{self, VERSIONS};
 use crate::shell::Shell;
 
 /// Kills the scheduler in the newest sandbox, as the kernel would.
@@ -100,6 +103,50 @@ fn backups_outlast_a_restore_updates_and_kills() {
             && !doctor.contains("no_compaction"),
         "{doctor}"
     );
+}
+
+#[test]
+fn an_upgrade_from_the_previous_release_keeps_its_backups() {
+    let [earlier, ours] = VERSIONS;
+    let cluster = StrictDcos::start("etcd-strict-upgrade", 1);
+    let shell = Shell::new(&cluster.machine);
+    let programs = previous_release::programs();
+    for programs in &programs {
+        previous_release::build_package(&cluster.machine, programs);
+    }
+    let options = json!({"node": {"count": 1}});
+    shell.run(&format!(
+        "echo '{options}' >options.json
+        dcos package install etcd --yes --app --options=options.json --package-version={earlier}"
+    ));
+    shell.healthy(1);
+    let its_cli = programs[0].join("dcos-etcd");
+    let its_cli = its_cli.display();
+    let ids = ["first", "second"].map(|value| {
+        shell.run(&format!("etcdctl put key {value}"));
+        shell.run(&format!("{its_cli} backup create --json | jq -j .id"))
+    });
+
+    shell.wait_until_replaceable();
+    shell.run(&format!(
+        "{its_cli} describe >options.json
+        dcos package describe etcd --package-version={ours} --app --render --options=options.json >app.json
+        dcos marathon app update /etcd <app.json"
+    ));
+    shell.wait_for("dcos-etcd status --json", |text| {
+        serde_json::from_str(text).is_ok_and(|status: ServiceStatus| {
+            status.version == ours && previous_release::is_well(&status)
+        })
+    });
+
+    shell.wait_for_backups(|overview| ids.iter().all(|id| has_arrived(overview, id)));
+    for (id, value) in ids.iter().zip(["first", "second"]) {
+        shell.run(&format!("dcos-etcd restore {id} --yes --wait"));
+        assert_eq!(
+            shell.run("etcdctl get key --print-value-only").trim(),
+            value
+        );
+    }
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! A repository with two versions of the package, and a service that goes from one to the other.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use etcd_api::ServiceStatus;
 use etcd_tests::service::{member_ids, task_ids};
@@ -17,27 +16,6 @@ use crate::previous_release::{self, VERSIONS, is_well};
 impl Operator {
     fn repository(&self) -> PathBuf {
         self.machine.root().join("release")
-    }
-
-    /// Builds a release into the gateway's directory, with the `etcd-universe` of these programs.
-    fn build_release(&self, programs: &Path) {
-        let sums = fs::read_to_string(self.repository().join("SHA256SUMS")).unwrap();
-        let file = sums.split_whitespace().find(|it| it.contains("/etcd-v"));
-        let (_, name) = file.unwrap().split_once('/').unwrap();
-        let version = name.trim_start_matches("etcd-v").split('-').next().unwrap();
-        let url = self.machine.variable("DCOS_URL").unwrap() + "/package-files";
-        let archive = self.machine.root().join(name);
-        fs::copy(self.repository().join(file.unwrap()), &archive).unwrap();
-        let built = Command::new(programs.join("etcd-universe"))
-            .args(["build", "--etcd-version", version, "--url", &url, "--etcd"])
-            .arg(archive)
-            .arg("--programs")
-            .arg(programs)
-            .arg("--out")
-            .arg(self.repository())
-            .output()
-            .unwrap();
-        assert!(built.status.success(), "{built:?}");
     }
 
     async fn status(&self) -> ServiceStatus {
@@ -77,7 +55,10 @@ pub(super) async fn back_and_forth(operator: &Operator) {
     package["version"] = json!(later);
     (package["upgradesFrom"], package["downgradesTo"]) = (json!([ours]), json!([ours]));
     fs::write(to.join("package.json"), package.to_string()).unwrap();
-    operator.build_release(&programs::own_directory().unwrap());
+    previous_release::build_package(
+        &operator.machine,
+        &programs::own_directory().unwrap(),
+    );
 
     let before = operator.status().await;
     for (version, way) in [(later, "upgraded"), (ours, "downgraded")] {
@@ -85,7 +66,10 @@ pub(super) async fn back_and_forth(operator: &Operator) {
         assert_eq!(task_ids(&after), task_ids(&before));
     }
     fs::remove_dir_all(to).unwrap();
-    operator.build_release(&programs::own_directory().unwrap());
+    previous_release::build_package(
+        &operator.machine,
+        &programs::own_directory().unwrap(),
+    );
 }
 
 /// The CLI of the previous release starts and follows the upgrade, and is replaced last.
@@ -96,7 +80,7 @@ async fn from_the_previous_release() {
     operator.says("package uninstall etcd --yes", &[]).await;
     operator.wait_until_gone().await;
     for programs in previous_release::programs() {
-        operator.build_release(&programs);
+        previous_release::build_package(&operator.machine, &programs);
     }
     operator
         .says("package describe etcd --package-versions", &VERSIONS)
@@ -147,7 +131,7 @@ async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
     operator.says("package uninstall etcd --yes", &[]).await;
     operator.wait_until_gone().await;
     for programs in previous_release::programs() {
-        operator.build_release(&programs);
+        previous_release::build_package(&operator.machine, &programs);
     }
     let options = operator.file("set.json", &one_member);
     for line in [
