@@ -8,7 +8,7 @@ use super::{Constraint, Field, Pattern, PlacementConstraints, Rule, colons, json
 /// Why a text is not a list of constraints, and where.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadConstraint {
-    /// It begins like the JSON form, and is not JSON. The parser's message has the position.
+    /// The constraints begin with `[`, but are not valid JSON. The parser's message has the position.
     #[error("invalid JSON: {0}")]
     Json(String),
     /// A word is wrong or missing.

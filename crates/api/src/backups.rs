@@ -332,7 +332,7 @@ pub enum BackupState {
     Running,
     /// It can be used.
     Complete,
-    /// It was not finished, or its manifest cannot be read.
+    /// The backup was not finished, or its manifest cannot be read.
     Failed,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct DoctorReport {
     /// Serious ones first. Their commands work in this order.
     pub findings: Vec<Finding>,
-    /// The same findings as data.
+    /// The findings as structured conditions.
     pub conditions: Vec<Condition>,
 }
 

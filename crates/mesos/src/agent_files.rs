@@ -28,7 +28,7 @@ pub struct AgentFiles {
 }
 
 impl AgentFiles {
-    /// The same client, which sends no credential.
+    /// Returns a client that sends no credential.
     #[must_use]
     pub fn anonymous(self) -> Self {
         AgentFiles {

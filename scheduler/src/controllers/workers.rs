@@ -256,7 +256,7 @@ impl Backups {
         )
     }
 
-    /// Deletes a backup. One that is under way ends.
+    /// Deletes a backup, or cancels it if it is still running.
     pub(crate) async fn delete(self: &Arc<Self>, id: &str) -> Result<Backup, NoBackup> {
         match self.full.abort(id).await? {
             Some(attempt) => Ok(attempt),

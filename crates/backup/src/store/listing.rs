@@ -33,7 +33,7 @@ pub struct Listed {
     pub manifests: Vec<Manifest>,
     /// The URLs of earlier stores that cannot be read, and why.
     pub unread: Vec<(String, String)>,
-    /// Those beside the listed backups, including the ones that have ended.
+    /// The pin files of the listed backups, including expired ones.
     pub pins: BTreeSet<PinFile>,
     /// Unfinished uploads.
     pub halves: Vec<Half>,

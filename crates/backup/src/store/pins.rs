@@ -1,7 +1,7 @@
 //! Pins in the store: `pin.REASON.INSTALLATION.END[.rREVISION][.tTARGET]`, in the folder of their backup.
 //!
 //! The name has all that retention needs, so a listing reads no pin, and a pin also ends in a store that refuses to
-//! delete its file. The content is a sentence for whoever browses the store.
+//! delete its file. The content only describes the pin to people.
 
 use etcd_api::backups::BackupPin;
 use object_store::path::Path;

@@ -50,7 +50,7 @@ pub struct Seen {
     pub leader_move: Option<Timestamp>,
     /// When the task was told to leave load balancers before its stop.
     pub drained: Option<Timestamp>,
-    /// Unlike the other fields, it begins anew when the reservation gets another member.
+    /// Unlike the other fields, the history is reset when the reservation gets another member.
     pub(crate) history: MemberHistory,
 }
 

@@ -8,7 +8,7 @@ use etcd_planner::model::observation::Observation;
 #[derive(Clone)]
 pub(super) enum Input {
     Event(Event),
-    /// It reaches the scheduler in the tick in which it was made.
+    /// An observation reaches the scheduler in the tick in which it was made.
     Observation(Observation),
 }
 
