@@ -217,24 +217,20 @@ fn the_planners_state_has_one_writer() {
             "updating",
             &[
                 "update/state.rs",
-                "record/wish.rs",
-                "record/times.rs",
+                "state/wish.rs",
+                "state/times.rs",
                 "model/programs.rs",
             ],
         ),
         (
             "kept_back",
-            &["update/state.rs", "model/record.rs", "record/wish.rs"],
+            &["update/state.rs", "model/state.rs", "state/wish.rs"],
         ),
         (
             "duty",
-            &[
-                "replacement/state.rs",
-                "record/upgrade.rs",
-                "record/times.rs",
-            ],
+            &["replacement/state.rs", "state/upgrade.rs", "state/times.rs"],
         ),
-        ("down_since", &["health/history.rs", "record/times.rs"]),
+        ("down_since", &["health/history.rs", "state/times.rs"]),
     ];
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let files = ["crates/planner/src", "scheduler/src"]

@@ -1,7 +1,7 @@
-//! Computes the ids of a cluster's founders before any of them starts.
+//! Computes the ids of a cluster's initial members before any of them starts.
 //!
-//! etcd computes a founder's id from its peer URLs and the cluster token, and the
-//! cluster's id from the founders' ids. It uses no clock and no random numbers. (The ids
+//! etcd computes an initial member's id from its peer URLs and the cluster token, and the
+//! cluster's id from the initial members' ids. It uses no clock and no random numbers. (The ids
 //! of members that are added later also depend on the time, so only etcd knows them.)
 //! With known ids, the scheduler can record them first. It can then refuse every data
 //! directory and every answer of another member.
@@ -9,21 +9,23 @@
 //! The rule is from etcd's `membership` package and is the same in every version since
 //! 2.0. The tests compare it with ids from real servers.
 
-use etcd_launch::{ClusterId, ClusterToken, Founder, MemberId};
+use etcd_launch::{ClusterId, ClusterToken, InitialMember, MemberId};
 use sha1::{Digest, Sha1};
 
-/// The ids of the cluster and of its founders, in the order in which these are given.
+/// The ids of the cluster and of its initial members, in the order in which these are given.
 ///
-/// They do not depend on the founders' names, but on the text of the URLs. So URLs must
+/// They do not depend on the initial members' names, but on the text of the URLs. So URLs must
 /// have the form that etcd prints: lower-case scheme, host and port, no path.
 pub fn static_birth(
     token: &ClusterToken,
-    founders: &[Founder],
+    initial_members: &[InitialMember],
 ) -> (ClusterId, Vec<MemberId>) {
-    let founder_id = |founder: &Founder| {
-        first_eight_bytes(Sha1::new_with_prefix(&founder.peer_url).chain_update(&token.0))
+    let initial_member_id = |initial_member: &InitialMember| {
+        first_eight_bytes(
+            Sha1::new_with_prefix(&initial_member.peer_url).chain_update(&token.0),
+        )
     };
-    let ids: Vec<u64> = founders.iter().map(founder_id).collect();
+    let ids: Vec<u64> = initial_members.iter().map(initial_member_id).collect();
     let mut sorted_ids = ids.clone();
     sorted_ids.sort_unstable();
     let mut hash = Sha1::new();
@@ -46,12 +48,13 @@ mod tests {
     use super::*;
 
     fn birth(token: &str, peer_urls: &[&str]) -> (ClusterId, Vec<MemberId>) {
-        let founder = |url: &&str| Founder {
+        let initial_member = |url: &&str| InitialMember {
             name: String::new(),
             peer_url: url.to_string(),
         };
-        let founders: Vec<Founder> = peer_urls.iter().map(founder).collect();
-        static_birth(&ClusterToken(token.to_owned()), &founders)
+        let initial_members: Vec<InitialMember> =
+            peer_urls.iter().map(initial_member).collect();
+        static_birth(&ClusterToken(token.to_owned()), &initial_members)
     }
 
     /// The expected ids are from the logs of etcd 3.4.23 and 3.5.30, started with these

@@ -49,7 +49,7 @@ pub struct LogEnd {
     /// more.
     pub commit: u64,
     /// Whether the log has a term and a vote. etcd stores them before it confirms anything to
-    /// anybody, and a founder stores them with its first entries.
+    /// anybody, and an initial member stores them with its first entries.
     pub has_state: bool,
     /// The damage at which reading stopped. The other fields are about the part before
     /// it.

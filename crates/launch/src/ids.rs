@@ -186,7 +186,7 @@ hexadecimal_id! {
 }
 
 hexadecimal_id! {
-    /// etcd's cluster id, which is computed from the founders' member ids.
+    /// etcd's cluster id, which is computed from the initial members' member ids.
     ClusterId
 }
 

@@ -42,11 +42,11 @@ pub use program_file::write_program;
 pub use report::{Phase, Refusal, Report};
 pub use room::{EtcdSigns, ExecutorMessage, OpenFiles, RoomReport};
 pub use spec::{
-    AutoCompaction, ClusterStart, DataHistory, EtcdProgram, Founder, Identity,
+    AutoCompaction, ClusterStart, DataHistory, EtcdProgram, Identity, InitialMember,
     LaunchSpec, LogPosition, NEW_REVISIONS, SNAPSHOT_FILE, SupersededIdentity, TlsStage,
     Tuning,
 };
-pub use trial::{TrialAnswer, TrialProgram, TrialRecipe, TrialRequest, TrialVerdict};
+pub use trial::{TrialAnswer, TrialConfig, TrialProgram, TrialRequest, TrialVerdict};
 pub use version::EtcdVersion;
 
 /// The newest format of [`LaunchSpec`], [`Report`] and [`Guard`] that this release

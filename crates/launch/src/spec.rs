@@ -32,13 +32,13 @@ pub struct LaunchSpec {
     pub identity: Identity,
     /// How etcd finds its cluster if it has no data yet.
     pub start: ClusterStart,
-    /// The snapshot that a founder begins with: see [`SNAPSHOT_FILE`].
+    /// The snapshot that an initial member begins with: see [`SNAPSHOT_FILE`].
     #[serde(default)]
     pub restore_from: Option<String>,
     /// Where the executor downloads the snapshot, unless Mesos' fetcher has got it.
     #[serde(default)]
     pub snapshot_url: Option<String>,
-    /// A founder begins with the data that this former member has left on the volume.
+    /// An initial member begins with the data that this former member has left on the volume.
     #[serde(default)]
     pub reseed_from: Option<SupersededIdentity>,
     /// How many revisions the restored data leaves out. 0 for the usual number.
@@ -54,7 +54,7 @@ pub struct LaunchSpec {
     pub history: DataHistory,
     /// Members by name and peer URL, including this one, in the order of their pods. This
     /// is etcd's `initial-cluster`.
-    pub peers: Vec<Founder>,
+    pub peers: Vec<InitialMember>,
     /// Which ports use TLS.
     #[serde(rename = "scheme")]
     pub tls: TlsStage,
@@ -139,7 +139,7 @@ impl Identity {
 /// etcd's `initial-cluster-state`, for a member without a write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterStart {
-    /// A founder of a cluster that is still forming.
+    /// An initial member of a cluster that is still forming.
     New,
     /// A member that was added to a formed cluster.
     Existing,
@@ -152,7 +152,7 @@ pub struct DataHistory {
     /// Whether etcd was ever reported as started with these ids. If so, an empty
     /// directory means lost data, and etcd must not start there.
     pub was_started: bool,
-    /// Former members whose data may be set aside: removed members, and founders from
+    /// Former members whose data may be set aside: removed members, and initial members from
     /// failed attempts to form the cluster.
     pub superseded: Vec<SupersededIdentity>,
     /// Whether their data may be deleted before the new member votes, if the disk cannot
@@ -220,7 +220,7 @@ impl SupersededIdentity {
 
 /// One entry of etcd's `initial-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Founder {
+pub struct InitialMember {
     /// The member's name, which is also its task's name.
     pub name: String,
     /// Its only peer URL.
@@ -444,7 +444,7 @@ pub(crate) mod tests {
                 volume_bytes: 0,
                 reached: None,
             },
-            peers: vec![Founder {
+            peers: vec![InitialMember {
                 name: "etcd-1-node".into(),
                 peer_url: "http://127.0.0.3:2380".into(),
             }],

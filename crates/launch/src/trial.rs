@@ -22,7 +22,8 @@ pub struct TrialRequest {
     /// The id of the check, which is repeated in the answer.
     pub id: String,
     /// The new options and program.
-    pub recipe: TrialRecipe,
+    #[serde(rename = "recipe")]
+    pub launch_config: TrialConfig,
     /// With another user: whether an agent without a member may take the member that replaces this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_spare_agent: bool,
@@ -30,7 +31,7 @@ pub struct TrialRequest {
 
 /// The part of a launch spec that is checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TrialRecipe {
+pub struct TrialConfig {
     /// Where to download etcd. `None` for the etcd that the member runs.
     pub program: Option<TrialProgram>,
     /// etcd's options.

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, PodGeneration, PodIndex};
-use crate::spec::{Founder, Identity, LogPosition, SupersededIdentity};
+use crate::spec::{Identity, InitialMember, LogPosition, SupersededIdentity};
 
 /// etcd preallocates its first WAL file and the next one.
 pub const NEW_WAL_BYTES: u64 = 128 << 20;
@@ -100,7 +100,7 @@ pub struct Stage {
     /// The next member.
     pub identity: Identity,
     /// All initial members of its cluster.
-    pub peers: Vec<Founder>,
+    pub peers: Vec<InitialMember>,
     /// As in [`crate::LaunchSpec`].
     pub new_revisions: u64,
     /// As in [`crate::LaunchSpec`].

@@ -18,8 +18,10 @@ use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
 use crate::model::event::{Event, OperationStatus, OperationVerdict};
 use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
-use crate::model::record::{Record, ReplaceCause, Resize, ResizeStage, Seat, TargetId};
 use crate::model::retries::Call;
+use crate::model::state::{
+    PersistedState, ReplaceCause, Resize, ResizeStage, Slot, TargetId,
+};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::places::{amounts, giving_back};
@@ -31,7 +33,7 @@ mod retries;
 mod tasks;
 
 impl Model {
-    /// Applies one event. It may change the record. The event loop stores the record
+    /// Applies one event. It may change the state. The event loop stores the state
     /// before it acknowledges the event or acts on it.
     pub fn apply(&mut self, event: Event, now: Timestamp) {
         self.advance_clock(now);
@@ -42,8 +44,8 @@ impl Model {
                 framework_id,
                 master_region,
             } => {
-                self.record.framework_id = Some(framework_id);
-                self.record.shown_as_left.clear();
+                self.state.framework_id = Some(framework_id);
+                self.state.shown_as_left.clear();
                 self.begin_session(epoch, master_region);
             }
             Event::Disconnected { why } => {
@@ -54,17 +56,17 @@ impl Model {
                 self.observed.offers_in_doubt.clear();
                 self.observed.mesos = MesosLink::Disconnected { why };
             }
-            Event::Adopted(record) if !self.record.has_begun() => {
-                let target = self.record.target.clone();
-                let authority = self.record.authority.clone();
-                self.record = Record {
+            Event::Adopted(state) if !self.state.has_begun() => {
+                let target = self.state.target.clone();
+                let authority = self.state.authority.clone();
+                self.state = PersistedState {
                     target,
                     authority,
-                    ..*record
+                    ..*state
                 };
             }
-            Event::AuthorityRestored(authority) if !self.record.has_begun() => {
-                self.record.authority = authority;
+            Event::AuthorityRestored(authority) if !self.state.has_begun() => {
+                self.state.authority = authority;
                 self.inventory.has_restored_cas = true;
             }
             Event::Adopted(_) | Event::AuthorityRestored(_) => {}
@@ -95,9 +97,7 @@ impl Model {
                 executor_id,
             } => self.doubt_tasks(&agent_id, executor_id.as_ref()),
             Event::MasterHeard => self.observed.master_heard_at = Some(now),
-            Event::FrameworkRemoved => {
-                uninstall::note_framework_removed(&mut self.record)
-            }
+            Event::FrameworkRemoved => uninstall::note_framework_removed(&mut self.state),
 
             // What members, their executors and the scheduler's other parts say.
             Event::Tried(answer) => trial::note_answer(self, answer),
@@ -129,7 +129,7 @@ impl Model {
                 let is_for_target = taken.target == self.target_id;
                 self.inventory.snapshot_precedes =
                     self.target.program.version.filter(|_| is_for_target);
-                self.record.snapshot = Some(taken);
+                self.state.snapshot = Some(taken);
             }
             Event::VerificationAsked(verification) => {
                 self.observed.verification = Some(verification);
@@ -142,14 +142,14 @@ impl Model {
             }
             Event::RestorePrepared { since, from } => {
                 if self
-                    .record
+                    .state
                     .restore
                     .as_ref()
                     .is_some_and(|restore| restore.since == since)
                 {
                     restore::staging::set_candidate(self, &from);
                 }
-                switching::record_check(&mut self.record, since, Ok(from.clone()));
+                switching::record_check(&mut self.state, since, Ok(from.clone()));
                 rebuild::record_check(self, Ok(from));
             }
             Event::NotAtHand { programs, why } => {
@@ -162,24 +162,24 @@ impl Model {
             // What operators ask for.
             Event::RestartAsked { pod } => restart::request(self, pod, false),
             Event::ForcedRestartAsked { pod } => restart::request(self, pod, true),
-            Event::ReplaceAsked { pod, how } => self.change_seat(pod, |seat| {
-                replacement::request(seat, how, ReplaceCause::Operator, now);
+            Event::ReplaceAsked { pod, how } => self.change_slot(pod, |slot| {
+                replacement::request(slot, how, ReplaceCause::Operator, now);
             }),
-            Event::ReplaceCanceled { pod } => replacement::cancel(&mut self.record, pod),
-            Event::AgentGone { host } => agents::note_gone(&mut self.record, &host),
+            Event::ReplaceCanceled { pod } => replacement::cancel(&mut self.state, pod),
+            Event::AgentGone { host } => agents::note_gone(&mut self.state, &host),
             Event::AgentDrained { host, by } => agents::drain(self, &host, &by, now),
             Event::PauseAsked { pod, by } => {
-                self.change_seat(pod, |seat| agents::stop(seat, &by, now))
+                self.change_slot(pod, |slot| agents::stop(slot, &by, now))
             }
-            Event::ResumeAsked { pod } => self.change_seat(pod, pause::resume),
+            Event::ResumeAsked { pod } => self.change_slot(pod, pause::resume),
             Event::PlanCommand(command) => plan_commands::carry_out(self, &command, now),
             Event::MaintenanceAsked(request) => {
-                defragment::ask(&mut self.record, &request, now);
+                defragment::ask(&mut self.state, &request, now);
             }
             Event::UninstallAsked {
                 by,
                 skip_lost_agents,
-            } => uninstall::ask(&mut self.record, by, skip_lost_agents, now),
+            } => uninstall::ask(&mut self.state, by, skip_lost_agents, now),
             Event::RestoreAsked {
                 backup,
                 deletes_old,
@@ -194,7 +194,7 @@ impl Model {
                     deletes_old,
                     without_saving,
                 };
-                switching::request_restore(&mut self.record, backup, request);
+                switching::request_restore(&mut self.state, backup, request);
             }
             Event::ReseedAsked { pod, fenced, by } => {
                 let request = Request {
@@ -208,7 +208,7 @@ impl Model {
             Event::VolumesDiscarded { pod } => {
                 restore::retained::release::discard(self, pod);
             }
-            Event::KeptDataDiscarded => restore::saving::discard(&mut self.record),
+            Event::KeptDataDiscarded => restore::saving::discard(&mut self.state),
             Event::TargetChanged { id, target } => self.change_target(id, *target),
         }
         self.update_derived_state(now);
@@ -217,7 +217,7 @@ impl Model {
     /// Follows every event and observation.
     fn update_derived_state(&mut self, now: Timestamp) {
         comparison::record_clusters(self);
-        client_impact::note_addresses(&mut self.record);
+        client_impact::note_addresses(&mut self.state);
         self.give_up_fenced(now);
         replacement::stuck_learner::note_progress(self, now);
         replacement::update_slots(self);
@@ -227,19 +227,19 @@ impl Model {
         self.clock = now;
         if self.started.is_none() {
             self.started = Some(now);
-            self.record.clamp_times(now);
+            self.state.clamp_times(now);
         }
     }
 
-    fn change_seat(&mut self, pod: PodIndex, change: impl FnOnce(&mut Seat)) {
-        if let Some(pod) = self.record.seats.get_mut(pod) {
+    fn change_slot(&mut self, pod: PodIndex, change: impl FnOnce(&mut Slot)) {
+        if let Some(pod) = self.state.slots.get_mut(pod) {
             change(pod);
         }
     }
 
     /// Offers of an earlier subscription are void. A new leading master does not know them.
     fn begin_session(&mut self, epoch: u64, master_region: Option<String>) {
-        uninstall::note_subscribed(&mut self.record);
+        uninstall::note_subscribed(&mut self.state);
         self.observed.offers.clear();
         self.observed.room.clear();
         self.observed.offers_in_doubt.clear();
@@ -262,7 +262,7 @@ impl Model {
     }
 
     fn take_offers(&mut self, offers: Vec<Offer>) {
-        adoption::complete_places(&mut self.record, &offers);
+        adoption::complete_places(&mut self.state, &offers);
         self.follow_agents(&offers, self.clock);
         self.note_room(&offers);
         let offers = offers.into_iter().map(|offer| (offer.id.clone(), offer));
@@ -270,13 +270,13 @@ impl Model {
     }
 
     fn note_health(&mut self, report: HealthReport) {
-        let pod = self.record.seat_of_executor(report.pod, report.generation);
+        let pod = self.state.slot_of_executor(report.pod, report.generation);
         let Some(pod) = pod.filter(|pod| self.runs(*pod)) else {
             return;
         };
         // etcd dials its peers only after it has loaded its data.
         if !report.links.outgoing.is_empty() {
-            self.record.set_volume_fault(pod, None);
+            self.state.set_volume_fault(pod, None);
         }
         let now = self.clock;
         crate::health::links::note_losses(self, pod, &report);
@@ -287,8 +287,8 @@ impl Model {
     fn change_target(&mut self, id: TargetId, target: Target) {
         self.observed.target_since = self.clock;
         let switches_tls = self.target.tls != target.tls;
-        self.record.overrides.target_changed(switches_tls);
-        self.record.target = id.clone();
+        self.state.overrides.target_changed(switches_tls);
+        self.state.target = id.clone();
         self.target_id = id;
         self.target = target;
         self.observed.target_errors.clear();
@@ -304,8 +304,8 @@ impl Model {
     /// Records what the agents of places have free, since offers are held only for a
     /// short time.
     fn note_room(&mut self, offers: &[Offer]) {
-        let seats = self.record.seats.values();
-        for placement in seats.filter_map(|seat| seat.placement.as_ref()) {
+        let slots = self.state.slots.values();
+        for placement in slots.filter_map(|slot| slot.placement.as_ref()) {
             let of_agent = offers.iter().filter(|it| it.agent_id == placement.agent_id);
             for seen in of_agent.filter_map(|it| RoomSeen::of(it, placement)) {
                 let id = placement.reservation_id.clone();
@@ -321,13 +321,13 @@ impl Model {
         match status.verdict {
             OperationVerdict::Open => return,
             OperationVerdict::Done => {
-                giving_back::forget_what_was_given_back(&mut self.record, &status.id);
+                giving_back::forget_what_was_given_back(&mut self.state, &status.id);
                 return;
             }
             OperationVerdict::Failed => {}
         }
-        for seat in self.record.seats.values_mut() {
-            let Some(placement) = &mut seat.placement else {
+        for slot in self.state.slots.values_mut() {
+            let Some(placement) = &mut slot.placement else {
                 continue;
             };
             if let Some(Resize {
@@ -354,7 +354,7 @@ impl Model {
                 continue;
             };
             let why = format!("{what}: {}", status.words);
-            let seen = self.observed.seats.entry(placement.reservation_id.clone());
+            let seen = self.observed.slots.entry(placement.reservation_id.clone());
             // The later operations of the same ACCEPT fail only because this one has.
             seen.or_default().failed_operation.get_or_insert(why);
         }
@@ -365,10 +365,10 @@ impl Model {
             return;
         };
         retries::record_outcome(self, &in_flight.effect, &outcome);
-        defragment::note_outcome(&mut self.record, &in_flight.effect, &outcome, now);
+        defragment::note_outcome(&mut self.state, &in_flight.effect, &outcome, now);
         let Outcome::Failed { why } = outcome else {
             if in_flight.effect == Effect::TearDown {
-                uninstall::note_framework_removed(&mut self.record);
+                uninstall::note_framework_removed(&mut self.state);
             }
             if let Effect::SwitchAuthentication {
                 on,
@@ -376,11 +376,11 @@ impl Model {
                 revokes,
             } = &in_flight.effect
             {
-                self.record.authentication = *on;
-                self.record.authentication_in_doubt = false;
+                self.state.authentication = *on;
+                self.state.authentication_in_doubt = false;
                 // A repair leaves the password as it is.
                 if !*on || *revokes || password.is_some() {
-                    self.record.root_password = password.clone().filter(|_| *on);
+                    self.state.root_password = password.clone().filter(|_| *on);
                     self.observed.authentication.root_password_is_new = false;
                 }
                 self.observed.authentication.refused = None;
@@ -418,7 +418,7 @@ impl Model {
                 self.observed.snapshot_failed = Some((now, why));
             }
             Effect::PrepareRestore { since, .. } => {
-                switching::record_check(&mut self.record, since, Err(why.clone()));
+                switching::record_check(&mut self.state, since, Err(why.clone()));
                 rebuild::record_check(self, Err(why));
             }
             Effect::SwitchAuthentication { .. } => {
@@ -433,7 +433,7 @@ impl Model {
             | Effect::Suppress
             | Effect::Revive
             | Effect::Reconcile { .. }
-            | Effect::TryRecipe { .. }
+            | Effect::RunTrial { .. }
             | Effect::Drain { .. }
             | Effect::RenewCertificates { .. }
             | Effect::AskVolume { .. }
@@ -448,22 +448,22 @@ impl Model {
         decision: Decision,
         now: Timestamp,
     ) -> Vec<(EffectId, Effect)> {
-        history::record_lost_voters(self, &decision.record);
-        history::record_member_list(self, &decision.record);
-        self.record = decision.record;
+        history::record_lost_voters(self, &decision.state);
+        history::record_member_list(self, &decision.state);
+        self.state = decision.state;
         self.observed.refusals = decision.refusals;
         self.observed.volumes_seen = decision.volumes_seen;
         self.observed.unknown_reservations = decision.unknown_reservations;
-        let is_of_seat = |id: &ReservationId| {
-            let mut seats = self.record.seats.values();
-            seats.any(|it| {
+        let is_of_slot = |id: &ReservationId| {
+            let mut slots = self.state.slots.values();
+            slots.any(|it| {
                 it.placement
                     .as_ref()
                     .is_some_and(|it| it.reservation_id == *id)
             })
         };
-        self.observed.seats.retain(|id, _| is_of_seat(id));
-        self.observed.volumes_seen.retain(|id, _| is_of_seat(id));
+        self.observed.slots.retain(|id, _| is_of_slot(id));
+        self.observed.volumes_seen.retain(|id, _| is_of_slot(id));
         history::record_pass(self);
         adoption::record_pass(self);
         deadlines::record_pass(self, decision.waiting, decision.service_waiting);
@@ -504,7 +504,7 @@ impl Model {
             Effect::Revive => self.declined_for = None,
             Effect::Decline { offers, .. } => {
                 self.declined_for.get_or_insert_with(|| {
-                    (self.target_id.clone(), self.record.seats.clone())
+                    (self.target_id.clone(), self.state.slots.clone())
                 });
                 for offer in offers {
                     self.observed.offers.remove(offer);
@@ -526,7 +526,7 @@ impl Model {
                 self.observed.leader_moved_at = Some(now);
             }
             Effect::Drain { pod, .. } => self.see(*pod, |seen| seen.drained = Some(now)),
-            Effect::TryRecipe { pod, id, .. } => {
+            Effect::RunTrial { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
             }
             Effect::AskVolume {

@@ -28,7 +28,7 @@ use etcd_launch::PodIndex;
 use crate::changes::update::rolling::{self, Due};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
 
@@ -50,21 +50,21 @@ pub(crate) fn of(plan: PlanName) -> &'static dyn Procedure {
 /// Whether a pod must be restarted for this plan, whatever other plans want of it.
 pub(crate) fn is_due(
     model: &Assessment<'_>,
-    record: &Record,
+    state: &PersistedState,
     plan: PlanName,
     index: PodIndex,
 ) -> bool {
-    let seat = record.seats.get(index);
-    seat.is_some_and(|seat| of(plan).is_due(model, record, seat))
-        && !record.overrides.is_forced(plan, index.successor())
+    let slot = state.slots.get(index);
+    slot.is_some_and(|slot| of(plan).is_due(model, state, slot))
+        && !state.overrides.is_forced(plan, index.successor())
         && !update::is_spared(model, index)
 }
 
 /// All pods that must be restarted now, each for the first plan that wants it.
 pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
-    let due = draft.record.seats.names().filter_map(|pod| {
+    let due = draft.state.slots.names().filter_map(|pod| {
         let mut plans = PlanName::ALL.into_iter();
-        let plan = plans.find(|plan| is_due(draft.model, &draft.record, *plan, pod))?;
+        let plan = plans.find(|plan| is_due(draft.model, &draft.state, *plan, pod))?;
         Some(Due {
             pod,
             plan,
@@ -78,15 +78,15 @@ pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
 /// operator said about its step can then be forgotten.
 pub(crate) fn is_done(
     model: &Assessment<'_>,
-    record: &Record,
+    state: &PersistedState,
     plan: PlanName,
     index: PodIndex,
 ) -> bool {
-    let Some(pod) = record.seats.get(index) else {
+    let Some(pod) = state.slots.get(index) else {
         return true;
     };
     let stops = rolling::is_stopping(pod);
-    let is_left = of(plan).is_left(model, record, index);
-    let is_left = is_left.unwrap_or_else(|| stops || is_due(model, record, plan, index));
-    !is_left || record.overrides.is_forced(plan, index) && !stops
+    let is_left = of(plan).is_left(model, state, index);
+    let is_left = is_left.unwrap_or_else(|| stops || is_due(model, state, plan, index));
+    !is_left || state.overrides.is_forced(plan, index) && !stops
 }

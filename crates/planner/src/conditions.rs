@@ -32,7 +32,7 @@ use crate::model::observed::MesosLink;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
-use crate::model::record::{HowToReplace, Lifecycle, NewPlace};
+use crate::model::state::{HowToReplace, Lifecycle, NewPlace};
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, other_clusters, risks};
 use crate::words::WaitingReason;
@@ -52,7 +52,7 @@ pub fn all(
 ) -> Vec<Condition> {
     let model = &assess(model);
     let unmanaged = earlier_members(model);
-    let is_managed = model.record.uninstall.is_none() && unmanaged.is_none();
+    let is_managed = model.state.uninstall.is_none() && unmanaged.is_none();
     let trouble = HostTrouble::find(model).filter(|_| is_managed);
     let mut conditions = Vec::from_iter(match service_waiting {
         Some(reason)
@@ -85,7 +85,7 @@ pub fn all(
     }
     conditions.extend(other_clusters::of_earlier_clusters(model));
     conditions.extend(unmanaged);
-    if model.record.uninstall.is_some()
+    if model.state.uninstall.is_some()
         && !conditions.iter().any(|condition| {
             [Code::Uninstalling, Code::Uninstalled].contains(&condition.code)
         })
@@ -142,7 +142,7 @@ pub fn all(
         conditions.iter_mut().for_each(drop_refused_restart);
     }
     // No member is launched before the next restore, whatever is mounted.
-    if model.record.lifecycle().lacks_source() {
+    if model.state.lifecycle().lacks_source() {
         conditions.retain(|condition| condition.code != Code::DataMissing);
     }
     conditions.extend(overdue::conditions(model, &conditions));
@@ -163,7 +163,7 @@ fn earlier_members(model: &Model) -> Option<Condition> {
             .observed
             .not_adopted
             .as_ref()
-            .filter(|_| !model.record.has_begun())?,
+            .filter(|_| !model.state.has_begun())?,
         &model.observed.mesos,
     ) {
         (NotAdopted::VolumesMissing { .. }, _) => return None,
@@ -185,7 +185,7 @@ fn of_cluster(model: &Assessment<'_>, trouble: Option<&HostTrouble>) -> Vec<Cond
         Code::NoQuorum => candidates::attach(model, outage),
         _ => outage,
     }));
-    conditions.extend(alarms::full_databases(model, &model.record));
+    conditions.extend(alarms::full_databases(model, &model.state));
     conditions.extend(corruption::difference(model));
     if !corruption::corrupt_members(model).is_empty() {
         let cause = "etcd has raised the alarm CORRUPT, and refuses writes";
@@ -197,7 +197,7 @@ fn of_cluster(model: &Assessment<'_>, trouble: Option<&HostTrouble>) -> Vec<Cond
 
 /// What the service does while it has no cluster.
 fn without_cluster(model: &Model) -> Option<Condition> {
-    let cause = match model.record.lifecycle() {
+    let cause = match model.state.lifecycle() {
         Lifecycle::Adopting
         | Lifecycle::Running
         | Lifecycle::Staging(..)
@@ -207,7 +207,7 @@ fn without_cluster(model: &Model) -> Option<Condition> {
         Lifecycle::Absent if model.observed.not_adopted.is_some() => {
             "the members of an earlier service are down"
         }
-        Lifecycle::Absent if !model.record.has_begun() && model.session().is_none() => {
+        Lifecycle::Absent if !model.state.has_begun() && model.session().is_none() => {
             "the scheduler has no state, and has yet to look for earlier members"
         }
         Lifecycle::Absent | Lifecycle::Bootstrapping | Lifecycle::AbandoningBootstrap => {
@@ -230,8 +230,8 @@ fn without_cluster(model: &Model) -> Option<Condition> {
 
 /// A paused member is the vote that is easiest to bring back. While `recovery` is paused, no member comes back by itself.
 fn with_resume(model: &Assessment<'_>, mut outage: Condition) -> Condition {
-    let mut seats = model.record.seats.iter();
-    let paused = seats.find(|(_, seat)| waiting::paused_by(seat).is_some());
+    let mut slots = model.state.slots.iter();
+    let paused = slots.find(|(_, slot)| waiting::paused_by(slot).is_some());
     if outage.code != Code::NoQuorum {
         return outage;
     }
@@ -243,10 +243,9 @@ fn with_resume(model: &Assessment<'_>, mut outage: Condition) -> Condition {
     let is_away = |pod| members::is_agent_away(model, pod);
     let held = model.pods().find_map(|pod| {
         if is_away(pod) {
-            plan_order::obstacle_to_repair(&model.record, pod)
+            plan_order::obstacle_to_repair(&model.state, pod)
         } else {
-            plan_order::obstacle_to_launch(&model.record, pod)
-                .filter(|_| !model.runs(pod))
+            plan_order::obstacle_to_launch(&model.state, pod).filter(|_| !model.runs(pod))
         }
     });
     let Some(WaitingReason::Interrupted { part, .. }) = held else {

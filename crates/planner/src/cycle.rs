@@ -1,5 +1,5 @@
 //! The order in which a turn is carried out. A crash between any two steps does no harm: the
-//! stored record is enough to continue, and Mesos repeats unacknowledged statuses.
+//! stored state is enough to continue, and Mesos repeats unacknowledged statuses.
 
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId};
@@ -16,7 +16,7 @@ pub trait Shell {
     /// The model. It has taken in all events that have come.
     fn model(&mut self) -> &mut Model;
 
-    /// Stores the record of the decision. It may take long, and no event is taken in meanwhile.
+    /// Stores the state of the decision. It may take long, and no event is taken in meanwhile.
     ///
     /// # Errors
     ///

@@ -2,7 +2,7 @@
 //!
 //! One value, the [`Model`], holds what is wanted, recorded, observed and in flight. An
 //! [`Event`] changes it ([`Model::apply`]). [`plan`] reads it and returns a [`Decision`]:
-//! the record to store, then the effects to issue, and the reasons why things wait. This
+//! the state to store, then the effects to issue, and the reasons why things wait. This
 //! crate uses no clock, random numbers, files or logs. The event loop in `scheduler`
 //! does, and so does the simulated world in this crate's tests.
 //!
@@ -37,11 +37,11 @@ pub use changes::lifecycle::rebuild::awaits_backup;
 pub use changes::update::rolling::restart_order;
 pub use health::newer_members::is_unknown_member_task;
 pub use health::other_clusters::needs_task_list;
-pub use members::recipe::has_failed_update;
+pub use members::launch_config::has_failed_update;
 pub use model::Model;
 pub use model::effect::{Effect, EffectId, Outcome};
 pub use model::event::Event;
-pub use model::record::Record;
+pub use model::state::PersistedState;
 pub use model::target::Target;
 pub use model::time::{Timestamp, Turn};
 pub use places::placing::{impossible, room_for_members};

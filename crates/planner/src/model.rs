@@ -48,12 +48,12 @@ pub mod offer;
 pub mod overrides;
 pub mod plan_command;
 pub mod programs;
-pub mod record;
 pub mod refusal;
 pub mod retained;
 pub(crate) mod retries;
 pub mod revisions;
 pub mod seen;
+pub mod state;
 pub mod target;
 pub mod task_list;
 pub mod time;
@@ -64,7 +64,7 @@ use effect::{Effect, EffectId, InFlight};
 use observed::{MesosLink, Observed, Session, TaskSeen, TaskState};
 use offer::DiskKind;
 use programs::Programs;
-use record::{Launch, Placement, Record, Seat, TargetId};
+use state::{Launch, PersistedState, Placement, Slot, TargetId};
 use target::Target;
 use time::Timestamp;
 
@@ -76,7 +76,7 @@ pub struct Model {
     /// The id under which the target is stored.
     pub target_id: TargetId,
     /// What is stored, and so survives a crash.
-    pub record: Record,
+    pub state: PersistedState,
     /// The newest observations. They are lost in a restart.
     pub observed: Observed,
     /// Effects that were issued and have no result yet.
@@ -92,7 +92,7 @@ pub struct Model {
     /// How far the calendar has stepped since then.
     calendar_offset_ms: i64,
     /// What was wanted when the first offer since the last REVIVE was declined.
-    pub(crate) declined_for: Option<(TargetId, record::Seats)>,
+    pub(crate) declined_for: Option<(TargetId, state::Slots)>,
     /// The attempts of effects that fail.
     pub(crate) retries: retries::Retries,
     /// Since when each waiting reason holds.
@@ -102,13 +102,13 @@ pub struct Model {
 }
 
 impl Model {
-    /// The model of a scheduler that has just started. It has the record and no
+    /// The model of a scheduler that has just started. It has the state and no
     /// observations.
-    pub fn new(target_id: TargetId, target: Target, record: Record) -> Self {
+    pub fn new(target_id: TargetId, target: Target, state: PersistedState) -> Self {
         Model {
             target,
             target_id,
-            record,
+            state,
             observed: Observed::default(),
             in_flight: BTreeMap::new(),
             clock: Timestamp::default(),
@@ -125,8 +125,11 @@ impl Model {
 
     /// Programs that members are launched with now, or may need later.
     pub fn programs(&self) -> impl Iterator<Item = &Programs> {
-        let of_recipes = self.record.recipes().map(|recipe| &recipe.program);
-        of_recipes.chain([&self.target.program])
+        let of_launch_configs = self
+            .state
+            .launch_configs()
+            .map(|launch_config| &launch_config.program);
+        of_launch_configs.chain([&self.target.program])
     }
 
     /// The present subscription.
@@ -140,7 +143,7 @@ impl Model {
     /// The task of a pod's newest launch, as reported in the present subscription.
     pub fn task(&self, pod: PodIndex) -> Option<&TaskSeen> {
         let seen = self.seen(pod).task.as_ref()?;
-        let launch = self.record.seats.get(pod)?.launch.as_ref()?;
+        let launch = self.state.slots.get(pod)?.launch.as_ref()?;
         // What is known of an earlier task says nothing about this one.
         let is_newest = seen.task_id == launch.task_id;
         (is_newest && seen.epoch == self.session()?.epoch).then_some(seen)
@@ -165,24 +168,24 @@ impl Model {
         };
         is_starting
             && matches!(self.phase(pod), None | Some(Phase::Preparing))
-            && self.record.seats[pod].failures.in_a_row > 0
+            && self.state.slots[pod].failures.in_a_row > 0
     }
 
     pub(crate) fn pods(&self) -> impl Iterator<Item = PodIndex> + Clone {
-        self.record.seats.names()
+        self.state.slots.names()
     }
 
     pub(crate) fn placement(&self, pod: PodIndex) -> Option<&Placement> {
-        self.record.seats.get(pod)?.placement.as_ref()
+        self.state.slots.get(pod)?.placement.as_ref()
     }
 
     pub(crate) fn running(&self, pod: PodIndex) -> Option<&Launch> {
-        self.record.seats.get(pod)?.running()
+        self.state.slots.get(pod)?.running()
     }
 
     /// Whether the task of this pod runs.
     pub(crate) fn runs(&self, pod: PodIndex) -> bool {
-        self.record.seats.get(pod).is_some_and(Seat::runs)
+        self.state.slots.get(pod).is_some_and(Slot::runs)
     }
 
     /// Whether a place can be changed to what the target wants, and keep its volume.

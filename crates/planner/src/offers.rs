@@ -132,8 +132,8 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
 /// of the target or a pod, so a pod that finds no agent does not cause one after the other.
 fn were_declined_for_other_needs(draft: &Draft<'_>) -> bool {
     let declined_for = draft.model.declined_for.as_ref();
-    declined_for.is_some_and(|(target, seats)| {
-        *target != draft.model.target_id || *seats != draft.record.seats
+    declined_for.is_some_and(|(target, slots)| {
+        *target != draft.model.target_id || *slots != draft.state.slots
     })
 }
 
@@ -159,7 +159,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
         Appetite::Nothing
     };
     draft
-        .seat_names()
+        .slot_names()
         .into_iter()
         .map(|index| {
             if draft.accepts.contains_key(&index) || draft.accept_in_flight(index) {
@@ -169,7 +169,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
             {
                 Appetite::AnyAgent
             } else if launching::is_to_be_launched(draft, index) {
-                let failures = &draft.seat(index).failures;
+                let failures = &draft.slot(index).failures;
                 match failures.retry_at {
                     Some(retry_at) if retry_at > draft.now() => Appetite::Soon,
                     _ => Appetite::OwnResources,
@@ -192,6 +192,6 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
 /// Whether the pod will need offers soon: it has no running task, or its task is being
 /// stopped.
 fn will_want_offers(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let seat = draft.seat(index);
-    !seat.runs() || seat.is_told_to_stop()
+    let slot = draft.slot(index);
+    !slot.runs() || slot.is_told_to_stop()
 }

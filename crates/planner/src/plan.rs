@@ -44,7 +44,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     }
     let is_uninstalled = uninstall::is_asked(model);
     for index in draft.wanted_pods().filter(|_| !is_uninstalled) {
-        draft.seat_mut(index);
+        draft.slot_mut(index);
     }
     by_hand::note_unmanaged(&mut draft);
     if let MesosLink::Disconnected { why } = &model.observed.mesos {
@@ -60,7 +60,7 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     if is_uninstalled {
         uninstall::remove_service(&mut draft);
     } else {
-        update_record(&mut draft);
+        update_state(&mut draft);
         release_resources(&mut draft);
         recover_cluster(&mut draft);
         continue_started_work(&mut draft);
@@ -100,10 +100,10 @@ fn hold(draft: &mut Draft<'_>, reason: WaitingReason) {
 }
 
 /// First, so that every later phase sees what has happened to the pods.
-fn update_record(draft: &mut Draft<'_>) {
+fn update_state(draft: &mut Draft<'_>) {
     comparison::advance(draft);
     update::failure::clear_outdated(draft);
-    // This comes before a lost founder is noticed, so that a cluster with quorum is never
+    // This comes before a lost initial member is noticed, so that a cluster with quorum is never
     // given up.
     bootstrap::observe_quorum(draft);
     own_places::look_for_own_places(draft);

@@ -7,8 +7,8 @@ use etcd_launch::PodIndex;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal};
-use crate::model::record::{Failures, Record, Seat, Seats};
-use crate::model::target::{Recipe, Target};
+use crate::model::state::{Failures, PersistedState, Slot, Slots};
+use crate::model::target::{LaunchConfig, Target};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -17,31 +17,42 @@ pub(crate) trait Procedure {
     // When it is due.
 
     /// Whether an operator has to start it, and none has.
-    fn is_idle(&self, _: &Record) -> bool {
+    fn is_idle(&self, _: &PersistedState) -> bool {
         false
     }
 
     /// Whether a pod has to be restarted for it now.
-    fn is_due(&self, _: &Model, _: &Record, _: &Seat) -> bool {
+    fn is_due(&self, _: &Model, _: &PersistedState, _: &Slot) -> bool {
         false
     }
 
     /// Whether a pod is not through yet. `None` if that only depends on its restart.
-    fn is_left(&self, _: &Assessment<'_>, _: &Record, _: PodIndex) -> Option<bool> {
+    fn is_left(
+        &self,
+        _: &Assessment<'_>,
+        _: &PersistedState,
+        _: PodIndex,
+    ) -> Option<bool> {
         None
     }
 
     // What is done with a pod that is due.
 
-    /// The other recipe that the pod gets, if it gets one.
-    fn recipe(&self, _: &Model, _: &Record, _: &Seat) -> Option<Recipe> {
+    /// The other launch configuration that the pod gets, if it gets one.
+    fn launch_config(
+        &self,
+        _: &Model,
+        _: &PersistedState,
+        _: &Slot,
+    ) -> Option<LaunchConfig> {
         None
     }
 
     /// The last step before the restart.
     fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
-        let recipe = self.recipe(draft.model, &draft.record, draft.seat(index));
-        Next::Restart(recipe.map(Box::new))
+        let launch_config =
+            self.launch_config(draft.model, &draft.state, draft.slot(index));
+        Next::Restart(launch_config.map(Box::new))
     }
 
     // What waits for an operator.
@@ -52,7 +63,7 @@ pub(crate) trait Procedure {
     }
 
     /// What an operator has to approve before the plan goes on.
-    fn awaits(&self, _: &Assessment<'_>, _: &Record) -> Option<WaitingReason> {
+    fn awaits(&self, _: &Assessment<'_>, _: &PersistedState) -> Option<WaitingReason> {
         None
     }
 
@@ -77,10 +88,10 @@ pub(crate) trait Procedure {
     }
 
     /// Does the step of a pod again.
-    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
-        if let Some(seat) = seats.get_mut(step) {
-            seat.failures = Failures::default();
-            seat.wish.restart_asked = seat.runs();
+    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
+        if let Some(slot) = slots.get_mut(step) {
+            slot.failures = Failures::default();
+            slot.wish.restart_asked = slot.runs();
         }
     }
 
@@ -104,8 +115,8 @@ pub(crate) trait Procedure {
 
 /// What becomes of a pod whose turn it is.
 pub(crate) enum Next {
-    /// It is restarted, with another recipe if there is one.
-    Restart(Option<Box<Recipe>>),
+    /// It is restarted, with another launch configuration if there is one.
+    Restart(Option<Box<LaunchConfig>>),
     /// Its member is replaced by one on a new volume.
     Move,
     /// It runs on for now.

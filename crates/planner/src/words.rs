@@ -116,7 +116,7 @@ pub enum WaitingReason {
         voters: usize,
     },
     #[error("waiting for an agent for {}: all initial members start together", listed(.pods))]
-    OtherFounders { pods: Vec<PodIndex> },
+    OtherInitialMembers { pods: Vec<PodIndex> },
 
     // New options.
     #[error("{}", self.explanation())]
@@ -240,7 +240,7 @@ impl WaitingReason {
             WaitingReason::EarlierStep { .. } => Code::EarlierStep,
             WaitingReason::AwaitsApproval { .. } => Code::AwaitsApproval,
             WaitingReason::NoCertificates { .. } => Code::NoCertificates,
-            WaitingReason::OtherFounders { .. } => Code::OtherFounders,
+            WaitingReason::OtherInitialMembers { .. } => Code::OtherFounders,
             WaitingReason::BackOff { .. } => Code::BackOff,
             WaitingReason::DataBehind { .. } => Code::DataBehind,
             WaitingReason::DataDamaged { .. } => Code::DataDamaged,

@@ -21,8 +21,8 @@ use etcd_planner::model::observed::{MemberAnswer, NoAnswer, TaskState};
 use etcd_planner::model::offer::{
     AgentId, ExecutorId, Hostname, ReservationId, TaskId, VolumeId,
 };
-use etcd_planner::model::record::{
-    Cluster, Enrolled, Incarnation, Launch, Membership, Placement, PlacementStage, Seat,
+use etcd_planner::model::state::{
+    Cluster, Enrolled, Incarnation, Launch, Membership, Placement, PlacementStage, Slot,
 };
 use etcd_planner::{Event, Model, Timestamp};
 
@@ -33,14 +33,14 @@ use agents::{T0, decide, subscribed, target};
 #[track_caller]
 fn check(voters: &str, expected: &str) {
     let mut model = subscribed(target(""));
-    model.record.cluster = Cluster::Formed(Incarnation {
+    model.state.cluster = Cluster::Formed(Incarnation {
         first_raft_index: None,
         token: ClusterToken("dcos-1".into()),
         cluster_id: ClusterId(1),
         since: Timestamp(1),
     });
     for (index, known) in (0..).zip(voters.split_whitespace()) {
-        model.record.seats.insert(PodIndex(index), voter(index));
+        model.state.slots.insert(PodIndex(index), voter(index));
         learn(&mut model, index, known);
     }
     let now = T0.plus(Duration::from_secs(10));
@@ -101,13 +101,13 @@ fn learn(model: &mut Model, index: u16, known: &str) {
         }
         // Its last launch has failed, and Mesos has not told of the next one yet.
         "tried-again" => {
-            let pod = model.record.seats.get_mut(PodIndex(index)).unwrap();
+            let pod = model.state.slots.get_mut(PodIndex(index)).unwrap();
             pod.failures.in_a_row = 4;
             pod.launch.as_mut().unwrap().seen = false;
         }
-        "ended" => model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None,
+        "ended" => model.state.slots.get_mut(PodIndex(index)).unwrap().launch = None,
         "lost" => {
-            let pod = model.record.seats.get_mut(PodIndex(index)).unwrap();
+            let pod = model.state.slots.get_mut(PodIndex(index)).unwrap();
             pod.launch = None;
             pod.membership = Membership::lost(MemberId(index.into()), "agent given up");
         }
@@ -170,7 +170,7 @@ fn what_is_said_of_voters_that_are_down() {
              etcd-1 (data lost), etcd-2 (starts again after a failure){rest}"
         ),
     );
-    // One proves a majority, so there is one, whatever the record says.
+    // One proves a majority, so there is one, whatever the state says.
     check("well silent silent", "");
     check(
         "alone alone dead unreachable ended",
@@ -194,10 +194,10 @@ fn told(index: u16, etcd: EtcdSigns) -> RoomReport {
     }
 }
 
-fn voter(index: u16) -> Seat {
+fn voter(index: u16) -> Slot {
     let address = format!("10.0.0.{index}");
     let agent_id = AgentId(format!("agent-{index}"));
-    Seat {
+    Slot {
         membership: Membership::Voter(Enrolled {
             member_id: MemberId(index.into()),
             peer_url: format!("http://{address}:2380"),
@@ -229,7 +229,7 @@ fn voter(index: u16) -> Seat {
             agent_id,
             generation: PodGeneration::default(),
             issued: Timestamp(1),
-            target: etcd_planner::model::record::TargetId("t".into()),
+            target: etcd_planner::model::state::TargetId("t".into()),
             member_id: None,
             paused: false,
             follows_stop: false,
@@ -239,7 +239,7 @@ fn voter(index: u16) -> Seat {
             end: None,
         }),
         deployed: true,
-        ..Seat::default()
+        ..Slot::default()
     }
 }
 

@@ -19,7 +19,7 @@ use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::{MemberAnswer, TaskEnd};
 use etcd_planner::model::offer::{OfferId, ReservedBundle};
-use etcd_planner::model::record::EndKind;
+use etcd_planner::model::state::EndKind;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
 
 use crate::observing::ObserveAt;
@@ -27,7 +27,7 @@ use agents::{T0, decide, offer, subscribed, target};
 
 const POD: PodIndex = PodIndex(0);
 
-/// A single founder, placed and launched; what is decided is carried out.
+/// A single initial member, placed and launched; what is decided is carried out.
 fn launched() -> Model {
     let target = Target {
         members: 1,
@@ -36,7 +36,7 @@ fn launched() -> Model {
     let mut model = subscribed(target);
     model.apply(Event::Offers(vec![offer("a")]), T0);
     let _ = carry_out(&mut model, T0);
-    assert!(model.record.seats[POD].launch.is_some());
+    assert!(model.state.slots[POD].launch.is_some());
     model
 }
 
@@ -79,7 +79,7 @@ fn probed(model: &mut Model, seconds: u64, answer: MemberAnswer) {
 }
 
 fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
-    let pod = &model.record.seats[POD];
+    let pod = &model.state.slots[POD];
     let launch = pod.launch.clone().unwrap();
     let report =
         refusal.map(|refusal| Report::new(POD, pod.generation, Phase::Refused(refusal)));
@@ -94,7 +94,7 @@ fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
 }
 
 fn recorded(model: &Model) -> String {
-    model.record.seats[POD]
+    model.state.slots[POD]
         .reached()
         .map_or("nothing".into(), |position| position.to_string())
 }
@@ -163,7 +163,7 @@ fn what_is_not_believed() {
     assert_eq!(recorded(&model), "nothing");
     // What one member had says nothing about the next one in its place.
     probed(&mut model, 4, answer(1, 2, 10, true));
-    let pod = model.record.seats.get_mut(POD).unwrap();
+    let pod = model.state.slots.get_mut(POD).unwrap();
     pod.membership.enrolled_mut().unwrap().member_id = MemberId(7);
     assert_eq!(recorded(&model), "nothing");
     probed(&mut model, 5, answer(7, 1, 3, true));
@@ -174,16 +174,16 @@ fn what_is_not_believed() {
 fn at_rest_nothing_is_written() {
     let mut model = launched();
     probed(&mut model, 1, answer(1, 2, 10, true));
-    let before = model.record.clone();
+    let before = model.state.clone();
     for seconds in 2..200 {
         probed(&mut model, seconds, answer(1, 2, 10, true));
     }
-    assert_eq!(model.record, before);
+    assert_eq!(model.state, before);
 }
 
 /// The pod's own resources, offered once more, and the launch that follows.
 fn relaunched(model: &mut Model, seconds: u64) -> Option<LaunchSpec> {
-    let placement = model.record.seats[POD].placement.clone().unwrap();
+    let placement = model.state.slots[POD].placement.clone().unwrap();
     let mut offer = offer("a");
     offer.id = OfferId(format!("again-{seconds}"));
     offer.received = after(seconds);
@@ -231,7 +231,7 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
     let mut at = 5;
     for times in 1..=3 {
         ended(&mut model, at, Some(refusal.clone()));
-        let pod = &model.record.seats[POD];
+        let pod = &model.state.slots[POD];
         assert_eq!(
             pod.launch.as_ref().unwrap().end.as_ref().unwrap().kind,
             kind
@@ -243,7 +243,7 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
         let waiting = &decision.waiting[&POD];
         assert_eq!(waiting.code(), code);
         let why = "TASK_FAILED: so said the executor";
-        assert_eq!(model.record.seats[POD].failures.in_a_row, times);
+        assert_eq!(model.state.slots[POD].failures.in_a_row, times);
         let expected = format!("{text}, and no quorum to copy it from: {why}");
         assert_eq!(waiting.to_string(), expected);
         at += 60;

@@ -1,4 +1,4 @@
-//! Restores a snapshot, or the data of a former member, as the data of a new cluster's founder.
+//! Restores a snapshot, or the data of a former member, as the data of a new cluster's initial member.
 //!
 //! `etcdutl` writes into a directory beside etcd's own. A rename puts the finished data in its
 //! place, so etcd never starts on a part of it.

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_launch::{
-    ClusterStart, ClusterToken, Founder, LaunchSpec, TlsStage, TrialProgram, TrialRecipe,
-    TrialRequest, TrialVerdict,
+    ClusterStart, ClusterToken, InitialMember, LaunchSpec, TlsStage, TrialConfig,
+    TrialProgram, TrialRequest, TrialVerdict,
 };
 use tokio::io::{AsyncRead, BufReader};
 use tokio::process::{Child, Command};
@@ -72,7 +72,16 @@ async fn run_trial(
     // An earlier executor may have left this directory.
     let _ = std::fs::remove_dir_all(&directory);
     let verdict = match std::fs::create_dir(&directory) {
-        Ok(()) => try_in(&directory, &request.recipe, spec, directories, successor).await,
+        Ok(()) => {
+            try_in(
+                &directory,
+                &request.launch_config,
+                spec,
+                directories,
+                successor,
+            )
+            .await
+        }
         Err(error) => Err(format!("{}: {error}", directory.display())),
     };
     if let Err(error) = std::fs::remove_dir_all(&directory) {
@@ -83,19 +92,19 @@ async fn run_trial(
 
 async fn try_in(
     directory: &Path,
-    recipe: &TrialRecipe,
+    launch_config: &TrialConfig,
     spec: &LaunchSpec,
     directories: &Directories,
     successor: Successor,
 ) -> Result<TrialVerdict, String> {
-    if let Some(user) = &recipe.user {
+    if let Some(user) = &launch_config.user {
         let (host, sandbox) = (&spec.advertise_host, &directories.sandbox);
         if let Err(why) = user_check::validate(user, successor, host, sandbox).await {
             return Ok(refused(why));
         }
     }
-    let mut spec = trial_spec(recipe, spec);
-    let programs = match &recipe.program {
+    let mut spec = trial_spec(launch_config, spec);
+    let programs = match &launch_config.program {
         Some(program) => {
             let fetched = tokio::time::timeout(FETCHED_WITHIN, fetch(program, directory));
             let late = |_| format!("the download took longer than {FETCHED_WITHIN:?}");
@@ -112,7 +121,9 @@ async fn try_in(
     let version = match checked {
         Ok(version) => version,
         // The member runs this etcd already, so only its file can be at fault, as after a clean-up of the sandbox.
-        Err(refusal) if recipe.program.is_none() => return Err(refusal.to_string()),
+        Err(refusal) if launch_config.program.is_none() => {
+            return Err(refusal.to_string());
+        }
         Err(refusal) => return Ok(refused(refusal.to_string())),
     };
     if let Err(refusal) = program_check::check_options(&spec, version) {
@@ -150,17 +161,17 @@ fn refused(why: String) -> TrialVerdict {
 
 /// The member's launch spec with the new options, as a separate cluster that no other
 /// host can reach.
-fn trial_spec(recipe: &TrialRecipe, spec: &LaunchSpec) -> LaunchSpec {
+fn trial_spec(launch_config: &TrialConfig, spec: &LaunchSpec) -> LaunchSpec {
     let host = "127.0.0.1".to_owned();
     // The scheduler's certificates are not options, and they lie in another directory.
-    let tls = match recipe.tuning.certificate {
+    let tls = match launch_config.tuning.certificate {
         Some(_) => TlsStage::On,
         None => TlsStage::Off,
     };
     let mut spec = LaunchSpec {
         start: ClusterStart::New,
-        tuning: recipe.tuning.clone(),
-        peers: vec![Founder {
+        tuning: launch_config.tuning.clone(),
+        peers: vec![InitialMember {
             name: spec.pod.task_name(),
             peer_url: format!("{}://{host}:0", tls.peer_scheme()),
         }],
@@ -299,7 +310,7 @@ impl Trials {
                 tracing::info!(id = request.id, ?verdict, "checked new options");
                 // An operator can correct the cause of any other result, and files of certificates may change.
                 if verdict == TrialVerdict::Taken
-                    && request.recipe.tuning.certificate.is_none()
+                    && request.launch_config.tuning.certificate.is_none()
                 {
                     self.last = Some((request, verdict.clone()));
                 }

@@ -23,7 +23,7 @@ pub(crate) struct Successor {
 impl Successor {
     pub(crate) async fn find(request: &TrialRequest, agent: &ExecutorHandle) -> Self {
         let mut flags = None;
-        if request.recipe.user.is_some() && !request.has_spare_agent {
+        if request.launch_config.user.is_some() && !request.has_spare_agent {
             match agent.agent_flags().await {
                 Ok(json) => flags = Some(json),
                 Err(error) => {

@@ -102,7 +102,7 @@ pub(crate) fn check_age(
     })
 }
 
-/// Whether a founder's etcd ended during its first start, before it stored who founds the
+/// Whether an initial member's etcd ended during its first start, before it stored who founds the
 /// cluster. With such a log it would wait for ever for peers that it does not know. It has
 /// confirmed nothing, so it may begin anew.
 ///

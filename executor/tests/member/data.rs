@@ -118,7 +118,7 @@ fn empty_the_log(sandbox: &Sandbox) {
 }
 
 #[test]
-fn a_founder_that_was_killed_during_its_first_start() {
+fn an_initial_member_that_was_killed_during_its_first_start() {
     let (sandbox, spec) = stopped_member("data-13");
     empty_the_log(&sandbox);
     fs::remove_file(sandbox.data().join(INITIALIZED_MARKER)).unwrap();

@@ -109,7 +109,7 @@ fn etcd_dies_with_its_executor() {
 /// Without a quorum etcd answers nobody. That is no reason to end it, and must
 /// not hide that it has written its log.
 #[test]
-fn a_founder_alone_waits_and_can_be_stopped() {
+fn an_initial_member_alone_waits_and_can_be_stopped() {
     let sandbox = Sandbox::new();
     let spec = sandbox.spec_of_three("life-7");
     let mut executor = Executor::start(&sandbox, &spec);

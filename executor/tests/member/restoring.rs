@@ -47,7 +47,7 @@ fn a_new_cluster_has_the_data_of_the_snapshot() {
     assert_eq!(new.get("owner"), "alice");
     new.put("owner", "bob");
     executor.stop();
-    // The next launch of a founder may still name the snapshot.
+    // The next launch of an initial member may still name the snapshot.
     let executor = Executor::answering(&new, &spec);
     assert_eq!(new.get("owner"), "bob");
     executor.stop();

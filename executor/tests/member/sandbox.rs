@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use etcd_admin::DataDir;
 use etcd_launch::guard::GUARD_FILE;
 use etcd_launch::{
-    ClusterStart, ClusterToken, DATA_DIRECTORY, DataHistory, EtcdProgram, FORMAT,
-    Founder, Guard, Identity, LaunchSpec, MemberId, PodGeneration, PodIndex,
+    ClusterStart, ClusterToken, DATA_DIRECTORY, DataHistory, EtcdProgram, FORMAT, Guard,
+    Identity, InitialMember, LaunchSpec, MemberId, PodGeneration, PodIndex,
     SupersededIdentity, TlsStage, Tuning,
 };
 
@@ -63,36 +63,41 @@ impl Sandbox {
         self.path().join(DATA_DIRECTORY)
     }
 
-    /// The launch spec of the only founder of a cluster with this token.
+    /// The launch spec of the only initial member of a cluster with this token.
     pub(crate) fn spec(&self, token: &str) -> LaunchSpec {
         self.spec_among(token, &[])
     }
 
-    /// The same for the first of three founders; the others do not exist.
+    /// The same for the first of three initial members; the others do not exist.
     pub(crate) fn spec_of_three(&self, token: &str) -> LaunchSpec {
         self.spec_among(token, &[1, 2])
     }
 
     fn spec_among(&self, token: &str, absent: &[u16]) -> LaunchSpec {
         let pod = PodIndex(0);
-        let mut peers = vec![self.founder(pod, PEER_PORT)];
+        let mut peers = vec![self.initial_member(pod, PEER_PORT)];
         peers.extend(
             absent
                 .iter()
-                .map(|number| self.founder(PodIndex(*number), PEER_PORT + number)),
+                .map(|number| self.initial_member(PodIndex(*number), PEER_PORT + number)),
         );
         self.spec_of(token, pod, peers)
     }
 
-    fn founder(&self, pod: PodIndex, port: u16) -> Founder {
-        Founder {
+    fn initial_member(&self, pod: PodIndex, port: u16) -> InitialMember {
+        InitialMember {
             name: pod.task_name(),
             peer_url: format!("http://{}:{port}", self.host),
         }
     }
 
-    /// The launch spec of one of these founders.
-    fn spec_of(&self, token: &str, pod: PodIndex, peers: Vec<Founder>) -> LaunchSpec {
+    /// The launch spec of one of these initial members.
+    fn spec_of(
+        &self,
+        token: &str,
+        pod: PodIndex,
+        peers: Vec<InitialMember>,
+    ) -> LaunchSpec {
         let token = ClusterToken(token.into());
         let (cluster_id, member_ids) = etcd_admin::static_birth(&token, &peers);
         LaunchSpec {
@@ -149,7 +154,7 @@ impl Sandbox {
         other: &Sandbox,
         learner: bool,
     ) -> LaunchSpec {
-        let added = other.founder(PodIndex(1), PEER_PORT);
+        let added = other.initial_member(PodIndex(1), PEER_PORT);
         let peer_urls = format!("--peer-urls={}", added.peer_url);
         let mut command = vec!["member", "add", &added.name, &peer_urls];
         command.extend(learner.then_some("--learner"));
@@ -256,11 +261,11 @@ impl Sandbox {
     }
 }
 
-/// The launch specs of the three founders of one cluster.
+/// The launch specs of the three initial members of one cluster.
 pub(crate) fn three_members(sandboxes: &[Sandbox; 3], token: &str) -> [LaunchSpec; 3] {
-    let peers: Vec<Founder> = (0..)
+    let peers: Vec<InitialMember> = (0..)
         .zip(sandboxes)
-        .map(|(pod, sandbox)| sandbox.founder(PodIndex(pod), PEER_PORT))
+        .map(|(pod, sandbox)| sandbox.initial_member(PodIndex(pod), PEER_PORT))
         .collect();
     [0, 1, 2].map(|pod: u16| {
         sandboxes[usize::from(pod)].spec_of(token, PodIndex(pod), peers.clone())

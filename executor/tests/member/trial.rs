@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use etcd_launch::{
-    FORMAT, LaunchSpec, TrialAnswer, TrialProgram, TrialRecipe, TrialRequest,
+    FORMAT, LaunchSpec, TrialAnswer, TrialConfig, TrialProgram, TrialRequest,
     TrialVerdict,
 };
 
@@ -15,13 +15,17 @@ use crate::etcd_program::{etcd_directory, sha256_of};
 use crate::executor::NO_AUTHORITIES;
 use crate::sandbox::Sandbox;
 
-/// Has an executor try a recipe.
-fn try_recipe(sandbox: &Sandbox, spec: &LaunchSpec, recipe: TrialRecipe) -> TrialVerdict {
+/// Has an executor try a launch configuration.
+fn run_trial(
+    sandbox: &Sandbox,
+    spec: &LaunchSpec,
+    launch_config: TrialConfig,
+) -> TrialVerdict {
     let request = TrialRequest {
         has_spare_agent: false,
         format: FORMAT,
         id: "t2/7".into(),
-        recipe,
+        launch_config,
     };
     let count = || fs::read_dir(sandbox.data()).unwrap().count();
     let before = count();
@@ -65,12 +69,12 @@ fn check_tuning(change: impl FnOnce(&mut LaunchSpec), expected: &str) {
     let spec = sandbox.spec("trial-of-options");
     let mut wanted = spec.clone();
     change(&mut wanted);
-    let recipe = TrialRecipe {
+    let launch_config = TrialConfig {
         program: None,
         tuning: wanted.tuning,
         user: None,
     };
-    let found = words(&try_recipe(&sandbox, &spec, recipe));
+    let found = words(&run_trial(&sandbox, &spec, launch_config));
     assert!(found.contains(expected), "{found}");
 }
 
@@ -85,12 +89,12 @@ fn an_agent_may_lack_the_user() {
             "refused: user nobody-here does not exist on agent ",
         ),
     ] {
-        let recipe = TrialRecipe {
+        let launch_config = TrialConfig {
             program: None,
             tuning: spec.tuning.clone(),
             user: Some(user.to_owned()),
         };
-        let found = words(&try_recipe(&sandbox, &spec, recipe));
+        let found = words(&run_trial(&sandbox, &spec, launch_config));
         assert!(found.starts_with(expected), "{found}");
     }
 }
@@ -100,12 +104,12 @@ fn a_cleaned_sandbox_says_nothing_about_the_options() {
     let sandbox = Sandbox::new();
     let mut spec = sandbox.spec("trial-without-etcd");
     spec.etcd.directory = "deleted".into();
-    let recipe = TrialRecipe {
+    let launch_config = TrialConfig {
         program: None,
         tuning: spec.tuning.clone(),
         user: None,
     };
-    let verdict = try_recipe(&sandbox, &spec, recipe);
+    let verdict = run_trial(&sandbox, &spec, launch_config);
     assert!(
         matches!(verdict, TrialVerdict::NotTried { .. }),
         "{verdict:?}"
@@ -167,12 +171,12 @@ fn check_program(program: TrialProgram, expected: &str) {
     let sandbox = Sandbox::new();
     let spec = sandbox.spec("trial-of-programs");
     let uri = program.uri.clone();
-    let recipe = TrialRecipe {
+    let launch_config = TrialConfig {
         program: Some(program),
         tuning: spec.tuning.clone(),
         user: None,
     };
-    let found = words(&try_recipe(&sandbox, &spec, recipe));
+    let found = words(&run_trial(&sandbox, &spec, launch_config));
     assert!(found.contains(expected), "{found}");
     assert!(!found.contains(&uri), "the URL may have a secret: {found}");
 }
@@ -256,12 +260,12 @@ echo 'serving client traffic' >&2\nexec sleep 60\n";
             uri: serve(script.to_vec()),
             archived_in: None,
         };
-        let recipe = TrialRecipe {
+        let launch_config = TrialConfig {
             program: Some(program),
             tuning: spec.tuning.clone(),
             user: None,
         };
-        let found = words(&try_recipe(&sandbox, &spec, recipe));
+        let found = words(&run_trial(&sandbox, &spec, launch_config));
         assert!(found.starts_with(expected), "{found}");
     }
 }

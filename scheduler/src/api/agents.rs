@@ -9,7 +9,7 @@ use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::agents::HostNeeded;
 use etcd_planner::model::offer::{AgentId, Hostname};
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 
 use super::refusal::{Answer, Refusal};
 use super::routes::Routes;
@@ -30,11 +30,11 @@ async fn list(State(state): State<ApiState>) -> Response {
 
 /// Every agent with something of the service, by host name.
 pub(crate) fn agents(published: &Published) -> Vec<Agent> {
-    let record = &published.record;
+    let persisted = &published.state;
     let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
-    let pods = record.seats.iter();
+    let pods = persisted.slots.iter();
     let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement.as_ref()?, None)));
-    let kept = record
+    let kept = persisted
         .abandoned
         .iter()
         .map(|old| (old.pod, &old.placement, Some(old.why.clone())));
@@ -83,7 +83,7 @@ fn empty(published: &Published, placement: &Placement) -> Agent {
 
 /// An operator and Mesos' statuses know more than the list of agents.
 fn state_by_pod(published: &Published, pod: PodIndex) -> Option<AgentState> {
-    if published.record.seats.get(pod)?.notes().host_gone {
+    if published.state.slots.get(pod)?.notes().host_gone {
         return Some(AgentState::Gone);
     }
     let is_lost = published.task_state(pod) == Some("TASK_UNREACHABLE");

@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, STREAM_KEY_HEADER};
-use etcd_planner::model::record::{Membership, RestoreSource, RestoreStage};
+use etcd_planner::model::state::{Membership, RestoreSource, RestoreStage};
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
@@ -24,9 +24,9 @@ use crate::state::task::spawn_detached;
 /// members that begin with it have started.
 fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     let published = state.published();
-    let restore = published.record.restore.as_ref()?;
+    let restore = published.state.restore.as_ref()?;
     let source = match restore.stage {
-        RestoreStage::Preparing if published.record.staging.is_some() => {
+        RestoreStage::Preparing if published.state.staging.is_some() => {
             state.backups.restore.candidate()?
         }
         _ => restore.source()?.clone(),
@@ -37,10 +37,10 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     else {
         return None;
     };
-    let has_formed = published.record.cluster.is_formed();
-    let mut pods = published.record.seats.values();
-    let is_needed = published.record.staging.is_some() || pods.any(
-        |pod| matches!(&pod.membership, Membership::Founder(enrolled) if !enrolled.started),
+    let has_formed = published.state.cluster.is_formed();
+    let mut pods = published.state.slots.values();
+    let is_needed = published.state.staging.is_some() || pods.any(
+        |pod| matches!(&pod.membership, Membership::InitialMember(enrolled) if !enrolled.started),
     );
     (wanted == path && (!has_formed || is_needed)).then_some(id)
 }
@@ -55,11 +55,7 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
     let (id, tasks) = match restored_at(state, &path) {
         Some(id) => {
             let published = state.published();
-            let launches = published
-                .record
-                .seats
-                .values()
-                .filter_map(|it| it.running());
+            let launches = published.state.slots.values().filter_map(|it| it.running());
             (id, launches.map(|it| it.task_id.clone()).collect())
         }
         None => (

@@ -8,8 +8,8 @@ use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
 use etcd_launch::PodIndex;
 use etcd_planner::WaitingReason;
 use etcd_planner::model::observed::CertificateSeen;
-use etcd_planner::model::record::Authority;
-use etcd_planner::model::record::Seat;
+use etcd_planner::model::state::Authority;
+use etcd_planner::model::state::Slot;
 use serde::Deserialize;
 use tracing::info;
 
@@ -29,9 +29,9 @@ pub(crate) fn all(published: &Published) -> Vec<Certificate> {
     };
     // A member that was restarted without TLS has none any more.
     let has_some = |pod: &PodIndex| {
-        let pod = published.record.seats.get(*pod);
-        let recipe = pod.and_then(Seat::launched_recipe);
-        recipe.is_some_and(|it| it.tls.has_certificates())
+        let pod = published.state.slots.get(*pod);
+        let launch_config = pod.and_then(Slot::launched_launch_config);
+        launch_config.is_some_and(|it| it.tls.has_certificates())
     };
     let seen = published.certificates.iter().filter(|it| has_some(it.0));
     let rows = seen.flat_map(|(pod, seen)| {
@@ -43,7 +43,7 @@ pub(crate) fn all(published: &Published) -> Vec<Certificate> {
 
 /// Certificates that operators have to renew soon.
 pub(crate) fn warnings(state: &ApiState, published: &Published) -> Vec<String> {
-    let authority = state.certificates.warning(&published.record.authority);
+    let authority = state.certificates.warning(&published.state.authority);
     let api = state.tls.as_ref().and_then(|tls| tls.warning());
     authority.into_iter().chain(api).collect()
 }
@@ -54,7 +54,7 @@ pub(crate) async fn status(State(state): State<ApiState>) -> Response {
     answer::ok(&TlsStatus {
         enabled: published.target.tls.has_certificates(),
         clients_need_certificates: published.target.tuning.client_cert_auth,
-        authority: published.record.authority.number + 1,
+        authority: published.state.authority.number + 1,
         problem: state.certificates.failure(),
         warnings: warnings(&state, &published),
         certificates: all(&published),
@@ -67,7 +67,7 @@ fn in_use(published: &Published) -> Result<Authority, Refusal> {
         Some(why @ WaitingReason::NotAdopted { .. }) => {
             Err(Refusal::NoCertificate(why.to_string()))
         }
-        _ => Ok(published.record.authority.clone()),
+        _ => Ok(published.state.authority.clone()),
     }
 }
 

@@ -7,7 +7,7 @@ use axum::routing::put;
 
 use etcd_api::ServiceSpec;
 use etcd_api::routes::Method;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;

@@ -47,7 +47,7 @@ pub(super) async fn show(State(state): State<ApiState>) -> DcosStatus {
 }
 
 fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
-    let record = &published.record;
+    let state = &published.state;
     let is_working = |name| published.plan(name).is_some_and(is_in_progress);
     let has = |is_it: fn(&Condition) -> bool| conditions.iter().any(is_it);
     let has_failed_rollout = ROLLOUTS
@@ -55,12 +55,12 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
         .filter_map(|name| published.plan(name))
         .any(|plan| !plan.errors.is_empty());
 
-    if record.uninstall.is_some() {
+    if state.uninstall.is_some() {
         return DcosStatus::Deploying;
     }
-    if !record.cluster.is_formed() {
+    if !state.cluster.is_formed() {
         let needs_operator = has(|fault| fault.is_fault() && fault.needs_operator());
-        return match (record.restore.is_some(), needs_operator) {
+        return match (state.restore.is_some(), needs_operator) {
             (true, true) => DcosStatus::Unavailable,
             (true, false) => DcosStatus::Restoring,
             _ if has(lacks_resources) => DcosStatus::DeployingAwaitingResources,

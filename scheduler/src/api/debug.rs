@@ -113,7 +113,7 @@ async fn task_statuses(
 
 async fn reservations(State(state): State<ApiState>) -> Response {
     let mut by_host = Reservations::new();
-    for placement in places(&state.published().record) {
+    for placement in places(&state.published().state) {
         by_host
             .entry(placement.hostname.0.clone())
             .or_default()

@@ -71,10 +71,10 @@ fn open_steps<'a>(
 ) -> impl Iterator<Item = &'a StepView> {
     let is_deployed = |pod: PodIndex| {
         published
-            .record
-            .seats
+            .state
+            .slots
             .get(pod)
-            .is_some_and(|seat| seat.deployed)
+            .is_some_and(|slot| slot.deployed)
     };
     rollout
         .phases

@@ -6,7 +6,7 @@ use axum::response::Response;
 
 use etcd_api::{Endpoint, ScrapeTarget};
 use etcd_config::Options;
-use etcd_planner::model::record::{Membership, Seat};
+use etcd_planner::model::state::{Membership, Slot};
 use etcd_planner::model::target::Network;
 
 use super::refusal::{Answer, Refused};
@@ -18,7 +18,7 @@ use crate::state::published::Published;
 const API: &str = "api";
 
 pub(crate) async fn list(State(state): State<ApiState>) -> Response {
-    let is_there = state.published().record.cluster.is_formed();
+    let is_there = state.published().state.cluster.is_formed();
     answer::ok(&Vec::from_iter(is_there.then_some(API)))
 }
 
@@ -32,7 +32,7 @@ pub(crate) async fn show(
         let text = format!("Endpoint {name} not found. The only endpoint is `{API}`.");
         return refused(&text);
     }
-    if !published.record.cluster.is_formed() {
+    if !published.state.cluster.is_formed() {
         // Until then the birth may still be given up, and whatever was written
         // would go with it.
         return refused(
@@ -45,7 +45,7 @@ pub(crate) async fn show(
 /// Every voter, for Prometheus.
 pub(crate) async fn scraped(State(state): State<ApiState>) -> Response {
     let published = state.published();
-    let voters = published.record.seats.iter().filter(|(_, pod)| votes(pod));
+    let voters = published.state.slots.iter().filter(|(_, pod)| votes(pod));
     let targets = voters.filter_map(|(index, pod)| {
         let placement = pod.placement.as_ref()?;
         let port = placement.needs.client_port;
@@ -63,9 +63,12 @@ pub(crate) async fn scraped(State(state): State<ApiState>) -> Response {
     answer::ok(&targets.collect::<Vec<_>>())
 }
 
-fn votes(pod: &Seat) -> bool {
+fn votes(pod: &Slot) -> bool {
     let membership = &pod.membership;
-    matches!(membership, Membership::Founder(_) | Membership::Voter(_))
+    matches!(
+        membership,
+        Membership::InitialMember(_) | Membership::Voter(_)
+    )
 }
 
 /// Every voter, whether it answers just now or not: clients try one after the
@@ -82,7 +85,7 @@ pub(crate) fn endpoint(published: &Published, options: &Options) -> Endpoint {
             published.target.needs.client_port
         ),
     };
-    for (index, pod) in published.record.seats.iter() {
+    for (index, pod) in published.state.slots.iter() {
         if let (true, Some(placement)) = (votes(pod), &pod.placement) {
             let port = placement.needs.client_port;
             let domain = match &placement.network {

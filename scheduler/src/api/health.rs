@@ -12,7 +12,7 @@ use etcd_conditions::{Code, Condition, explanation};
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
 use etcd_planner::model::observed::MesosLink;
-use etcd_planner::model::record::Cluster;
+use etcd_planner::model::state::Cluster;
 use etcd_planner::view::plans::{PlanView, Status};
 
 use super::{ApiState, answer, conditions, status};
@@ -122,7 +122,7 @@ fn questions(
         (
             HealthCode::Initializing,
             matches!(published.mesos, MesosLink::Disconnected { .. })
-                && published.record.cluster == Cluster::Unborn,
+                && published.state.cluster == Cluster::Unborn,
             "Never connected to a Mesos master".to_owned(),
         ),
         (HealthCode::Delayed, deploy.is_delayed(), deploy.to_string()),

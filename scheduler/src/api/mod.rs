@@ -129,7 +129,7 @@ impl ApiState {
     /// Why the CAs cannot be used, if members need them.
     fn ca_failure(&self) -> Option<String> {
         let published = self.published();
-        let is_needed = are_needed(&published.target, &published.record);
+        let is_needed = are_needed(&published.target, &published.state);
         self.certificates
             .failure()
             .filter(|_| is_needed && !published.waits_for_state_copy())

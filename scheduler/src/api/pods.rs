@@ -12,7 +12,7 @@ use etcd_api::pods::{
 };
 use etcd_api::{PodInstance, PodTask, PodType, ServicePods, TaskRecord};
 use etcd_launch::PodIndex;
-use etcd_planner::model::record::{Launch, Placement};
+use etcd_planner::model::state::{Launch, Placement};
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
@@ -77,13 +77,13 @@ pub(crate) fn known_pod(published: &Published, name: &str) -> Result<PodIndex, R
 }
 
 pub(crate) fn newest_launch(published: &Published, pod: PodIndex) -> Option<&Launch> {
-    published.record.seats.get(pod)?.launch.as_ref()
+    published.state.slots.get(pod)?.launch.as_ref()
 }
 
 /// The task's state as the SDK writes it, which has words of its own for pauses.
 fn sdk_state(published: &Published, pod: PodIndex) -> Option<&'static str> {
     let state = published.task_state(pod)?.trim_start_matches("TASK_");
-    let recorded = published.record.seats.get(pod)?;
+    let recorded = published.state.slots.get(pod)?;
     let launch = recorded.launch.as_ref()?;
     let running = recorded.runs() && state == "RUNNING";
     Some(match (recorded.wish.paused.is_some(), launch.paused) {
@@ -111,8 +111,8 @@ fn task_records(published: &Published, pod: PodIndex) -> Vec<TaskRecord> {
         return Vec::new();
     };
     let placement = published
-        .record
-        .seats
+        .state
+        .slots
         .get(pod)
         .and_then(|pod| pod.placement.as_ref());
     let info = TaskInfo {

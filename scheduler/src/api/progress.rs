@@ -3,26 +3,28 @@
 use etcd_api::status::RestorePhase;
 use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{Phase, PodIndex, TlsStage};
-use etcd_planner::model::record::Membership;
+use etcd_planner::model::state::Membership;
 
 use crate::state::published::Published;
 
 /// The rounds of restarts that all members have behind them, while TLS is switched on or off.
 pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
-    let recipes = published
-        .record
-        .seats
+    let launch_configs = published
+        .state
+        .slots
         .values()
-        .filter_map(|seat| seat.launched_recipe());
-    let left = recipes
-        .map(|recipe| (recipe.tls as usize).abs_diff(published.target.tls as usize))
+        .filter_map(|slot| slot.launched_launch_config());
+    let left = launch_configs
+        .map(|launch_config| {
+            (launch_config.tls as usize).abs_diff(published.target.tls as usize)
+        })
         .max()?;
     Some(TlsStage::ALL.len() - 1 - left.max(1))
 }
 
 pub(super) fn transfer_percent(published: &Published, pod: PodIndex) -> Option<u8> {
     if !matches!(
-        published.record.seats.get(pod)?.membership,
+        published.state.slots.get(pod)?.membership,
         Membership::Learner(_)
     ) {
         return published.transfers.get(&pod).copied();

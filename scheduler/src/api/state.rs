@@ -11,10 +11,10 @@ use super::{ApiState, answer};
 /// A list with one entry. Cosmos reads it before an uninstall, and a 404 to it
 /// means that there is no framework.
 pub(crate) async fn framework_id(State(state): State<ApiState>) -> Response {
-    let record = &state.published().record;
-    let uninstall = record.uninstall.as_ref();
+    let persisted = &state.published().state;
+    let uninstall = persisted.uninstall.as_ref();
     let is_removed = uninstall.is_some_and(|uninstall| uninstall.complete);
-    match record.framework_id.as_ref().filter(|_| !is_removed) {
+    match persisted.framework_id.as_ref().filter(|_| !is_removed) {
         Some(id) => answer::ok(&[&id.0]),
         None => answer::text(
             StatusCode::NOT_FOUND,

@@ -144,7 +144,7 @@ async fn propose(
     if let Err(error) = binaries::change_etcd(
         &mut proposal,
         &state.artifacts,
-        &published.record,
+        &published.state,
         is_dry_run,
     )
     .await

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use etcd_planner::model::record::{Cluster, Membership, Seat, SnapshotTaken};
+use etcd_planner::model::state::{Cluster, Membership, Slot, SnapshotTaken};
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{
@@ -34,7 +34,7 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
         pod.slow_write_ms = state.history.slow_write_ms(index);
     }
-    if let Some(snapshot) = &published.record.snapshot
+    if let Some(snapshot) = &published.state.snapshot
         && state.backups.repository.lacks(snapshot)
     {
         status.update_snapshot = None;
@@ -53,9 +53,9 @@ pub(super) fn service_status(
         service: published.target.service.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         at_ms: published.at.0,
-        framework_id: published.record.framework_id.clone().map(|id| id.0),
+        framework_id: published.state.framework_id.clone().map(|id| id.0),
         mesos: mesos_status(&published.mesos),
-        cluster: cluster_status(&published.record.cluster),
+        cluster: cluster_status(&published.state.cluster),
         leader: published.leader.map(|member_id| Leader {
             member_id: member_id.to_string(),
             pod: pod_of(published, member_id).map(|pod| pod.to_string()),
@@ -70,13 +70,13 @@ pub(super) fn service_status(
             .iter()
             .map(|plan| plan_summary(published, plan))
             .collect(),
-        update_snapshot: published.record.snapshot.as_ref().map(snapshot_file),
+        update_snapshot: published.state.snapshot.as_ref().map(snapshot_file),
         newest_backup_at_ms: None,
         recovery_point_ms: None,
         standbys: Vec::new(),
         tolerated_failures: published.tolerated_failures,
         unmanaged_members: published
-            .record
+            .state
             .unmanaged
             .iter()
             .map(|member| UnmanagedMember {
@@ -133,14 +133,14 @@ fn cluster_status(cluster: &Cluster) -> ClusterStatus {
 
 /// The pod that has this member.
 pub(crate) fn pod_of(published: &Published, member_id: MemberId) -> Option<PodIndex> {
-    let mut pods = published.record.seats.iter();
+    let mut pods = published.state.slots.iter();
     pods.find(|(_, pod)| pod.membership.member_id() == Some(member_id))
         .map(|(index, _)| index)
 }
 
 fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
-    let nobody = Seat::default();
-    let pod = published.record.seats.get(index).unwrap_or(&nobody);
+    let nobody = Slot::default();
+    let pod = published.state.slots.get(index).unwrap_or(&nobody);
     let placement = pod.placement.as_ref();
     let member_id = pod.membership.member_id();
     let probe = published.probes.get(&index);
@@ -164,7 +164,7 @@ fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
         task_state: published.task_state(index).map(str::to_owned),
         executor: report.map(|report| report.phase.to_string()),
         member_id: member_id.map(|id| id.to_string()),
-        role: role(&pod.membership, &published.record.cluster),
+        role: role(&pod.membership, &published.state.cluster),
         healthy: published.healthy.contains(&index),
         serves: published.serving.get(&index).and_then(serves),
         leader: member_id.is_some() && member_id == published.leader,
@@ -245,8 +245,8 @@ pub(crate) fn serves(known: &Serving) -> Option<bool> {
 fn role(membership: &Membership, cluster: &Cluster) -> Role {
     match membership {
         Membership::Absent => Role::Absent,
-        Membership::Founder(_) if cluster.is_formed() => Role::Voter,
-        Membership::Founder(_) => Role::Founder,
+        Membership::InitialMember(_) if cluster.is_formed() => Role::Voter,
+        Membership::InitialMember(_) => Role::Founder,
         Membership::Adding { .. } => Role::Adding,
         Membership::Learner(_) => Role::Learner,
         Membership::Voter(_) => Role::Voter,
@@ -277,7 +277,7 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
         }),
         operation: match PlanName::parse(plan.name) {
             Some(PlanName::Update) => Some(published.target_id.0.clone()),
-            Some(PlanName::Restore) => Some(published.record.restores.to_string()),
+            Some(PlanName::Restore) => Some(published.state.restores.to_string()),
             _ => None,
         },
         waiting: waits.map(waiting),

@@ -15,7 +15,7 @@ use etcd_keys::Scratch;
 use etcd_planner::Event;
 use etcd_planner::changes::restore::retained::RetainedVolume;
 use etcd_planner::health::alarms::megabytes;
-use etcd_planner::model::record::RestoreStage;
+use etcd_planner::model::state::RestoreStage;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -195,16 +195,16 @@ impl Context {
     /// The id of the cluster. Empty before there is one.
     pub(crate) fn cluster_id(&self) -> String {
         let published = self.published.borrow();
-        let cluster = published.record.cluster.incarnation();
+        let cluster = published.state.cluster.incarnation();
         cluster
             .map(|it| it.cluster_id.to_string())
             .unwrap_or_default()
     }
 
     pub(crate) fn prepares_restore(&self) -> bool {
-        let record = &self.published.borrow().record;
-        let restore = record.restore.as_ref();
-        record.staging.is_some()
+        let state = &self.published.borrow().state;
+        let restore = state.restore.as_ref();
+        state.staging.is_some()
             || restore.is_some_and(|it| it.stage == RestoreStage::Preparing)
     }
 

@@ -61,7 +61,7 @@ impl StateFileWatcher {
     /// Updates the fault that `status` shows. It blocks.
     pub(crate) fn check(&self) {
         // An uninstall on DC/OS deletes the file.
-        let is_uninstalling = self.context.published.borrow().record.uninstall.is_some();
+        let is_uninstalling = self.context.published.borrow().state.uninstall.is_some();
         let fault = self.fault().filter(|_| !is_uninstalling);
         self.context.findings.send_modify(|findings| {
             if let (Some(fault), None) = (&fault, &findings.state_file) {
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(watcher.fault(), None);
 
         fs::remove_dir_all(&directory).unwrap();
-        store.save(&samples::healthy_model().record, 0).unwrap();
+        store.save(&samples::healthy_model().state, 0).unwrap();
         let advice = watcher.fault().unwrap().to_string();
         let command = &advice[advice.find("mkdir").unwrap()..advice.rfind('`').unwrap()];
         // The signals would hit this test.

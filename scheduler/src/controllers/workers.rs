@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use etcd_api::backups::{Backup, BackupState};
 use etcd_config::{GivenOptions, Options};
-use etcd_planner::model::record::{SnapshotTaken, TargetId};
+use etcd_planner::model::state::{SnapshotTaken, TargetId};
 use tokio::sync::watch;
 
 use crate::adapters::store::Store;

@@ -9,7 +9,7 @@ use etcd_launch::PodIndex;
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::model::effect::{CompactionScope, Operation, Outcome};
 use etcd_planner::model::offer::{AgentId, ExecutorId, OfferId, TaskId};
-use etcd_planner::model::record::Launch;
+use etcd_planner::model::state::Launch;
 use etcd_planner::{Effect, EffectId, Event, Model};
 use mesos_v1::scheduler::{Call, call};
 use mesos_v1::{Epoch, SchedulerHandle, v1};
@@ -189,7 +189,7 @@ pub(crate) fn mesos_call(
             let policy = is_short.then(short_grace);
             Call::kill(v1_task(task_id), v1_agent(agent_id), policy)
         }
-        Effect::TryRecipe {
+        Effect::RunTrial {
             agent_id,
             executor_id,
             id,
@@ -424,7 +424,7 @@ pub(crate) async fn ask_etcd(
 }
 
 /// Carries out an effect on the backups. The event loop hears of the result before the effect is
-/// called done: what is in the store and not in the record is only in the way.
+/// called done: what is in the store and not in the state is only in the way.
 pub(crate) async fn ask_backups(
     id: EffectId,
     effect: Effect,

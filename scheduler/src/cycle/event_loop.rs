@@ -15,10 +15,10 @@ use etcd_planner::model::effect::CompactionScope;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::offer::Offer;
-use etcd_planner::model::record::{Cluster, Restore};
+use etcd_planner::model::state::{Cluster, Restore};
 use etcd_planner::{
-    Decision, Effect, EffectId, Event, Model, Record, Timestamp, Turn, WaitingReason,
-    needs_task_list,
+    Decision, Effect, EffectId, Event, Model, PersistedState, Timestamp, Turn,
+    WaitingReason, needs_task_list,
 };
 use mesos_v1::scheduler::Call;
 use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};
@@ -134,7 +134,7 @@ pub(crate) struct Wiring {
 
 /// Whether Mesos has removed the framework at an operator's request.
 pub(crate) fn is_removed(model: &Model) -> bool {
-    let uninstall = model.record.uninstall.as_ref();
+    let uninstall = model.state.uninstall.as_ref();
     uninstall.is_some_and(|uninstall| uninstall.complete)
 }
 
@@ -150,14 +150,14 @@ async fn has_hung(mut shutdown: watch::Receiver<bool>) {
 pub(crate) struct EventLoop {
     model: Model,
     store: Arc<Store>,
-    stored: Record,
+    stored: PersistedState,
     version: u64,
     wiring: Wiring,
-    /// Acknowledgements to be sent once the record is stored.
+    /// Acknowledgements to be sent once the state is stored.
     acknowledgements: Vec<MesosJob>,
     /// Agents on which the last executor could not run. A task's status does not have the exit code.
     launch_errors: BTreeMap<String, &'static str>,
-    /// To be given once the record is stored.
+    /// To be given once the state is stored.
     answers: Vec<Answer>,
     save_answers: Vec<SaveAnswer>,
     /// Who has cancelled each pod's last replacement. The persisted state has no trace of a cancellation.
@@ -187,7 +187,7 @@ impl EventLoop {
         wiring: Wiring,
     ) -> Self {
         EventLoop {
-            stored: model.record.clone(),
+            stored: model.state.clone(),
             model,
             store,
             version,
@@ -337,8 +337,8 @@ impl EventLoop {
     /// members there, and whether an agent says what became of an operation. Without the latter, a
     /// place that was given back counts as gone a minute later.
     fn waits_for_agents(&self, now: Timestamp) -> bool {
-        let is_new = self.model.record.cluster == Cluster::Unborn
-            && !self.model.target.new_cluster;
+        let is_new =
+            self.model.state.cluster == Cluster::Unborn && !self.model.target.new_cluster;
         let since = self.model.session().map(|session| session.since);
         let is_early = since.is_some_and(|it| now.since(it) < LISTS_AGENTS_WITHIN);
         self.model.observed.agents.is_none() && (is_new || is_early)
@@ -395,9 +395,9 @@ impl EventLoop {
             return self.wait_for_store(error);
         }
         cycle::carry_out(self, &turn_at(now)).await?;
-        let record = &self.model.record;
-        let is_check_wanted = record.restore.as_ref().is_some_and(Restore::is_under_way)
-            || etcd_planner::awaits_backup(record, &self.model.target);
+        let state = &self.model.state;
+        let is_check_wanted = state.restore.as_ref().is_some_and(Restore::is_under_way)
+            || etcd_planner::awaits_backup(state, &self.model.target);
         if !is_check_wanted {
             self.wiring
                 .backups
@@ -487,7 +487,7 @@ impl EventLoop {
             members.retain(|(member, _)| member == pod);
         }
         members.sort_by_key(|(pod, _)| {
-            let ids = self.model.record.identity_of(*pod);
+            let ids = self.model.state.identity_of(*pod);
             let leads = AnswerAge::of(&self.model, *pod).is_some()
                 && ids.is_some_and(|ids| Some(ids.member_id) == leader);
             let healthy = member_status::of(&self.model, *pod).is_serving();
@@ -506,8 +506,8 @@ fn turn_at(now: Timestamp) -> Turn {
     Turn {
         now,
         entropy: uuid::Uuid::new_v4().as_u128(),
-        identify_founders: |token, founders| {
-            Ok(etcd_admin::static_birth(token, founders))
+        identify_initial_members: |token, initial_members| {
+            Ok(etcd_admin::static_birth(token, initial_members))
         },
     }
 }
@@ -521,7 +521,7 @@ impl Shell for EventLoop {
 
     async fn store(&mut self, decision: &Decision) -> Result<(), LoopError> {
         let effects: Vec<_> = decision.effects.iter().map(Effect::name).collect();
-        self.persist(&decision.record, &effects).await?;
+        self.persist(&decision.state, &effects).await?;
         let pause = decision
             .wake_at
             .map(|moment| moment.since(clock::monotonic()));
@@ -550,7 +550,7 @@ impl Shell for EventLoop {
         self.wiring.metrics.note_effect_issued(&effect);
         self.wiring
             .journal
-            .note_effect(&effect, &self.model.record, clock::now());
+            .note_effect(&effect, &self.model.state, clock::now());
         let feedback = self.feedback_on(&effect);
         let (frame, files) = (&self.wiring.frame, &self.wiring.files);
         match effects::mesos_call(&effect, &self.model, frame, files, feedback) {

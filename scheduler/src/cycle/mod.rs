@@ -1,4 +1,4 @@
-//! One turn after the other: events come in, the planner decides, the record is stored,
+//! One turn after the other: events come in, the planner decides, the state is stored,
 //! effects go out.
 
 pub(crate) mod effects;

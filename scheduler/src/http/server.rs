@@ -55,7 +55,7 @@ pub(crate) async fn serve(
     tls: Option<Arc<Tls>>,
     stop: impl Future<Output = ()>,
 ) {
-    let seats = Arc::new(Seats {
+    let slots = Arc::new(Slots {
         all: Mutex::default(),
         may_wait: Semaphore::new(MAY_WAIT),
     });
@@ -68,11 +68,11 @@ pub(crate) async fn serve(
         };
         match accepted {
             Ok((stream, address)) => {
-                let (seats, tls) = (Arc::clone(&seats), tls.clone());
+                let (slots, tls) = (Arc::clone(&slots), tls.clone());
                 let (router, watcher) = (router.clone(), graceful.watcher());
                 spawn_detached(async move {
                     // Who takes too much is cut off without an answer.
-                    if let Some(taken) = Seats::wait(&seats, address.ip()).await {
+                    if let Some(taken) = Slots::wait(&slots, address.ip()).await {
                         converse(stream, tls, taken, router, watcher).await;
                     }
                 });
@@ -112,7 +112,7 @@ async fn converse(
     let handshake = tls.acceptor().accept(stream);
     let greeted = tokio::select! {
         greeted = tokio::time::timeout(HEAD_WITHIN, handshake) => greeted,
-        () = taken.seat.leave.notified() => return,
+        () = taken.slot.leave.notified() => return,
     };
     // A client that speaks no TLS, or does not trust us, is no event.
     if let Ok(Ok(stream)) = greeted {
@@ -140,9 +140,9 @@ async fn answer(
     watcher: Watcher,
 ) {
     let service = TowerToHyperService::new(router);
-    let seat = Arc::clone(&taken.seat);
+    let slot = Arc::clone(&taken.slot);
     let service = service_fn(move |request: hyper::Request<Incoming>| {
-        let answering = Answering::begin(&seat);
+        let answering = Answering::begin(&slot);
         let answer = service.call(request.map(|body| DrainOnDrop(Body::new(body))));
         async move {
             let answer = answer.await?;
@@ -160,18 +160,18 @@ async fn answer(
     tokio::select! {
         // A client that breaks off, or sends nonsense, is no event.
         _ = watcher.watch(connection) => {}
-        () = taken.seat.leave.notified() => {}
+        () = taken.slot.leave.notified() => {}
     }
 }
 
 /// All connections.
-struct Seats {
-    all: Mutex<Vec<Arc<Seat>>>,
+struct Slots {
+    all: Mutex<Vec<Arc<Slot>>>,
     may_wait: Semaphore,
 }
 
 /// One connection.
-struct Seat {
+struct Slot {
     address: IpAddr,
     /// Since when it has waited for a request. `None` while one is answered.
     waits_since: Mutex<Option<Instant>>,
@@ -179,15 +179,15 @@ struct Seat {
     leave: Notify,
 }
 
-/// A seat that is given back at the end of the connection.
+/// A slot that is given back at the end of the connection.
 struct Taken {
-    seat: Arc<Seat>,
-    seats: Arc<Seats>,
+    slot: Arc<Slot>,
+    slots: Arc<Slots>,
 }
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        lock(&self.seats.all).retain(|seat| !Arc::ptr_eq(seat, &self.seat));
+        lock(&self.slots.all).retain(|slot| !Arc::ptr_eq(slot, &self.slot));
     }
 }
 
@@ -195,18 +195,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Seats {
-    /// A seat for one more connection, once there is one. `None` if that takes too long, or too
+impl Slots {
+    /// A slot for one more connection, once there is one. `None` if that takes too long, or too
     /// many wait already.
-    async fn wait(seats: &Arc<Self>, address: IpAddr) -> Option<Taken> {
-        if let Some(taken) = Seats::take(seats, address) {
+    async fn wait(slots: &Arc<Self>, address: IpAddr) -> Option<Taken> {
+        if let Some(taken) = Slots::take(slots, address) {
             return Some(taken);
         }
-        let _waits = seats.may_wait.try_acquire().ok()?;
+        let _waits = slots.may_wait.try_acquire().ok()?;
         let turn = async {
             loop {
                 tokio::time::sleep(LOOK_AGAIN).await;
-                if let Some(taken) = Seats::take(seats, address) {
+                if let Some(taken) = Slots::take(slots, address) {
                     return taken;
                 }
             }
@@ -214,43 +214,43 @@ impl Seats {
         tokio::time::timeout(TURN_WITHIN, turn).await.ok()
     }
 
-    /// A seat for one more connection. `None` if all others are busy with requests.
-    fn take(seats: &Arc<Self>, address: IpAddr) -> Option<Taken> {
-        let mut all = lock(&seats.all);
-        let of_address = all.iter().filter(|seat| seat.address == address).count();
+    /// A slot for one more connection. `None` if all others are busy with requests.
+    fn take(slots: &Arc<Self>, address: IpAddr) -> Option<Taken> {
+        let mut all = lock(&slots.all);
+        let of_address = all.iter().filter(|slot| slot.address == address).count();
         if of_address >= PER_ADDRESS {
-            make_room(&mut all, |seat| seat.address == address)?;
+            make_room(&mut all, |slot| slot.address == address)?;
         } else if all.len() >= IN_ALL {
             make_room(&mut all, |_| true)?;
         }
-        let seat = Arc::new(Seat {
+        let slot = Arc::new(Slot {
             address,
             waits_since: Mutex::new(Some(Instant::now())),
             leave: Notify::new(),
         });
-        all.push(Arc::clone(&seat));
-        let seats = Arc::clone(seats);
-        Some(Taken { seat, seats })
+        all.push(Arc::clone(&slot));
+        let slots = Arc::clone(slots);
+        Some(Taken { slot, slots })
     }
 }
 
 /// Ends the connection that has waited longest for a request.
-fn make_room(all: &mut Vec<Arc<Seat>>, may_leave: impl Fn(&Seat) -> bool) -> Option<()> {
-    let may_leave = all.iter().enumerate().filter(|(_, seat)| may_leave(seat));
+fn make_room(all: &mut Vec<Arc<Slot>>, may_leave: impl Fn(&Slot) -> bool) -> Option<()> {
+    let may_leave = all.iter().enumerate().filter(|(_, slot)| may_leave(slot));
     let waiting =
-        may_leave.filter_map(|(place, seat)| Some(((*lock(&seat.waits_since))?, place)));
+        may_leave.filter_map(|(place, slot)| Some(((*lock(&slot.waits_since))?, place)));
     let (_, place) = waiting.min()?;
     all.swap_remove(place).leave.notify_one();
     Some(())
 }
 
 /// A request is being answered, to the last byte of the answer.
-struct Answering(Arc<Seat>);
+struct Answering(Arc<Slot>);
 
 impl Answering {
-    fn begin(seat: &Arc<Seat>) -> Self {
-        *lock(&seat.waits_since) = None;
-        Answering(Arc::clone(seat))
+    fn begin(slot: &Arc<Slot>) -> Self {
+        *lock(&slot.waits_since) = None;
+        Answering(Arc::clone(slot))
     }
 }
 

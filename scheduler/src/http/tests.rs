@@ -9,8 +9,8 @@ use axum::http::{Request, header};
 use etcd_config::GivenOptions;
 use etcd_launch::PodIndex;
 use etcd_planner::model::observed::{MesosLink, Probe, TaskState};
-use etcd_planner::model::record::{AbandonedPlacement, Cluster, EndKind, LaunchEnd};
 use etcd_planner::model::refusal::OfferRefusal;
+use etcd_planner::model::state::{AbandonedPlacement, Cluster, EndKind, LaunchEnd};
 use etcd_planner::words::OffersRefused;
 use etcd_planner::{Model, Timestamp, WaitingReason};
 use serde_json::{Value, json};
@@ -191,13 +191,13 @@ fn healthy() -> Service {
 fn deploying() -> Service {
     let mut model = samples::healthy_model();
     let third = PodIndex(2);
-    model.record.seats.remove(third);
+    model.state.slots.remove(third);
     model.see(third, |it| it.task = None);
     model.see(third, |it| it.set_probe(None));
-    let Cluster::Formed(incarnation) = model.record.cluster.clone() else {
+    let Cluster::Formed(incarnation) = model.state.cluster.clone() else {
         panic!("the sample is formed")
     };
-    model.record.cluster = Cluster::Forming(incarnation);
+    model.state.cluster = Cluster::Forming(incarnation);
     let unique = OfferRefusal::Constraint {
         rule: "hostname UNIQUE".into(),
     };
@@ -213,7 +213,7 @@ fn deploying() -> Service {
 fn recovering() -> Model {
     let mut model = samples::healthy_model();
     let pod = PodIndex(1);
-    let launch = model.record.seats.get_mut(pod).unwrap().launch.as_mut();
+    let launch = model.state.slots.get_mut(pod).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: samples::NOW,
         kind: EndKind::Failed,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use etcd_api::keys::{KeyRemark, PartialRestore, PartialState};
 use etcd_api::sealed;
 use etcd_launch::{PodIndex, TlsStage};
-use etcd_planner::Record;
-use etcd_planner::model::record::{
+use etcd_planner::PersistedState;
+use etcd_planner::model::state::{
     Cluster, Duty, Exchange, Fate, Membership, ReplaceCause, RestoreSource, RestoreStage,
     TargetId,
 };
@@ -29,14 +29,14 @@ fn targets() -> [TargetId; 4] {
     .map(|id| TargetId(id.to_owned()))
 }
 
-fn record(name: &str) -> Record {
+fn record(name: &str) -> PersistedState {
     let state = State::with(name);
     let stored = state.open().load().unwrap();
-    stored.unwrap().record
+    stored.unwrap().state
 }
 
-fn cluster_id(record: &Record) -> String {
-    record.cluster.incarnation().unwrap().cluster_id.to_string()
+fn cluster_id(state: &PersistedState) -> String {
+    state.cluster.incarnation().unwrap().cluster_id.to_string()
 }
 
 fn prefix_restore(name: &str) -> PartialRestore {
@@ -52,38 +52,38 @@ fn the_state_file_opens_as_it_is_and_takes_the_next_write() {
     let store = state.open();
     let stored = store.load().unwrap().unwrap();
     assert_eq!(stored.version, 72);
-    assert_eq!(stored.record, record("entries/current.json"));
-    store.save(&stored.record, stored.version).unwrap();
-    assert_eq!(store.load().unwrap().unwrap().record, stored.record);
+    assert_eq!(stored.state, record("entries/current.json"));
+    store.save(&stored.state, stored.version).unwrap();
+    assert_eq!(store.load().unwrap().unwrap().state, stored.state);
 }
 
 #[test]
 fn an_idle_service() {
-    let record = record("entries/current.json");
-    assert_eq!(record.framework_id.as_ref().unwrap().0, FRAMEWORK);
-    assert_eq!(record.target, targets()[3]);
-    assert!(record.cluster.is_formed() && record.authentication);
-    assert_eq!(cluster_id(&record), RESTORED_CLUSTER);
+    let state = record("entries/current.json");
+    assert_eq!(state.framework_id.as_ref().unwrap().0, FRAMEWORK);
+    assert_eq!(state.target, targets()[3]);
+    assert!(state.cluster.is_formed() && state.authentication);
+    assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
     assert_eq!(
-        record.restore.as_ref().unwrap().stage,
+        state.restore.as_ref().unwrap().stage,
         RestoreStage::Complete
     );
 
-    assert!(record.seats.names().eq([PodIndex(0)]));
-    let seat = record.seats.get(PodIndex(0)).unwrap();
-    assert!(matches!(seat.membership, Membership::Voter(_)) && seat.runs());
-    assert_eq!(seat.placement.as_ref().unwrap().hostname.0, "127.0.0.5");
-    assert_eq!(seat.reached().unwrap().index, 179_916_187_687_497);
-    assert_eq!(seat.superseded.len(), 2);
-    let identity = record.identity_of(PodIndex(0)).unwrap();
+    assert!(state.slots.names().eq([PodIndex(0)]));
+    let slot = state.slots.get(PodIndex(0)).unwrap();
+    assert!(matches!(slot.membership, Membership::Voter(_)) && slot.runs());
+    assert_eq!(slot.placement.as_ref().unwrap().hostname.0, "127.0.0.5");
+    assert_eq!(slot.reached().unwrap().index, 179_916_187_687_497);
+    assert_eq!(slot.superseded.len(), 2);
+    let identity = state.identity_of(PodIndex(0)).unwrap();
     assert_eq!(identity.member_id.to_string(), "ae49a49a1ac8a214");
 }
 
 #[test]
 fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
-    let record = record("entries/current.json");
-    let [replaced, second, first] = &record.abandoned[..] else {
-        panic!("{:?}", record.abandoned);
+    let state = record("entries/current.json");
+    let [replaced, second, first] = &state.abandoned[..] else {
+        panic!("{:?}", state.abandoned);
     };
     assert_eq!(replaced.placement.hostname.0, "127.0.0.4");
     assert_eq!(replaced.superseded.len(), 2);
@@ -101,8 +101,8 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
 
 #[test]
 fn a_replacement_in_format_2() {
-    let record = record("entries/current.replacing.json");
-    let duty = |pod| &record.seats.get(PodIndex(pod)).unwrap().duty;
+    let state = record("entries/current.replacing.json");
+    let duty = |pod| &state.slots.get(PodIndex(pod)).unwrap().duty;
     let Duty::Leave(Exchange::LeaveFirst, Some(replace)) = duty(0) else {
         panic!("{:?}", duty(0));
     };
@@ -112,27 +112,27 @@ fn a_replacement_in_format_2() {
 
 #[test]
 fn a_restored_cluster_that_forms_in_format_3() {
-    let record = record("entries/current.forming.json");
-    let Cluster::Forming(cluster) = &record.cluster else {
-        panic!("{:?}", record.cluster);
+    let state = record("entries/current.forming.json");
+    let Cluster::Forming(cluster) = &state.cluster else {
+        panic!("{:?}", state.cluster);
     };
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
     // An operator has discarded the replaced data.
-    assert_eq!(record.replaced[0].cluster_id.to_string(), RESTORED_CLUSTER);
-    assert!(record.replaced[0].is_released);
+    assert_eq!(state.replaced[0].cluster_id.to_string(), RESTORED_CLUSTER);
+    assert!(state.replaced[0].is_released);
 }
 
 #[test]
 fn a_staged_restore_in_format_4() {
-    let record = record("entries/current.staging.json");
-    assert!(record.cluster.is_formed());
-    assert_eq!(cluster_id(&record), FIRST_CLUSTER);
-    let staging = record.staging.unwrap();
+    let state = record("entries/current.staging.json");
+    assert!(state.cluster.is_formed());
+    assert_eq!(cluster_id(&state), FIRST_CLUSTER);
+    let staging = state.staging.unwrap();
     assert_eq!(staging.token.0, "dcos-39660be8-2415-42de-a7b1-b2e29de47893");
-    assert_eq!(staging.founders.len(), 3);
+    assert_eq!(staging.initial_members.len(), 3);
     assert_eq!(staging.first_raft_index, Some(179_916_187_687_400));
 
-    let stage = record.restore.unwrap().stage;
+    let stage = state.restore.unwrap().stage;
     let RestoreStage::Restoring {
         replaces: Some(replaces),
         from:
@@ -152,10 +152,10 @@ fn a_staged_restore_in_format_4() {
 
 #[test]
 fn replaced_data_that_is_in_no_backup_in_format_4() {
-    let record = record("entries/current.saving.json");
-    assert_eq!(cluster_id(&record), RESTORED_CLUSTER);
-    let [data] = &record.replaced[..] else {
-        panic!("{:?}", record.replaced);
+    let state = record("entries/current.saving.json");
+    assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
+    let [data] = &state.replaced[..] else {
+        panic!("{:?}", state.replaced);
     };
     assert_eq!(data.cluster_id.to_string(), FIRST_CLUSTER);
     assert!(!data.is_released && data.releases.is_empty());

@@ -80,7 +80,7 @@ pub(super) async fn build(
     let effective = options_in_use::effective(&store, &started)?.0.options;
     let artifacts = Arc::new(artifacts(&effective)?);
     let served = Served::with(&effective, &artifacts).await;
-    let target_before = store.load()?.map(|it| it.record.target);
+    let target_before = store.load()?.map(|it| it.state.target);
     let secrets = SecretReader::new(
         service_account(&started.options, marathon)?,
         credentials.revoked.clone(),
@@ -172,7 +172,7 @@ pub(super) async fn build(
         &api.store,
         &api.started,
         &model.target_id,
-        &model.record,
+        &model.state,
     ));
     Ok(Components {
         owners: state_owners(&api)?,
@@ -213,7 +213,7 @@ fn keeper(api: &ApiState) -> Keeper {
     }
 }
 
-/// Decides what the scheduler begins with: options, programs, and the stored record.
+/// Decides what the scheduler begins with: options, programs, and the stored state.
 async fn begin(
     started: &Started,
     store: &Store,
@@ -245,7 +245,7 @@ async fn report_snapshot_target(
     model: &Model,
     client: &Client,
 ) -> Result<(), StartError> {
-    if let Some(snapshot) = &model.record.snapshot
+    if let Some(snapshot) = &model.state.snapshot
         && let Some(stored) = store.target(&snapshot.target)?
         && let Some(version) = stored.target.program.version
     {
@@ -271,8 +271,8 @@ fn certificates(
     let account = account.filter(|_| options.signer() == Signer::Dcos);
     let certificates =
         Certificates::with_secrets(Arc::clone(store), options, account, secrets.clone());
-    if certificates::are_needed(&model.target, &model.record)
-        && let Err(error) = certificates.open(&model.record.authority)
+    if certificates::are_needed(&model.target, &model.state)
+        && let Err(error) = certificates.open(&model.state.authority)
     {
         // Members run on. It is tried again, and `status` says so.
         tracing::warn!(%error, "cannot use the CAs yet");
@@ -289,7 +289,7 @@ fn remove_service(model: &mut Model) {
         skip_lost_agents: false,
     };
     model.apply(asked, clock::monotonic());
-    if model.record.framework_id.is_none() {
+    if model.state.framework_id.is_none() {
         model.apply(Event::FrameworkRemoved, clock::monotonic());
     }
 }

@@ -20,14 +20,14 @@ pub(super) struct Registration {
 impl Registration {
     /// `None` before the service has begun. It blocks.
     pub(super) fn read(store: &Store) -> Option<Self> {
-        let record = store
+        let state = store
             .load()
             .ok()?
-            .map(|stored| stored.record)
-            .filter(|record| record.has_begun())?;
+            .map(|stored| stored.state)
+            .filter(|state| state.has_begun())?;
         Some(Registration {
-            masters: store.options(&record.target).ok()??.scheduler.masters,
-            framework_id: record.framework_id?.0,
+            masters: store.options(&state.target).ok()??.scheduler.masters,
+            framework_id: state.framework_id?.0,
         })
     }
 }

@@ -166,7 +166,7 @@ impl Reporter {
                 .load()
                 .ok()
                 .flatten()
-                .map(|stored| stored.record.target);
+                .map(|stored| stored.state.target);
             let inputs = Some((
                 target,
                 Version::of(&files),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use etcd_config::Signer;
-use etcd_planner::{Model, Record};
+use etcd_planner::{Model, PersistedState};
 use mesos_v1::{
     Access, Credential, Masters, OperatorClient, SchedulerSession, SessionConfig,
     SessionEvent, v1,
@@ -32,7 +32,7 @@ pub(super) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Registers the tasks that talk to the master, and returns the session's events. Without a record, the master is
+    /// Registers the tasks that talk to the master, and returns the session's events. Without a state, the master is
     /// asked first whether the service runs already.
     pub(super) async fn subscribe(
         self,
@@ -54,7 +54,7 @@ impl Subscriber {
         );
         supervisor.spawn("mesos-role", &(operator_client()?, api.clone()), watch_role);
 
-        let framework = framework::framework_info(&api.options, &model.record);
+        let framework = framework::framework_info(&api.options, &model.state);
         let looker = Looker {
             witness: Witness::of(self.session_config(framework, access.clone())),
             master: operator_client()?,
@@ -62,20 +62,20 @@ impl Subscriber {
             results: api.backups.context.results.clone(),
             had_authorities: api.options.signer() != Signer::Dcos,
         };
-        let (api, record) = (api.clone(), model.record.clone());
+        let (api, state) = (api.clone(), model.state.clone());
         supervisor.spawn_essential("mesos-session", async move {
-            let record = if record.has_begun() {
-                Ok(record)
+            let state = if state.has_begun() {
+                Ok(state)
             } else {
                 looker
-                    .record_to_begin_with(
+                    .state_to_begin_with(
                         self.lost_state.clone(),
                         &api.backups.context.members,
                     )
                     .await
             };
-            match record {
-                Ok(record) => self.run_session(&api, &record, access, jobs, events).await,
+            match state {
+                Ok(state) => self.run_session(&api, &state, access, jobs, events).await,
                 Err(NoStart::Refused(error)) => {
                     let _ = events.send(SessionEvent::Failed { error }).await;
                     Ok(())
@@ -123,14 +123,14 @@ impl Subscriber {
     async fn run_session(
         &self,
         api: &ApiState,
-        record: &Record,
+        state: &PersistedState,
         access: Access,
         jobs: mpsc::Receiver<MesosJob>,
         events: mpsc::Sender<SessionEvent>,
     ) -> Result<(), StartError> {
         let framework = v1::FrameworkInfo {
             webui_url: Some(self.web_url.clone()),
-            ..framework::framework_info(&api.options, record)
+            ..framework::framework_info(&api.options, state)
         };
         let config = self.session_config(framework, access);
         let (handle, session) =

@@ -22,16 +22,12 @@ pub(super) fn replace_framework(
         .clone()
         .map(FrameworkId);
     if named.is_none()
-        || named != model.record.framework_id
+        || named != model.state.framework_id
         || named != store.removed_framework()?
     {
         return Ok(());
     }
-    let launches = model
-        .record
-        .seats
-        .values()
-        .filter_map(|seat| seat.running());
+    let launches = model.state.slots.values().filter_map(|slot| slot.running());
     let ends: Vec<_> = launches
         .map(|launch| TaskStatus {
             task_id: launch.task_id.clone(),
@@ -44,9 +40,9 @@ pub(super) fn replace_framework(
     for status in ends {
         model.apply(Event::TaskStatus(status), clock::monotonic());
     }
-    let record = &mut model.record;
-    record.reserved_as = record.reserved_as.take().or(named);
-    record.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
-    beginning.version = store.save(record, beginning.version)?;
+    let state = &mut model.state;
+    state.reserved_as = state.reserved_as.take().or(named);
+    state.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
+    beginning.version = store.save(state, beginning.version)?;
     Ok(())
 }

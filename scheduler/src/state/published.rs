@@ -20,10 +20,10 @@ use etcd_planner::model::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
 };
 use etcd_planner::model::offer::{AgentFacts, AgentId};
-use etcd_planner::model::record::{EndKind, Seat, TargetId};
 use etcd_planner::model::seen::Restarts;
+use etcd_planner::model::state::{EndKind, Slot, TargetId};
 use etcd_planner::view::plans::{PlanView, plans};
-use etcd_planner::{Model, Record, Target, Timestamp, WaitingReason};
+use etcd_planner::{Model, PersistedState, Target, Timestamp, WaitingReason};
 use tokio::sync::watch;
 
 use super::freshness::Freshness;
@@ -42,7 +42,7 @@ pub(crate) struct Published {
     /// whether the loop still turns, is measured from here.
     pub(crate) taken: Instant,
     /// What is recorded, and so stored.
-    pub(crate) record: Record,
+    pub(crate) state: PersistedState,
     /// What is wanted.
     pub(crate) target: Target,
     /// The target's id.
@@ -76,7 +76,7 @@ pub(crate) struct Published {
     /// What the master says of the agents with places of the service. None if it does not list its
     /// agents.
     pub(crate) agents: Option<BTreeMap<AgentId, AgentFacts>>,
-    /// Reservations with our labels that no record knows.
+    /// Reservations with our labels that no state knows.
     pub(crate) unknown_reservations: BTreeSet<String>,
     /// Why a pod does not go on.
     pub(crate) waiting: BTreeMap<PodIndex, WaitingReason>,
@@ -117,8 +117,8 @@ pub(crate) struct PublishedMember {
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
     let known = model.observed.agents.as_ref()?;
-    let pods = model.record.seats.values();
-    let kept = model.record.abandoned.iter().map(|old| &old.placement);
+    let pods = model.state.slots.values();
+    let kept = model.state.abandoned.iter().map(|old| &old.placement);
     let places = pods.filter_map(|pod| pod.placement.as_ref()).chain(kept);
     let ids = places.map(|place| &place.agent_id);
     let facts = ids.filter_map(|id| Some((id.clone(), known.get(id)?.clone())));
@@ -160,7 +160,7 @@ impl Published {
                 replacement_cancelled_by: None,
                 freshness: None,
                 fault_since: status.fault_since().map(calendar),
-                replaced_at: replacement::due_at(model, &model.record.seats[pod])
+                replaced_at: replacement::due_at(model, &model.state.slots[pod])
                     .map(calendar),
             }
         };
@@ -169,8 +169,8 @@ impl Published {
             session.since = calendar(session.since);
         }
         let members: BTreeMap<_, _> = model
-            .record
-            .seats
+            .state
+            .slots
             .names()
             .map(|pod| (pod, member(pod)))
             .collect();
@@ -187,14 +187,14 @@ impl Published {
                 &plans,
             ),
             being_removed: model
-                .record
-                .seats
+                .state
+                .slots
                 .names()
                 .filter(|pod| planned::is_being_removed(model, *pod))
                 .collect(),
             at: calendar(at),
             taken: Instant::now(),
-            record: model.in_calendar_time(&model.record).into_owned(),
+            state: model.in_calendar_time(&model.state).into_owned(),
             target: model.target.clone(),
             target_id: model.target_id.clone(),
             mesos,
@@ -238,13 +238,13 @@ impl Published {
             members,
             tolerated_failures: tolerance::tolerated_failures(model),
             connected_unmanaged: model
-                .record
+                .state
                 .unmanaged
                 .iter()
                 .filter(|member| tolerance::is_connected(model, member))
                 .map(|member| member.member_id)
                 .collect(),
-            serving: quorum::voters(&model.record)
+            serving: quorum::voters(&model.state)
                 .into_iter()
                 .map(|pod| (pod, serving::of_member(model, pod)))
                 .collect(),
@@ -285,9 +285,9 @@ impl Published {
 
     /// Every pod that is wanted or recorded, by number.
     pub(crate) fn pods(&self) -> BTreeSet<PodIndex> {
-        let is_kept = self.record.uninstall.is_none();
+        let is_kept = self.state.uninstall.is_none();
         let wanted = (0..self.target.members).filter(|_| is_kept).map(PodIndex);
-        wanted.chain(self.record.seats.names()).collect()
+        wanted.chain(self.state.slots.names()).collect()
     }
 
     /// Pods, ports, and for how many days their certificates are valid.
@@ -305,9 +305,11 @@ impl Published {
     }
 
     /// The scheme of a pod's port for clients.
-    pub(crate) fn client_scheme(&self, pod: &Seat) -> &'static str {
-        let recipe = pod.launched_recipe();
-        recipe.map_or(self.target.tls, |it| it.tls).client_scheme()
+    pub(crate) fn client_scheme(&self, pod: &Slot) -> &'static str {
+        let launch_config = pod.launched_launch_config();
+        launch_config
+            .map_or(self.target.tls, |it| it.tls)
+            .client_scheme()
     }
 
     /// The plan of a name.
@@ -318,7 +320,7 @@ impl Published {
     /// Mesos' newest word on a pod's task. None when there is no launch, or when
     /// this scheduler has not heard of it (yet).
     pub(crate) fn task_state(&self, pod: PodIndex) -> Option<&'static str> {
-        let launch = self.record.seats.get(pod)?.launch.as_ref()?;
+        let launch = self.state.slots.get(pod)?.launch.as_ref()?;
         if let Some(end) = &launch.end {
             return Some(match end.kind {
                 EndKind::Asked => "TASK_KILLED",

@@ -27,7 +27,7 @@ use etcd_api::events::{Event, What};
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
 use etcd_planner::model::offer::ReservationId;
-use etcd_planner::{Effect, Record, release_ground};
+use etcd_planner::{Effect, PersistedState, release_ground};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::state::commands::{Actor, Taken};
@@ -425,7 +425,7 @@ impl Journal {
     pub(crate) fn note_effect(
         &mut self,
         effect: &Effect,
-        record: &Record,
+        state: &PersistedState,
         now: Timestamp,
     ) {
         if let Effect::Disarm { .. } = effect {
@@ -448,7 +448,7 @@ impl Journal {
                 agent_id: placement.agent_id.0.clone(),
                 host: placement.hostname.0.clone(),
             };
-            let why = release_ground(record, &placement.reservation_id).map(|ground| {
+            let why = release_ground(state, &placement.reservation_id).map(|ground| {
                 format!(
                     "volume {} is destroyed, since {ground}",
                     placement.volume_id

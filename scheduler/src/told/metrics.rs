@@ -284,7 +284,7 @@ impl Metrics {
         self.turns.observe(took.as_secs_f64());
     }
 
-    /// The record was stored.
+    /// The state was stored.
     pub(crate) fn note_store_write(&self) {
         self.store_writes.inc();
     }

@@ -11,8 +11,8 @@ pub(super) fn endpoints(state: &ApiState, published: &Published) -> Markup {
     let endpoint = endpoint(published, &state.options);
     // While TLS is switched, the scheme that all members accept.
     let has_tls = published
-        .record
-        .seats
+        .state
+        .slots
         .values()
         .all(|it| published.client_scheme(it) == "https");
     let scheme = if has_tls { "https" } else { "http" };
@@ -21,7 +21,7 @@ pub(super) fn endpoints(state: &ApiState, published: &Published) -> Markup {
         None => ("Mesos-DNS", endpoint.mesos_dns),
     };
     html! {
-        @if published.record.cluster.is_formed() {
+        @if published.state.cluster.is_formed() {
             section aria-labelledby="clients" {
                 h2 #clients { "Client endpoints" }
                 dl.facts {

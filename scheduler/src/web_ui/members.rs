@@ -6,7 +6,7 @@ use etcd_api::ServiceStatus;
 use etcd_api::agents::{Agent, AgentState};
 use etcd_api::routes::Who;
 use etcd_api::status::{PodStatus, Role};
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 use maud::{Markup, html};
 
 use super::actions::button;
@@ -48,8 +48,8 @@ pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Who) -> 
 
 /// The zone that an agent was in when a pod got its place there.
 fn zone_of(published: &Published, agent: &Agent) -> String {
-    let pods = published.record.seats.values();
-    let kept = published.record.abandoned.iter().map(|old| &old.placement);
+    let pods = published.state.slots.values();
+    let kept = published.state.abandoned.iter().map(|old| &old.placement);
     let mut places = pods.filter_map(|pod| pod.placement.as_ref()).chain(kept);
     let is_there = |place: &&Placement| place.agent_id.0 == agent.agent_id;
     let domain = places

@@ -10,7 +10,7 @@ use crate::servers::TestCluster;
 async fn born_as_computed(token: &str, members: usize) {
     let mut cluster = TestCluster::prepare(token, members);
     let token = ClusterToken(token.to_owned());
-    let (cluster_id, member_ids) = static_birth(&token, &cluster.founders());
+    let (cluster_id, member_ids) = static_birth(&token, &cluster.initial_members());
     cluster.start_all().await;
     for (index, member_id) in member_ids.into_iter().enumerate() {
         let status = cluster.wait_until(index, "answers", |_| true).await;
@@ -34,12 +34,12 @@ async fn born_as_computed(token: &str, members: usize) {
 }
 
 #[tokio::test]
-async fn three_founders_get_the_ids_that_were_computed() {
+async fn three_initial_members_get_the_ids_that_were_computed() {
     born_as_computed("dcos-5f0c3a52", 3).await;
 }
 
 #[tokio::test]
-async fn one_founder_with_an_empty_token() {
+async fn one_initial_member_with_an_empty_token() {
     born_as_computed("", 1).await;
 }
 

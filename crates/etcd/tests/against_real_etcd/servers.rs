@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use etcd_admin::{MemberClient, MemberStatus};
-use etcd_launch::{EtcdVersion, Founder};
+use etcd_launch::{EtcdVersion, InitialMember};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
@@ -225,12 +225,12 @@ impl TestCluster {
         entries.join(",")
     }
 
-    pub(crate) fn founders(&self) -> Vec<Founder> {
-        let founder = |member: &TestMember| Founder {
+    pub(crate) fn initial_members(&self) -> Vec<InitialMember> {
+        let initial_member = |member: &TestMember| InitialMember {
             name: member.name.clone(),
             peer_url: member.peer_url.clone(),
         };
-        self.members.iter().map(founder).collect()
+        self.members.iter().map(initial_member).collect()
     }
 
     /// Waits until a member's status is as wanted.

@@ -10,7 +10,7 @@ use crate::changes;
 use crate::health::{member_status, planned};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::record::RestoreSource;
+use crate::model::state::RestoreSource;
 use crate::model::waits::{Overdue, ProgressMark, Wait};
 use crate::words::WaitingReason;
 
@@ -141,7 +141,7 @@ fn database_bytes(model: &Model) -> u64 {
         .restore_candidate
         .as_ref()
         .map(|(_, source)| source);
-    let restored = match model.record.restore_source().or(candidate) {
+    let restored = match model.state.restore_source().or(candidate) {
         Some(RestoreSource::Backup { bytes, .. }) => *bytes,
         _ => 0,
     };
@@ -151,7 +151,7 @@ fn database_bytes(model: &Model) -> u64 {
 fn progress(model: &Model, subject: &Subject) -> ProgressMark {
     let reports = model
         .observed
-        .seats
+        .slots
         .values()
         .filter_map(|seen| seen.volume.as_ref());
     let jobs = reports.flat_map(|(_, report)| report.stage.iter().chain(&report.export));
@@ -160,7 +160,7 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
         _ => None,
     });
     let mut mark = ProgressMark {
-        restores: model.record.restores,
+        restores: model.state.restores,
         transferred_percent: percentages.sum(),
         ..ProgressMark::default()
     };

@@ -83,19 +83,19 @@ impl Model {
             // A late answer: the member has a successor by now, or has left.
             return;
         }
-        let asked = self.record.reservation_of(index).cloned();
+        let asked = self.state.reservation_of(index).cloned();
         if let Ok(answer) = &probe.answer {
             adoption::learn_members(self, answer, self.clock);
         }
-        if self.record.reservation_of(index) != asked.as_ref() {
-            // The answer has shown that another seat has this name.
+        if self.state.reservation_of(index) != asked.as_ref() {
+            // The answer has shown that another slot has this name.
             return;
         }
         answers::validate(self, index, &mut probe);
         if let Ok(answer) = &probe.answer {
             reached::note_answer(self, index, answer, self.clock);
-            self.record.set_volume_fault(index, None);
-            self.change_seat(index, |seat| seat.note(|it| it.host_gone = false));
+            self.state.set_volume_fault(index, None);
+            self.change_slot(index, |slot| slot.note(|it| it.host_gone = false));
         }
         history::record_probe(self, index, probe);
         self.forget_leader_moves();
@@ -106,12 +106,12 @@ impl Model {
     fn forget_leader_moves(&mut self) {
         for (index, asked) in self.seen_of_all(|seen| seen.leader_move) {
             let has_moved = quorum::leader(self).is_some()
-                && !quorum::leads(self, &self.record, index);
+                && !quorum::leads(self, &self.state, index);
             let is_stopping = self
-                .record
-                .seats
+                .state
+                .slots
                 .get(index)
-                .is_some_and(crate::model::record::Seat::is_told_to_stop);
+                .is_some_and(crate::model::state::Slot::is_told_to_stop);
             let has_expired =
                 !is_stopping && self.clock.since(asked) >= DEFRAGMENT_AGAIN_AFTER;
             if has_moved || has_expired {

@@ -12,8 +12,8 @@ use crate::model::Model;
 use crate::model::effect::{Effect, Operation, Outcome};
 use crate::model::event::{OperationStatus, OperationVerdict};
 use crate::model::offer::OperationId;
-use crate::model::record::{Placement, PlacementStage, ResizeStage, Seat};
 use crate::model::retries::{Attempts, Call, OperationKind, Retries, Streak};
+use crate::model::state::{Placement, PlacementStage, ResizeStage, Slot};
 
 /// A call that is not repeated this long after its backoff is no longer needed.
 const EXPIRES_AFTER: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ fn call_of(effect: &Effect) -> Option<Call> {
         | Effect::Revive
         | Effect::Reconcile { .. }
         | Effect::ReconcileAll
-        | Effect::TryRecipe { .. }
+        | Effect::RunTrial { .. }
         | Effect::Drain { .. }
         | Effect::RenewCertificates { .. }
         | Effect::AskVolume { .. } => return None,
@@ -259,16 +259,16 @@ pub(super) fn forget_finished(model: &mut Model) {
 
 fn is_reserved(model: &Model, attempts: &Attempts) -> bool {
     let mut held = model
-        .record
-        .seats
+        .state
+        .slots
         .names()
-        .filter_map(|pod| model.record.reservation_of(pod));
+        .filter_map(|pod| model.state.reservation_of(pod));
     held.any(|id| attempts.reservations.contains(id))
 }
 
 fn has_grown(model: &Model, pod: PodIndex) -> bool {
-    let seat = model.record.seats.get(pod);
-    let resize = seat.and_then(|seat| seat.placement.as_ref()?.resize.as_ref());
+    let slot = model.state.slots.get(pod);
+    let resize = slot.and_then(|slot| slot.placement.as_ref()?.resize.as_ref());
     resize.is_some_and(|resize| {
         matches!(
             resize.stage,
@@ -277,15 +277,15 @@ fn has_grown(model: &Model, pod: PodIndex) -> bool {
     })
 }
 
-/// Whether the record still lacks what the operation is to bring about.
+/// Whether the state still lacks what the operation is to bring about.
 fn is_unfinished(
     model: &Model,
     pod: PodIndex,
     kind: OperationKind,
     attempts: &Attempts,
 ) -> bool {
-    let seat = model.record.seats.get(pod);
-    let placement = seat.and_then(|seat| seat.placement.as_ref());
+    let slot = model.state.slots.get(pod);
+    let placement = slot.and_then(|slot| slot.placement.as_ref());
     let is_attempted = |placement: &&Placement| {
         attempts.reservations.contains(&placement.reservation_id)
     };
@@ -293,8 +293,8 @@ fn is_unfinished(
     let resize = own.and_then(|placement| placement.resize.as_ref());
     match kind {
         OperationKind::Reserve => {
-            seat.is_some_and(Seat::is_to_be_replaced) && attempts.count > 1
-                || seat.is_some()
+            slot.is_some_and(Slot::is_to_be_replaced) && attempts.count > 1
+                || slot.is_some()
                     && placement.is_none_or(|placement| {
                         placement.stage != PlacementStage::Confirmed
                     })
@@ -315,7 +315,7 @@ fn is_unfinished(
             own.is_some_and(|placement| placement.over_since.is_some())
         }
         OperationKind::ResizeVolume => resize.is_some() && !model.runs(pod),
-        OperationKind::Release => model.record.abandoned.iter().any(|former| {
+        OperationKind::Release => model.state.abandoned.iter().any(|former| {
             is_attempted(&&former.placement) && former.absent_since.is_none()
         }),
     }

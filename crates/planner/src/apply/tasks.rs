@@ -14,8 +14,8 @@ use crate::model::observed::{TaskEnd, TaskSeen, TaskState, VolumeSeen};
 use crate::model::offer::{
     AgentFacts, AgentId, Attributes, Domain, ExecutorId, Hostname, Offer, TaskId,
 };
-use crate::model::record::{
-    EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Seat, VolumeFault,
+use crate::model::state::{
+    EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Slot, VolumeFault,
 };
 use crate::model::target::Network;
 use crate::model::time::Timestamp;
@@ -159,23 +159,23 @@ impl Model {
         now: Timestamp,
         find: impl Fn(&Placement, bool) -> Option<Host>,
     ) {
-        for old in &mut self.record.abandoned {
+        for old in &mut self.state.abandoned {
             if let Some(host) = find(&old.placement, false) {
                 host.has(&mut old.placement);
             }
         }
         let mut ended = Vec::new();
         let states = self.seen_of_all(|seen| Some(seen.task.as_ref()?.state));
-        for seat in self.record.seats.values_mut() {
+        for slot in self.state.slots.values_mut() {
             let is_out_of_reach = states
-                .get(&seat.name())
+                .get(&slot.name())
                 .is_some_and(|it| it.is_out_of_reach());
-            let is_reached = seat.runs() && !is_out_of_reach;
-            let Some(placement) = &mut seat.placement else {
+            let is_reached = slot.runs() && !is_out_of_reach;
+            let Some(placement) = &mut slot.placement else {
                 continue;
             };
             if find(placement, is_reached).is_some_and(|host| host.has(placement))
-                && let Some(launch) = seat.running()
+                && let Some(launch) = slot.running()
             {
                 ended.push(TaskStatus {
                     task_id: launch.task_id.clone(),
@@ -195,9 +195,9 @@ impl Model {
     /// these are over. If one comes back, it is killed.
     pub(super) fn give_up_fenced(&mut self, now: Timestamp) {
         let (mut lost, mut left) = (Vec::new(), Vec::new());
-        for (index, seat) in self.record.seats.iter() {
+        for (index, slot) in self.state.slots.iter() {
             let is_gone = agents::is_given_up(self, index);
-            match seat.running() {
+            match slot.running() {
                 Some(launch) if is_gone && self.is_unreachable(index) => {
                     lost.push(TaskStatus {
                         task_id: launch.task_id.clone(),
@@ -207,7 +207,7 @@ impl Model {
                         report: None,
                     });
                 }
-                None if is_gone && !self.lists_agent_of(seat) => left.push(index),
+                None if is_gone && !self.lists_agent_of(slot) => left.push(index),
                 _ => {}
             }
         }
@@ -215,16 +215,16 @@ impl Model {
             self.apply_status(status, now);
         }
         for index in left {
-            let seat = self.record.seats.get_mut(index);
-            if let Some(placement) = seat.and_then(|seat| seat.placement.as_mut()) {
+            let slot = self.state.slots.get_mut(index);
+            if let Some(placement) = slot.and_then(|slot| slot.placement.as_mut()) {
                 placement.stage = PlacementStage::GivenUp;
             }
         }
     }
 
     /// Whether the master still lists the agent of a pod's place.
-    fn lists_agent_of(&self, seat: &Seat) -> bool {
-        let (agents, placement) = (&self.observed.agents, &seat.placement);
+    fn lists_agent_of(&self, slot: &Slot) -> bool {
+        let (agents, placement) = (&self.observed.agents, &slot.placement);
         let listed = agents.as_ref().zip(placement.as_ref());
         listed.is_some_and(|(agents, place)| agents.contains_key(&place.agent_id))
     }
@@ -236,7 +236,7 @@ impl Model {
         agent_id: &AgentId,
         executor_id: Option<&ExecutorId>,
     ) {
-        let launches = self.record.seats.values().filter_map(Seat::running);
+        let launches = self.state.slots.values().filter_map(Slot::running);
         let doubted: Vec<TaskId> = launches
             .filter(|launch| launch.agent_id == *agent_id)
             .filter(|launch| executor_id.is_none_or(|id| *id == launch.executor_id))
@@ -251,16 +251,16 @@ impl Model {
 
     /// The pod whose newest launch has this task, if the launch has not ended.
     fn pod_of_live_launch(&self, task_id: &TaskId) -> Option<PodIndex> {
-        let mut seats = self.record.seats.iter();
+        let mut slots = self.state.slots.iter();
         let is_its =
-            |seat: &Seat| seat.running().is_some_and(|it| it.task_id == *task_id);
-        seats.find(|(_, seat)| is_its(seat)).map(|(index, _)| index)
+            |slot: &Slot| slot.running().is_some_and(|it| it.task_id == *task_id);
+        slots.find(|(_, slot)| is_its(slot)).map(|(index, _)| index)
     }
 
     /// The master has answered about a placement that its agent is gone for good.
     fn note_agent_given_up(&mut self, inquiry: &TaskId) {
-        for seat in self.record.seats.values_mut() {
-            if let Some(placement) = &mut seat.placement
+        for slot in self.state.slots.values_mut() {
+            if let Some(placement) = &mut slot.placement
                 && placement.inquiry() == *inquiry
             {
                 placement.stage = PlacementStage::GivenUp;
@@ -301,15 +301,15 @@ impl Model {
             .and_then(|it| it.report.clone());
         let report = status.report.filter(|report| {
             report.pod.successor() == index.successor()
-                && self.record.is_present(index, report.generation)
+                && self.state.is_present(index, report.generation)
         });
-        let Some(seat) = self.record.seats.get_mut(index) else {
+        let Some(slot) = self.state.slots.get_mut(index) else {
             return;
         };
-        if let (Some(launch), false) = (&mut seat.launch, state.is_out_of_reach()) {
+        if let (Some(launch), false) = (&mut slot.launch, state.is_out_of_reach()) {
             launch.seen = true;
         }
-        if let Some(placement) = &mut seat.placement {
+        if let Some(placement) = &mut slot.placement {
             // A task runs on the place, so Mesos has granted the reservation.
             if matches!(state, TaskState::Starting | TaskState::Running) {
                 placement.stage = PlacementStage::Confirmed;
@@ -324,14 +324,14 @@ impl Model {
             Phase::EtcdStarted | Phase::Answering { .. } | Phase::Crashed { .. },
         ) = phase
         {
-            seat.note_started();
+            slot.note_started();
         }
         // Only etcd itself finds some damage.
-        let is_damaged = self.record.volume_fault(index) == Some(VolumeFault::Damaged);
+        let is_damaged = self.state.volume_fault(index) == Some(VolumeFault::Damaged);
         if matches!(phase, Some(Phase::Answering { .. } | Phase::Holds { .. }))
             || phase == Some(&Phase::EtcdStarted) && !is_damaged
         {
-            self.record.set_volume_fault(index, None);
+            self.state.set_volume_fault(index, None);
         }
         if let Some(phase) = &new_phase {
             history::record_phase(self, index, phase);
@@ -362,7 +362,7 @@ impl Model {
             offers: 0,
             newest: now,
         };
-        let id = self.record.reservation_of(index).cloned();
+        let id = self.state.reservation_of(index).cloned();
         self.observed.volumes_seen.extend(id.zip(Some(unseen)));
     }
 
@@ -380,7 +380,7 @@ impl Model {
             .as_ref()
             .and_then(|report| match &report.phase {
                 Phase::Refused(refusal)
-                    if self.record.is_present(index, report.generation) =>
+                    if self.state.is_present(index, report.generation) =>
                 {
                     Some(refusal)
                 }
@@ -388,30 +388,30 @@ impl Model {
             });
         let fault = status.report.as_ref().and_then(|report| report.fault);
         if let Some(fault) = refusal.and_then(|refusal| VolumeFault::of(refusal, fault)) {
-            self.record.set_volume_fault(index, Some(fault));
+            self.state.set_volume_fault(index, Some(fault));
         }
-        let Some(seat) = self.record.seats.get_mut(index) else {
+        let Some(slot) = self.state.slots.get_mut(index) else {
             return;
         };
         // An executor's statuses come in order, and its agent has stored the one that
-        // says that etcd starts. So when the executor reports the end, the record already
+        // says that etcd starts. So when the executor reports the end, the state already
         // shows whether etcd ever started. Only the master's own message that a task is
         // gone can come before that status.
         let is_masters_word = matches!(end, TaskEnd::Gone | TaskEnd::GoneByOperator);
-        if is_masters_word && seat.launch.as_ref().is_some_and(|launch| launch.seen) {
-            seat.note_started();
+        if is_masters_word && slot.launch.as_ref().is_some_and(|launch| launch.seen) {
+            slot.note_started();
         }
         // Records of older releases have this fact with the member, not with the place.
-        let place_was_used = seat.notes().was_used
-            || seat.membership.enrolled().is_some_and(|it| it.started);
-        let was_never_seen = self.record.adopted.is_some() && seat.reached().is_none();
-        let Some(launch) = seat.launch.as_mut() else {
+        let place_was_used = slot.notes().was_used
+            || slot.membership.enrolled().is_some_and(|it| it.started);
+        let was_never_seen = self.state.adopted.is_some() && slot.reached().is_none();
+        let Some(launch) = slot.launch.as_mut() else {
             return;
         };
         let kind = end_kind(end, launch, refusal, place_was_used);
         let (issued, was_seen) = (launch.issued, launch.seen);
         let kind = match refusal {
-            // The record was lost in the middle of a restore, and another member's data is there.
+            // The state was lost in the middle of a restore, and another member's data is there.
             Some(Refusal::ForeignData { .. }) if was_never_seen => EndKind::DataMissing,
             _ => kind,
         };
@@ -421,10 +421,10 @@ impl Model {
             why: status.words.clone(),
         });
         if let Some(Refusal::DataBehind { reached, .. }) = refusal {
-            reached::raise(seat, *reached, now);
+            reached::raise(slot, *reached, now);
         }
         match kind {
-            EndKind::Asked => seat.failures = Failures::default(),
+            EndKind::Asked => slot.failures = Failures::default(),
             // If Mesos drops a launch at once, the next one needs a back-off. A launch
             // that had run for some time needs none.
             EndKind::Gone if now.since(issued) >= STEADY_AFTER => {}
@@ -438,7 +438,7 @@ impl Model {
             | EndKind::DataBehind
             | EndKind::DataDamaged
             | EndKind::Gone => {
-                seat.failures.note(&status.words, now);
+                slot.failures.note(&status.words, now);
             }
             EndKind::AgentGivenUp => {}
         }

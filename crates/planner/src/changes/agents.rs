@@ -15,9 +15,9 @@ use crate::changes::{pause, replacement};
 use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
-use crate::model::record::{
-    AbandonedPlacement, Fate, HowToReplace, Lifecycle, NewPlace, Paused, Placement,
-    PlacementStage, Record, Replace, ReplaceCause, Seat,
+use crate::model::state::{
+    AbandonedPlacement, Fate, HowToReplace, Lifecycle, NewPlace, Paused, PersistedState,
+    Placement, PlacementStage, Replace, ReplaceCause, Slot,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -63,25 +63,29 @@ fn is_on(placement: &Placement, host: &Hostname) -> bool {
 }
 
 /// The pods with a place on this agent.
-fn pods_on(record: &Record, host: &Hostname) -> Vec<PodIndex> {
-    let is_there = |seat: &Seat| {
-        let placement = seat.placement.as_ref();
+fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<PodIndex> {
+    let is_there = |slot: &Slot| {
+        let placement = slot.placement.as_ref();
         placement.is_some_and(|placement| is_on(placement, host))
     };
-    let seats = record.seats.iter().filter(|(_, seat)| is_there(seat));
-    seats.map(|(index, _)| index).collect()
+    let slots = state.slots.iter().filter(|(_, slot)| is_there(slot));
+    slots.map(|(index, _)| index).collect()
 }
 
 fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRefusal> {
-    match pods_on(&model.record, host) {
+    match pods_on(&model.state, host) {
         pods if pods.is_empty() => Err(AgentRefusal::NothingThere(host.clone())),
         pods => Ok(pods),
     }
 }
 
 /// Whether this retained volume is on the host, and the advice waits for it because no cluster is known.
-fn is_awaited_on(record: &Record, former: &AbandonedPlacement, host: &Hostname) -> bool {
-    (record.is_adopting() || record.lifecycle().lacks_source())
+fn is_awaited_on(
+    state: &PersistedState,
+    former: &AbandonedPlacement,
+    host: &Hostname,
+) -> bool {
+    (state.is_adopting() || state.lifecycle().lacks_source())
         && former.fate != Fate::GiveBack
         && is_on(&former.placement, host)
 }
@@ -93,13 +97,13 @@ fn is_awaited_on(record: &Record, former: &AbandonedPlacement, host: &Hostname) 
 /// Why it is not.
 pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRefusal> {
     let model = &assess(model);
-    let record = &model.record;
-    let retained = record
+    let state = &model.state;
+    let retained = state
         .abandoned
         .iter()
-        .filter(|former| is_awaited_on(record, former, host));
+        .filter(|former| is_awaited_on(state, former, host));
     let retained: Vec<PodIndex> = retained.map(|former| former.pod).collect();
-    if pods_on(record, host).is_empty() && !retained.is_empty() {
+    if pods_on(state, host).is_empty() && !retained.is_empty() {
         return Ok(retained);
     }
     let pods = some_pods_on(model, host)?;
@@ -115,15 +119,15 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, Agent
 }
 
 /// Notes that a host is gone for good.
-pub(crate) fn note_gone(record: &mut Record, host: &Hostname) {
-    for position in 0..record.abandoned.len() {
-        if is_awaited_on(record, &record.abandoned[position], host) {
-            record.abandoned[position].placement.stage = PlacementStage::GivenUp;
+pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
+    for position in 0..state.abandoned.len() {
+        if is_awaited_on(state, &state.abandoned[position], host) {
+            state.abandoned[position].placement.stage = PlacementStage::GivenUp;
         }
     }
-    for index in pods_on(record, host) {
-        if let Some(seat) = record.seats.get_mut(index) {
-            seat.note(|place| place.host_gone = true);
+    for index in pods_on(state, host) {
+        if let Some(slot) = state.slots.get_mut(index) {
+            slot.note(|place| place.host_gone = true);
         }
     }
 }
@@ -132,26 +136,22 @@ pub(crate) fn note_gone(record: &mut Record, host: &Hostname) {
 /// a recovery would leave its data out. A restore relies on the operator's word until its cluster has formed.
 pub(crate) fn note_returned(model: &mut Model, pod: PodIndex) {
     let is_switching =
-        model.record.is_restoring() && model.record.lifecycle() != Lifecycle::Joining;
+        model.state.is_restoring() && model.state.lifecycle() != Lifecycle::Joining;
     let is_needed = model.observed.without_quorum_since.is_some() && !is_switching;
-    if let Some(seat) = model.record.seats.get_mut(pod).filter(|_| is_needed) {
-        seat.note(|notes| notes.host_gone = false);
+    if let Some(slot) = model.state.slots.get_mut(pod).filter(|_| is_needed) {
+        slot.note(|notes| notes.host_gone = false);
     }
 }
 
 /// Whether the member of a host that is gone is given up now.
 pub(crate) fn is_given_up(model: &Model, index: PodIndex) -> bool {
-    let record = &model.record;
-    let Some(seat) = record
-        .seats
-        .get(index)
-        .filter(|seat| seat.notes().host_gone)
-    else {
+    let state = &model.state;
+    let Some(slot) = state.slots.get(index).filter(|slot| slot.notes().host_gone) else {
         return false;
     };
-    let is_formed = record.cluster.is_formed();
-    let others = quorum::count_without(&assess(model), record, index);
-    !is_formed || !seat.membership.has_vote() || others.is_majority()
+    let is_formed = state.cluster.is_formed();
+    let others = quorum::count_without(&assess(model), state, index);
+    !is_formed || !slot.membership.has_vote() || others.is_majority()
 }
 
 /// What becomes of each pod if the agent is drained.
@@ -164,7 +164,7 @@ pub fn judge_drain(
     host: &Hostname,
 ) -> Result<Vec<(PodIndex, Drained)>, AgentRefusal> {
     let pods = some_pods_on(model, host)?.into_iter();
-    if let Some(busy) = another_at_work(&model.record, host) {
+    if let Some(busy) = another_at_work(&model.state, host) {
         return Err(AgentRefusal::NotItsTurn(busy));
     }
     let drained = pods.map(|pod| {
@@ -194,30 +194,30 @@ pub fn judge_drain(
 
 /// What has to be finished before this host is emptied. A member that leaves the host already does
 /// not count.
-fn another_at_work(record: &Record, host: &Hostname) -> Option<Cause> {
-    let at_work = |(index, seat): &(PodIndex, &Seat)| {
-        let is_there = seat.placement.as_ref().is_some_and(|it| is_on(it, host));
-        is_on_its_way(*index, seat) && !(is_there && leaves_agent(*index, seat))
+fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
+    let at_work = |(index, slot): &(PodIndex, &Slot)| {
+        let is_there = slot.placement.as_ref().is_some_and(|it| is_on(it, host));
+        is_on_its_way(*index, slot) && !(is_there && leaves_agent(*index, slot))
     };
-    if let Some((busy, _)) = record.seats.iter().find(at_work) {
+    if let Some((busy, _)) = state.slots.iter().find(at_work) {
         return Some(Cause::JoiningOrLeaving(busy.successor()));
     }
-    let mut others = record.abandoned.iter();
+    let mut others = state.abandoned.iter();
     let is_needed =
         others.any(|old| old.fate == Fate::Keep && !is_on(&old.placement, host));
     is_needed.then_some(Cause::LastReplacement)
 }
 
 /// Whether a pod's member joins, leaves, or is to be replaced.
-fn is_on_its_way(index: PodIndex, seat: &Seat) -> bool {
-    let changes = seat.membership.joins() || seat.membership.is_lost();
-    index.is_leaving() || changes || seat.is_to_be_replaced()
+fn is_on_its_way(index: PodIndex, slot: &Slot) -> bool {
+    let changes = slot.membership.joins() || slot.membership.is_lost();
+    index.is_leaving() || changes || slot.is_to_be_replaced()
 }
 
 /// Whether a pod's member goes to another agent, or its successor does.
-pub(super) fn leaves_agent(index: PodIndex, seat: &Seat) -> bool {
+pub(super) fn leaves_agent(index: PodIndex, slot: &Slot) -> bool {
     let is_elsewhere = |it: &Replace| it.how.place == NewPlace::Elsewhere;
-    index.is_leaving() || seat.duty.request().as_ref().is_some_and(is_elsewhere)
+    index.is_leaving() || slot.duty.request().as_ref().is_some_and(is_elsewhere)
 }
 
 pub(super) const HOW_TO_DRAIN: HowToReplace = HowToReplace {
@@ -236,21 +236,21 @@ pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp
             ReplaceCause::Operator,
         )
         .is_ok();
-        let Some(seat) = model.record.seats.get_mut(index) else {
+        let Some(slot) = model.state.slots.get_mut(index) else {
             continue;
         };
         match drained {
             Drained::Moves if !is_new => {}
             Drained::Moves => {
-                replacement::request(seat, HOW_TO_DRAIN, ReplaceCause::Drain, now)
+                replacement::request(slot, HOW_TO_DRAIN, ReplaceCause::Drain, now)
             }
-            Drained::Stops => stop(seat, by, now),
+            Drained::Stops => stop(slot, by, now),
         }
     }
 }
 
 /// Stops a pod until an operator resumes it.
-pub(crate) fn stop(seat: &mut Seat, by: &str, since: Timestamp) {
+pub(crate) fn stop(slot: &mut Slot, by: &str, since: Timestamp) {
     let by = by.to_owned();
-    seat.wish.paused.get_or_insert(Paused { by, since });
+    slot.wish.paused.get_or_insert(Paused { by, since });
 }

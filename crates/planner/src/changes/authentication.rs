@@ -7,20 +7,20 @@
 use etcd_launch::TlsStage;
 
 use crate::health::quorum;
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::evidence::AuthState;
-use crate::model::record::Record;
 use crate::model::retries::Call;
+use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
 /// Brings the cluster to what the target wants.
 pub(crate) fn switch(draft: &mut Draft<'_>) {
     let on = draft.model.target.authentication;
-    let is_formed = draft.record.cluster.is_formed();
-    let is_applied = is_applied(draft.model, &draft.record);
+    let is_formed = draft.state.cluster.is_formed();
+    let is_applied = is_applied(draft.model, &draft.state);
     // Enabling it again takes nothing away. The other differences are only reported.
     let is_repair = is_applied && difference(draft.model) == Some(AuthState::Disabled);
     if !is_formed || is_applied && !is_repair || on && !is_ready(draft, is_repair) {
@@ -41,11 +41,11 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
         });
     } else {
         // The answer may get lost, and the target may change meanwhile.
-        draft.record.authentication_in_doubt = true;
+        draft.state.authentication_in_doubt = true;
         let password = draft.model.target.root_password.clone();
         let effect = Effect::SwitchAuthentication {
             on,
-            revokes: password.is_none() && draft.record.root_password.is_some(),
+            revokes: password.is_none() && draft.state.root_password.is_some(),
             password,
         };
         draft.effects.push(effect);
@@ -53,21 +53,19 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
 }
 
 /// Whether the scheduler has set all that the target wants.
-fn is_applied(model: &Model, record: &Record) -> bool {
+fn is_applied(model: &Model, state: &PersistedState) -> bool {
     let on = model.target.authentication;
-    let has_password = record.root_password == model.target.root_password
+    let has_password = state.root_password == model.target.root_password
         && !model.observed.authentication.root_password_is_new;
-    record.authentication == on
-        && !record.authentication_in_doubt
-        && (has_password || !on)
+    state.authentication == on && !state.authentication_in_doubt && (has_password || !on)
 }
 
 /// Whether the options have changed what etcd's authentication should be, and that is not set yet.
 pub(crate) fn is_pending(model: &Model) -> bool {
-    let (record, target) = (&model.record, &model.target);
-    record.cluster.is_formed()
-        && (record.authentication != target.authentication
-            || target.authentication && record.root_password != target.root_password)
+    let (state, target) = (&model.state, &model.target);
+    state.cluster.is_formed()
+        && (state.authentication != target.authentication
+            || target.authentication && state.root_password != target.root_password)
 }
 
 /// A reading that began before the scheduler's last change had ended may not show it.
@@ -79,13 +77,13 @@ pub(crate) fn record_reading(model: &mut Model, at: Timestamp, state: AuthState)
 
 /// What etcd has, if that is not what the scheduler has set.
 pub(crate) fn difference(model: &Model) -> Option<AuthState> {
-    let record = &model.record;
-    let expected = if record.authentication {
+    let persisted = &model.state;
+    let expected = if persisted.authentication {
         AuthState::Enabled
     } else {
         AuthState::Disabled
     };
-    let is_settled = record.cluster.is_formed() && is_applied(model, record);
+    let is_settled = persisted.cluster.is_formed() && is_applied(model, persisted);
     model
         .observed
         .authentication
@@ -95,17 +93,17 @@ pub(crate) fn difference(model: &Model) -> Option<AuthState> {
 
 /// Whether all members check certificates, and no client is left that has none.
 fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
-    let checks = recipe::with_recipes(&draft.record)
+    let checks = launch_config::with_launch_configs(&draft.state)
         .all(|(_, it)| it.tuning.client_cert_auth && it.tls == TlsStage::On);
     let is_healthy = |voter| draft.status(voter).is_serving();
     // A member that is about to restart still serves with its old options.
     let mut running = draft
-        .record
-        .seats
+        .state
+        .slots
         .values()
         .filter(|it| it.votes())
-        .filter_map(|it| it.launched_recipe());
-    let mut voters = quorum::voters(&draft.record).into_iter();
+        .filter_map(|it| it.launched_launch_config());
+    let mut voters = quorum::voters(&draft.state).into_iter();
     // A voter that is down has served with authentication before, so a repair needs only the quorum.
     let are_up = if is_repair {
         voters.any(is_healthy)
@@ -118,7 +116,7 @@ fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
 /// Whether users are on, and have to be switched off before a member is updated. Without a
 /// quorum they cannot be, and the update may bring the quorum back.
 pub(crate) fn delays_update(draft: &Draft<'_>) -> bool {
-    let may_be_on = draft.record.authentication || draft.record.authentication_in_doubt;
+    let may_be_on = draft.state.authentication || draft.state.authentication_in_doubt;
     may_be_on
         && !draft.model.target.authentication
         && quorum::leader(draft.model).is_some()

@@ -17,7 +17,7 @@ use crate::health::{alarms, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
 use crate::model::observed::HashRound;
-use crate::model::record::{Exchange, HowToReplace, NewPlace, ReplaceCause};
+use crate::model::state::{Exchange, HowToReplace, NewPlace, ReplaceCause};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -28,10 +28,10 @@ const HASHES_ARE_FRESH: Duration = Duration::from_secs(60);
 pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
     let model = draft.model;
     for member_id in corrupt_members(model) {
-        let mut seats = model.record.seats.iter();
+        let mut slots = model.state.slots.iter();
         // Alarms of former members are cleared elsewhere.
         if let Some((index, _)) =
-            seats.find(|(_, seat)| seat.membership.member_id() == Some(member_id))
+            slots.find(|(_, slot)| slot.membership.member_id() == Some(member_id))
         {
             exchange(draft, index);
         }
@@ -64,8 +64,8 @@ pub(crate) fn difference(model: &Model) -> Option<Condition> {
 }
 
 fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
-    let seat = draft.seat(index);
-    if seat.is_to_be_replaced() || seat.membership.enrolled().is_none() {
+    let slot = draft.slot(index);
+    if slot.is_to_be_replaced() || slot.membership.enrolled().is_none() {
         return;
     }
     let agree = others_agree(draft.model, index);
@@ -89,7 +89,7 @@ fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
         .into();
         draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
     } else {
-        replacement::repair(draft.seat_mut(index), Exchange::InPlace);
+        replacement::repair(draft.slot_mut(index), Exchange::InPlace);
     }
 }
 
@@ -101,7 +101,7 @@ fn others_agree(model: &Model, index: PodIndex) -> bool {
     if model.clock.since(round.at) > HASHES_ARE_FRESH {
         return false;
     }
-    let majority = quorum::majority(quorum::voters(&model.record).len());
+    let majority = quorum::majority(quorum::voters(&model.state).len());
     groups(model, round)
         .values()
         .any(|group| group.iter().filter(|other| **other != index).count() >= majority)
@@ -111,10 +111,10 @@ fn others_agree(model: &Model, index: PodIndex) -> bool {
 fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<PodIndex>> {
     let mut groups: BTreeMap<(i64, u32), Vec<PodIndex>> = BTreeMap::new();
     for (index, seen) in &round.hashes {
-        let seat = model.record.seats.get(*index);
-        let is_its_own = seat.is_some_and(|seat| {
-            seat.membership.has_vote()
-                && seat.membership.member_id() == Some(seen.member_id)
+        let slot = model.state.slots.get(*index);
+        let is_its_own = slot.is_some_and(|slot| {
+            slot.membership.has_vote()
+                && slot.membership.member_id() == Some(seen.member_id)
         });
         if is_its_own {
             let group = groups
@@ -150,7 +150,7 @@ fn what_differs(model: &Model) -> Option<Condition> {
         names.join(" and ")
     };
     let revision = round.revision;
-    let majority = quorum::majority(quorum::voters(&model.record).len());
+    let majority = quorum::majority(quorum::voters(&model.state).len());
     let (largest, others) = parties.split_last()?;
     let fewer: Vec<PodIndex> = others
         .iter()

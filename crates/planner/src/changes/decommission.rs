@@ -5,7 +5,7 @@
 use etcd_launch::PodIndex;
 
 use crate::members::{giving_up, removal};
-use crate::model::record::{Fate, Record, Seats};
+use crate::model::state::{Fate, PersistedState, Slots};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -14,26 +14,26 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     /// Who has left does not leave again.
-    fn repeat(&self, _: &mut Seats, _: PodIndex) {}
+    fn repeat(&self, _: &mut Slots, _: PodIndex) {}
 }
 
 /// Pods that the target does not want. The next one to leave is first.
-pub(crate) fn surplus(record: &Record, target: &Target) -> Vec<PodIndex> {
-    let seats = record.seats.names().rev();
-    seats.filter(|index| !target.wants(*index)).collect()
+pub(crate) fn surplus(state: &PersistedState, target: &Target) -> Vec<PodIndex> {
+    let slots = state.slots.names().rev();
+    slots.filter(|index| !target.wants(*index)).collect()
 }
 
 /// Removes pods whose member has left. If a member has voted on the volume, an operator
 /// decides about the volume.
 pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
-    for index in surplus(&draft.record, &draft.model.target) {
+    for index in surplus(&draft.state, &draft.model.target) {
         if !giving_up::has_left(draft, index) {
             continue;
         }
-        let had_place = draft.seat(index).placement.is_some();
+        let had_place = draft.slot(index).placement.is_some();
         giving_up::abandon_placement(draft, index, removal::DECOMMISSIONED);
-        draft.record.seats.remove(index);
-        let left = draft.record.abandoned.last_mut();
+        draft.state.slots.remove(index);
+        let left = draft.state.abandoned.last_mut();
         if let Some(place) = left.filter(|it| had_place && it.fate == Fate::Keep) {
             place.fate = Fate::KeepForOperator;
         }

@@ -22,7 +22,7 @@ use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::effect::{CompactionScope, Effect, Outcome};
 use crate::model::overrides::PlanName;
-use crate::model::record::{Failures, Record, RoundEnd, Stage, Step};
+use crate::model::state::{Failures, PersistedState, RoundEnd, Stage, Step};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -49,7 +49,7 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
     note_sizes(draft);
     reclaim::advance(draft);
     schedule::begin_round(draft);
-    if draft.record.maintenance.open().is_none() {
+    if draft.state.maintenance.open().is_none() {
         return;
     }
     follow_voters(draft);
@@ -100,8 +100,8 @@ fn choose_with_room(
 /// Removes members that no longer vote from the round. If space is being freed, adds new
 /// voters, since they have copied the whole database.
 fn follow_voters(draft: &mut Draft<'_>) {
-    let voters = quorum::voters(&draft.record);
-    if let Some(round) = draft.record.maintenance.open_mut() {
+    let voters = quorum::voters(&draft.state);
+    if let Some(round) = draft.state.maintenance.open_mut() {
         round.steps.retain(|index, _| voters.contains(index));
         if round.space.is_some() {
             for voter in voters {
@@ -115,7 +115,7 @@ fn follow_voters(draft: &mut Draft<'_>) {
 /// seen later.
 fn note_sizes(draft: &mut Draft<'_>) {
     let model = draft.model;
-    let Some(round) = &mut draft.record.maintenance.round else {
+    let Some(round) = &mut draft.state.maintenance.round else {
         return;
     };
     for (index, step) in &mut round.steps {
@@ -130,11 +130,11 @@ fn note_sizes(draft: &mut Draft<'_>) {
 
 /// The pods of the round whose step meets the condition.
 fn steps(draft: &Draft<'_>, is_so: impl Fn(&Step) -> bool) -> Vec<PodIndex> {
-    let round = draft.record.maintenance.open();
+    let round = draft.state.maintenance.open();
     let steps = round.into_iter().flat_map(|round| &round.steps);
     let found = steps.filter(|(index, step)| {
         let is_forced = draft
-            .record
+            .state
             .overrides
             .is_forced(PlanName::Maintenance, **index);
         // A defragmentation that has begun is always waited for.
@@ -155,7 +155,7 @@ fn is_to_be_done(step: &Step) -> bool {
 fn without_held(draft: &mut Draft<'_>) -> Vec<PodIndex> {
     let mut pending = steps(draft, is_to_be_done);
     pending.retain(|index| {
-        let overrides = &draft.record.overrides;
+        let overrides = &draft.state.overrides;
         let found = overrides.interruption_over(PlanName::Maintenance, *index);
         let Some(found) = found.filter(|_| !is_begun(step(draft, *index))) else {
             return true;
@@ -176,14 +176,14 @@ fn step<'d>(draft: &'d Draft<'_>, index: PodIndex) -> &'d Step {
             retry_at: None,
         },
     };
-    let round = draft.record.maintenance.open();
+    let round = draft.state.maintenance.open();
     let step = round.and_then(|round| round.steps.get(&index));
     step.unwrap_or(&NONE)
 }
 
 /// Why the round has failed, if it has.
 fn gave_up(draft: &Draft<'_>) -> Option<Cause> {
-    let round = draft.record.maintenance.open()?;
+    let round = draft.state.maintenance.open()?;
     let is_final = |failures: &Failures| failures.in_a_row >= ATTEMPTS;
     let last = |failures: &Failures| failures.last.clone().unwrap_or_default();
     if let Some(space) = &round.space
@@ -207,14 +207,14 @@ fn choose(draft: &Draft<'_>, pending: &[PodIndex]) -> Option<PodIndex> {
         let is_begun = is_begun(step(draft, *index));
         (
             !is_begun,
-            quorum::leads(draft.model, &draft.record, *index),
+            quorum::leads(draft.model, &draft.state, *index),
             *index,
         )
     })
 }
 
 fn member_id(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
-    draft.seat(index).membership.member_id()
+    draft.slot(index).membership.member_id()
 }
 
 fn wait_for(draft: &mut Draft<'_>, busy: PodIndex) {
@@ -258,10 +258,10 @@ fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
     if stopping::move_leader_away(draft, index) {
         return;
     }
-    let (now, is_alone) = (draft.now(), quorum::voters(&draft.record).len() == 1);
-    if quorum::leads(draft.model, &draft.record, index) && !is_alone {
+    let (now, is_alone) = (draft.now(), quorum::voters(&draft.state).len() == 1);
+    if quorum::leads(draft.model, &draft.state, index) && !is_alone {
         fail(
-            &mut draft.record,
+            &mut draft.state,
             index,
             "leadership cannot be transferred",
             now,
@@ -275,7 +275,7 @@ fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
         return;
     };
     let size_before = answer.db_size_bytes();
-    let Some(round) = draft.record.maintenance.open_mut() else {
+    let Some(round) = draft.state.maintenance.open_mut() else {
         return;
     };
     let since = round.since;
@@ -294,16 +294,16 @@ fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
 
 fn end(draft: &mut Draft<'_>, why: Option<String>) {
     let at = draft.now();
-    if let Some(round) = draft.record.maintenance.open_mut() {
+    if let Some(round) = draft.state.maintenance.open_mut() {
         round.end = Some(RoundEnd { at, why });
     }
-    let overrides = &mut draft.record.overrides;
+    let overrides = &mut draft.state.overrides;
     overrides.plan_completed(PlanName::Maintenance);
     overrides.forget_forced(PlanName::Maintenance);
 }
 
-fn fail(record: &mut Record, index: PodIndex, why: &str, now: Timestamp) {
-    let Some(round) = record.maintenance.open_mut() else {
+fn fail(state: &mut PersistedState, index: PodIndex, why: &str, now: Timestamp) {
+    let Some(round) = state.maintenance.open_mut() else {
         return;
     };
     if let Some(step) = round.steps.get_mut(&index) {
@@ -320,7 +320,7 @@ fn note_failure(failures: &mut Failures, why: &str, now: Timestamp) {
 
 /// Records the result of an effect of this module.
 pub(crate) fn note_outcome(
-    record: &mut Record,
+    state: &mut PersistedState,
     effect: &Effect,
     outcome: &Outcome,
     now: Timestamp,
@@ -329,9 +329,9 @@ pub(crate) fn note_outcome(
         scope: CompactionScope::Before { .. },
     } = effect
     {
-        reclaim::record_outcome(&mut record.maintenance.reclaim, outcome, now);
+        reclaim::record_outcome(&mut state.maintenance.reclaim, outcome, now);
     }
-    let Some(open) = record.maintenance.open_mut() else {
+    let Some(open) = state.maintenance.open_mut() else {
         return;
     };
     match (effect, outcome) {
@@ -355,7 +355,7 @@ pub(crate) fn note_outcome(
             }
         }
         (Effect::Defragment { pod, .. }, Outcome::Failed { why }) => {
-            fail(record, *pod, why, now);
+            fail(state, *pod, why, now);
         }
         (
             Effect::Compact {
@@ -377,8 +377,8 @@ pub(crate) fn note_outcome(
 }
 
 /// Whether the cluster has formed. Maintenance begins only then.
-fn is_formed(record: &Record) -> bool {
-    record.cluster.is_formed()
+fn is_formed(state: &PersistedState) -> bool {
+    state.cluster.is_formed()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::floor::plan_order;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
-use crate::model::record::{Record, Seats};
+use crate::model::state::{PersistedState, Slots};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::words::WaitingReason;
@@ -15,25 +15,29 @@ use crate::words::WaitingReason;
 pub(crate) struct Plan;
 
 impl Procedure for Plan {
-    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
+    fn awaits(
+        &self,
+        model: &Assessment<'_>,
+        state: &PersistedState,
+    ) -> Option<WaitingReason> {
         let part = PlanPart::phase(PlanName::Deploy, PhaseName::agents());
-        plan_order::awaits_approval(record, &model.target)
+        plan_order::awaits_approval(state, &model.target)
             .then_some(WaitingReason::AwaitsApproval { part })
     }
 
     fn approve(&self, model: &mut Model) {
-        let approved = &mut model.record.overrides.approved;
+        let approved = &mut model.state.overrides.approved;
         *approved = match approved {
             Approval::Nothing => Approval::First,
             Approval::First | Approval::All => Approval::All,
         };
     }
 
-    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
-        if let Some(seat) = seats.get_mut(step) {
-            seat.deployed = false;
+    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
+        if let Some(slot) = slots.get_mut(step) {
+            slot.deployed = false;
         }
-        Recovery.repeat(seats, step);
+        Recovery.repeat(slots, step);
     }
 
     fn strategy(&self, target: &Target) -> DeployStrategy {

@@ -26,7 +26,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {
     let model = draft.model;
     let mut is_enabled = false;
     let mut behind = None;
-    for voter in quorum::voters(&draft.record) {
+    for voter in quorum::voters(&draft.state) {
         let Some(answer) = answer_to_last_question(model, voter) else {
             return Some(cause!(
                 "waiting for {voter} to report the version of its data"
@@ -73,8 +73,8 @@ pub(crate) fn cancel_if_unwanted(draft: &mut Draft<'_>) {
     let (Some(wanted), Some(to)) = (wanted, downgrade_target(draft)) else {
         return;
     };
-    let is_given = draft.record.recipes().any(|recipe| {
-        let given = recipe.program.version;
+    let is_given = draft.state.launch_configs().any(|launch_config| {
+        let given = launch_config.program.version;
         given.is_none_or(|given| given.has_same_minor(to))
     });
     if !to.has_same_minor(wanted) && !is_given {
@@ -84,10 +84,10 @@ pub(crate) fn cancel_if_unwanted(draft: &mut Draft<'_>) {
 
 /// The version that the cluster is being downgraded to.
 fn downgrade_target(draft: &Draft<'_>) -> Option<EtcdVersion> {
-    if !draft.record.cluster.is_formed() {
+    if !draft.state.cluster.is_formed() {
         return None;
     }
-    let voters = quorum::voters(&draft.record).into_iter();
+    let voters = quorum::voters(&draft.state).into_iter();
     let mut answers = voters.filter_map(|it| answer_to_last_question(draft.model, it));
     answers.find_map(|answer| answer.downgrade_target())
 }

@@ -12,14 +12,14 @@ use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::observed::TaskState;
-use crate::model::record::{Seat, StopCause};
+use crate::model::state::{Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// Why a pod cannot be paused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PauseRefusal {
-    /// The cluster needs all founders to form.
+    /// The cluster needs all initial members to form.
     #[error("the cluster has not formed yet, and needs every initial member")]
     NotFormed,
     /// The remaining members would have no quorum.
@@ -37,11 +37,11 @@ pub enum PauseRefusal {
 /// Why it cannot be paused.
 pub fn judge(model: &Model, index: PodIndex) -> Result<(), PauseRefusal> {
     let model = &assess(model);
-    let record = &model.record;
+    let state = &model.state;
     if index.is_leaving() {
         return Err(PauseRefusal::Leaving);
     }
-    if !record.cluster.is_formed() {
+    if !state.cluster.is_formed() {
         return Err(PauseRefusal::NotFormed);
     }
     stopping::judge(model, index)?;
@@ -49,18 +49,18 @@ pub fn judge(model: &Model, index: PodIndex) -> Result<(), PauseRefusal> {
 }
 
 /// Lets a pod go on.
-pub(crate) fn resume(seat: &mut Seat) {
-    if !seat.is_being_compared() {
-        seat.wish.paused = None;
+pub(crate) fn resume(slot: &mut Slot) {
+    if !slot.is_being_compared() {
+        slot.wish.paused = None;
     }
 }
 
 /// Stops tasks that must be launched again, because their pod was paused or resumed.
 pub(crate) fn stop_paused_and_resumed(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let seat = draft.seat(index);
-        let wanted = seat.wish.paused.is_some();
-        if seat.running().is_some_and(|launch| launch.paused != wanted) {
+    for index in draft.slot_names() {
+        let slot = draft.slot(index);
+        let wanted = slot.wish.paused.is_some();
+        if slot.running().is_some_and(|launch| launch.paused != wanted) {
             stopping::stop(draft, index, StopCause::Pause);
         }
     }
@@ -68,45 +68,45 @@ pub(crate) fn stop_paused_and_resumed(draft: &mut Draft<'_>) {
 
 /// The waiting reason of a paused pod.
 pub(crate) fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let seat = draft.seat(index);
+    let slot = draft.slot(index);
     // Until then there is no container to enter.
     let is_staging = draft
         .model
         .task(index)
         .is_some_and(|task| task.state == TaskState::Staging);
-    let runs_no_etcd = seat
+    let runs_no_etcd = slot
         .running()
         .is_some_and(|launch| launch.paused && launch.seen)
         && !is_staging;
-    why_paused(seat).filter(|_| runs_no_etcd)
+    why_paused(slot).filter(|_| runs_no_etcd)
 }
 
 /// Why a pod is paused, if it is.
-pub(crate) fn why_paused(seat: &Seat) -> Option<WaitingReason> {
-    let by = seat.wish.paused.as_ref()?.by.clone();
-    Some(match seat.is_being_compared() {
+pub(crate) fn why_paused(slot: &Slot) -> Option<WaitingReason> {
+    let by = slot.wish.paused.as_ref()?.by.clone();
+    Some(match slot.is_being_compared() {
         true => waits!(
             ComparingVolumes,
             "finding out which volumes have the newest data. The members with it \
              start first"
         ),
-        false => paused(seat, &by).into(),
+        false => paused(slot, &by).into(),
     })
 }
 
 /// An operator's pause. A leaving member's task has the same name, so only the ID is safe.
-pub(crate) fn paused(seat: &Seat, by: &str) -> Condition {
-    let enter = seat.running().filter(|launch| launch.paused).map(|launch| {
+pub(crate) fn paused(slot: &Slot, by: &str) -> Condition {
+    let enter = slot.running().filter(|launch| launch.paused).map(|launch| {
         let command = format!("dcos task exec -it {} bash", launch.task_id.0);
         Remedy::command("Enter it with", Action::Shell { command })
     });
     let resume = Action::ResumePod {
-        pod: Pod(seat.name()),
+        pod: Pod(slot.name()),
     };
     let resume = Remedy::command("When your work in the pod is done, run", resume)
         .only_if(Precondition::WorkDone);
     let cause = format!("{by} has paused the pod, and etcd does not run");
-    Condition::new(Code::Paused, seat.name(), cause)
+    Condition::new(Code::Paused, slot.name(), cause)
         .with(enter)
         .with([resume])
 }

@@ -17,7 +17,7 @@ use crate::changes::{pause, replacement};
 use crate::floor::plan_order;
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId};
-use crate::model::record::{Initiator, ReplaceCause, Seat};
+use crate::model::state::{Initiator, ReplaceCause, Slot};
 use crate::turn::draft::Draft;
 
 /// A member that cannot move stops so long before the window.
@@ -27,8 +27,8 @@ const STOPS_BEFORE: Duration = Duration::from_secs(60);
 pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
     let agents = draft.model.observed.agents.iter().flatten();
     let agents: Vec<&AgentFacts> = agents.map(|(_, agent)| agent).collect();
-    for index in draft.seat_names() {
-        let placement = draft.seat(index).placement.as_ref();
+    for index in draft.slot_names() {
+        let placement = draft.slot(index).placement.as_ref();
         let id = placement.map(|placement| &placement.agent_id);
         // Mesos does not list an agent that is off.
         let Some(agent) = agents.iter().find(|agent| Some(&agent.id) == id) else {
@@ -57,43 +57,42 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
     else {
         return false;
     };
-    let is_there = |seat: &&Seat| {
-        seat.placement
+    let is_there = |slot: &&Slot| {
+        slot.placement
             .as_ref()
             .is_some_and(|placement| placement.agent_id == agent.id)
     };
-    model.record.seats.values().filter(is_there).all(|seat| {
-        let is_held =
-            plan_order::obstacle_to_repair(&model.record, seat.name()).is_some();
-        let is_moving = agents::leaves_agent(seat.name(), seat) && !seat.duty.stays();
-        let was_resumed = seat.notes().left_for == agent.unavailable_from
-            && seat.duty.given_up().is_none();
+    model.state.slots.values().filter(is_there).all(|slot| {
+        let is_held = plan_order::obstacle_to_repair(&model.state, slot.name()).is_some();
+        let is_moving = agents::leaves_agent(slot.name(), slot) && !slot.duty.stays();
+        let was_resumed = slot.notes().left_for == agent.unavailable_from
+            && slot.duty.given_up().is_none();
         let calendar = model.to_calendar(model.clock);
         let is_ahead =
             agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
         let will_leave = is_ahead
             && !was_resumed
             && agents::judge_drain(model, &agent.hostname).is_ok();
-        seat.wish.paused.is_some() || !is_held && (is_moving || will_leave)
+        slot.wish.paused.is_some() || !is_held && (is_moving || will_leave)
     })
 }
 
 /// Ends a pause that was made for a window.
 fn come_back(draft: &mut Draft<'_>, index: PodIndex) {
-    let seat = draft.seat_mut(index);
-    seat.note(|place| place.left_for = None);
-    if seat.is_paused_by(Initiator::MaintenanceWindow) {
-        seat.wish.paused = None;
+    let slot = draft.slot_mut(index);
+    slot.note(|place| place.left_for = None);
+    if slot.is_paused_by(Initiator::MaintenanceWindow) {
+        slot.wish.paused = None;
     }
 }
 
 fn may_leave(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let (record, seat) = (&draft.record, draft.seat(index));
+    let (state, slot) = (&draft.state, draft.slot(index));
     let is_being_replaced = index.is_leaving()
-        || record.seats.has(index.leaving())
-        || seat.is_to_be_replaced();
-    let is_held = plan_order::obstacle_to_repair(record, index).is_some();
-    seat.votes() && seat.wish.paused.is_none() && !is_being_replaced && !is_held
+        || state.slots.has(index.leaving())
+        || slot.is_to_be_replaced();
+    let is_held = plan_order::obstacle_to_repair(state, index).is_some();
+    slot.votes() && slot.wish.paused.is_none() && !is_being_replaced && !is_held
 }
 
 /// Moves or stops a member, if that is possible and due. Returns whether it does.
@@ -101,7 +100,7 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
     let now = draft.now();
     let begins = agent.unavailable_from.filter(|_| !agent.is_drained);
     let begins = begins.unwrap_or_default();
-    let has_tried = draft.seat(index).notes().left_for == Some(begins);
+    let has_tried = draft.slot(index).notes().left_for == Some(begins);
     if !has_tried
         && replacement::validate(
             draft.model,
@@ -112,19 +111,19 @@ fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
         .is_ok()
     {
         draft
-            .seat_mut(index)
+            .slot_mut(index)
             .note(|place| place.left_for = Some(begins));
         replacement::request_now(draft, index, HOW_TO_DRAIN, ReplaceCause::Maintenance);
         return true;
     }
     // An operator has resumed it.
-    let is_wanted_back = has_tried && draft.seat(index).duty.given_up().is_none();
+    let is_wanted_back = has_tried && draft.slot(index).duty.given_up().is_none();
     let is_due = !agent.is_drained && draft.calendar().plus(STOPS_BEFORE) >= begins;
     if is_wanted_back || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }
-    let seat = draft.seat_mut(index);
-    seat.note(|place| place.left_for = Some(begins));
-    replacement::pause_instead(seat, Initiator::MaintenanceWindow.as_str(), now);
+    let slot = draft.slot_mut(index);
+    slot.note(|place| place.left_for = Some(begins));
+    replacement::pause_instead(slot, Initiator::MaintenanceWindow.as_str(), now);
     true
 }

@@ -8,8 +8,8 @@ use crate::floor::{guard, plan_order, relaunch, stopping};
 use crate::health::{assess, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::{Cluster, Failures, HowToReplace, ReplaceCause, StopCause};
 use crate::model::retries::{Call, OperationKind};
+use crate::model::state::{Cluster, Failures, HowToReplace, ReplaceCause, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
@@ -58,9 +58,9 @@ pub(crate) fn validate(
     let status = model.status(pod);
     let costs_nothing = !status.is_serving()
         && (!status.is_fault()
-            || stopping::runs_no_etcd(model, &model.record, pod)
+            || stopping::runs_no_etcd(model, &model.state, pod)
             // The fault is cleared when etcd starts or answers, so this task only checks the volume again.
-            || model.record.volume_fault(pod).is_some()
+            || model.state.volume_fault(pod).is_some()
             || quorum::possible_quorum(model, &[]).is_empty());
     match stopping::judge(model, pod) {
         Err(_) if costs_nothing => Ok(()),
@@ -78,10 +78,10 @@ pub(crate) fn validate(
 /// What keeps a running task from stopping or from starting again, and how to repair that.
 fn obstacle(model: &Assessment<'_>, pod: PodIndex) -> Option<(String, String)> {
     let host = model
-        .record
-        .seats
+        .state
+        .slots
         .get(pod)
-        .filter(|seat| seat.runs())?
+        .filter(|slot| slot.runs())?
         .hostname()?;
     if model.is_unreachable(pod) {
         return Some((
@@ -105,9 +105,9 @@ fn obstacle(model: &Assessment<'_>, pod: PodIndex) -> Option<(String, String)> {
 
 /// Records an operator's request. The next launch has no backoff.
 pub(crate) fn request(model: &mut Model, pod: PodIndex, is_forced: bool) {
-    if let Some(seat) = model.record.seats.get_mut(pod) {
-        seat.wish.restart_asked = true;
-        seat.wish.restart_forced |= is_forced;
+    if let Some(slot) = model.state.slots.get_mut(pod) {
+        slot.wish.restart_asked = true;
+        slot.wish.restart_forced |= is_forced;
     }
     model
         .retries
@@ -134,14 +134,14 @@ pub fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuorum> {
 
 /// Continues the restart that has begun, or begins the next one.
 pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
-    if matches!(draft.record.cluster, Cluster::Abandoning { .. }) {
+    if matches!(draft.state.cluster, Cluster::Abandoning { .. }) {
         return;
     }
     forget_restarts_of_stopped_pods(draft);
     let asked: Vec<PodIndex> = draft
-        .seat_names()
+        .slot_names()
         .into_iter()
-        .filter(|index| draft.seat(*index).wish.restart_asked)
+        .filter(|index| draft.slot(*index).wish.restart_asked)
         .collect();
     // One that cannot end does not hold up the others.
     let (stuck, asked): (Vec<PodIndex>, Vec<PodIndex>) = without_held(draft, asked)
@@ -151,7 +151,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
         stopping::stop(draft, pod, StopCause::Restart);
     }
     let mut all = asked.iter().copied();
-    let begun = all.find(|index| draft.seat(*index).is_told_to_stop());
+    let begun = all.find(|index| draft.slot(*index).is_told_to_stop());
     // A healthy member may be unable to stop until one that is down has been restarted.
     // Without a quorum none is healthy, and only one that hangs may stop.
     let rank = |index: &PodIndex| {
@@ -176,11 +176,11 @@ fn without_held(draft: &mut Draft<'_>, asked: Vec<PodIndex>) -> Vec<PodIndex> {
     asked
         .into_iter()
         .filter(|index| {
-            let seat = draft.seat(*index);
-            if seat.is_told_to_stop() || seat.deployed {
+            let slot = draft.slot(*index);
+            if slot.is_told_to_stop() || slot.deployed {
                 return true;
             }
-            let Some(reason) = plan_order::obstacle_to_repair(&draft.record, *index)
+            let Some(reason) = plan_order::obstacle_to_repair(&draft.state, *index)
             else {
                 return true;
             };
@@ -192,12 +192,12 @@ fn without_held(draft: &mut Draft<'_>, asked: Vec<PodIndex>) -> Vec<PodIndex> {
 
 /// A pod without a running task needs no stop. It is launched again without back-off.
 fn forget_restarts_of_stopped_pods(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let seat = draft.seat_mut(index);
-        if seat.wish.restart_asked && !seat.runs() {
-            seat.wish.restart_asked = false;
-            seat.failures = Failures::default();
+    for index in draft.slot_names() {
+        let slot = draft.slot_mut(index);
+        if slot.wish.restart_asked && !slot.runs() {
+            slot.wish.restart_asked = false;
+            slot.failures = Failures::default();
         }
-        seat.wish.restart_forced &= seat.wish.restart_asked;
+        slot.wish.restart_forced &= slot.wish.restart_asked;
     }
 }

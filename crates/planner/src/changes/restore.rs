@@ -21,7 +21,7 @@ use super::lifecycle::transition::not_restored;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::record::{Lifecycle, Record, RestoreSource, RestoreStage};
+use crate::model::state::{Lifecycle, PersistedState, RestoreSource, RestoreStage};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::words::WaitingReason;
@@ -29,18 +29,18 @@ use crate::words::WaitingReason;
 pub(crate) struct Plan;
 
 impl Procedure for Plan {
-    fn is_idle(&self, record: &Record) -> bool {
-        record.restore.is_none()
+    fn is_idle(&self, state: &PersistedState) -> bool {
+        state.restore.is_none()
     }
 
     fn is_left(
         &self,
         model: &Assessment<'_>,
-        record: &Record,
+        state: &PersistedState,
         index: PodIndex,
     ) -> Option<bool> {
         let saves = saving::first_attempt(model).is_some_and(|(pod, _)| pod == index);
-        Some(saves || lacks_data(model, record, index))
+        Some(saves || lacks_data(model, state, index))
     }
 
     fn judge(
@@ -49,7 +49,7 @@ impl Procedure for Plan {
         told: &PlanCommand,
     ) -> Option<Result<(), PlanRefusal>> {
         Some(match told.verb {
-            PlanVerb::Stop if rollback::begin(&mut model.record.clone(), "") => Ok(()),
+            PlanVerb::Stop if rollback::begin(&mut model.state.clone(), "") => Ok(()),
             PlanVerb::Start | PlanVerb::Restart => Err(PlanRefusal::NeedsBackup),
             _ => Err(PlanRefusal::NothingToDo),
         })
@@ -57,7 +57,7 @@ impl Procedure for Plan {
 
     fn carry_out(&self, model: &mut Model, told: &PlanCommand) -> bool {
         rollback::begin(
-            &mut model.record,
+            &mut model.state,
             &format!("{} stopped the restore", told.by),
         );
         true
@@ -68,8 +68,8 @@ impl Procedure for Plan {
     }
 
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
-        let restore = model.record.restore.as_ref()?;
-        let stages = model.record.cluster.is_formed();
+        let restore = model.state.restore.as_ref()?;
+        let stages = model.state.cluster.is_formed();
         let doing = match staging::progress(model).filter(|_| stages) {
             Some(progress) if restore.stage == RestoreStage::Preparing => {
                 format!("checking backup {}, and {progress}", restore.what)
@@ -78,7 +78,7 @@ impl Procedure for Plan {
             None if restore.stage == RestoreStage::Preparing => {
                 format!("checking backup {}", restore.what)
             }
-            None if matches!(model.record.lifecycle(), Lifecycle::Staging(..)) => {
+            None if matches!(model.state.lifecycle(), Lifecycle::Staging(..)) => {
                 match restore.source()? {
                     RestoreSource::Member { .. } => format!("checking {}", restore.what),
                     RestoreSource::Backup { .. } => {
@@ -92,7 +92,7 @@ impl Procedure for Plan {
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {
-        let restore = model.record.restore.iter();
+        let restore = model.state.restore.iter();
         let failed = restore.filter_map(|restore| match &restore.stage {
             RestoreStage::Failed { why } => Some(not_restored(&restore.what, why)),
             _ => restore.refused.clone(),
@@ -102,15 +102,19 @@ impl Procedure for Plan {
 }
 
 /// Whether a pod does not have the restored data yet.
-pub(crate) fn lacks_data(model: &Assessment<'_>, record: &Record, pod: PodIndex) -> bool {
-    let restore = record.restore.as_ref().filter(|it| it.is_under_way());
+pub(crate) fn lacks_data(
+    model: &Assessment<'_>,
+    state: &PersistedState,
+    pod: PodIndex,
+) -> bool {
+    let restore = state.restore.as_ref().filter(|it| it.is_under_way());
     restore.is_some_and(|_| {
         // A pod that growth has yet to add belongs to the plan `deploy`.
-        let is_member = record
-            .seats
+        let is_member = state
+            .slots
             .get(pod)
-            .is_some_and(|seat| seat.deployed || seat.membership.enrolled().is_some());
-        record.lifecycle() != Lifecycle::Joining
+            .is_some_and(|slot| slot.deployed || slot.membership.enrolled().is_some());
+        state.lifecycle() != Lifecycle::Joining
             || is_member && !model.status(pod).is_serving()
     })
 }

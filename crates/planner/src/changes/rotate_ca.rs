@@ -21,7 +21,7 @@ use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::record::{Authority, Record, Rotation, RotationStage, Seat};
+use crate::model::state::{Authority, PersistedState, Rotation, RotationStage, Slot};
 use crate::model::time::Timestamp;
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
@@ -50,14 +50,14 @@ pub(crate) fn awaiting_clients() -> Condition {
 
 /// The client port gets a certificate of the new CA only in the last stage.
 pub(crate) fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
-    if model.record.authority.rotation.is_none() {
+    if model.state.authority.rotation.is_none() {
         let rotate = Action::plan(
             etcd_conditions::PlanCommand::Start,
             crate::model::overrides::PlanName::RotateCa,
         );
         return vec![Remedy::command("Replace the expired CA with", rotate)];
     }
-    if Plan.awaits(model, &model.record).is_none() {
+    if Plan.awaits(model, &model.state).is_none() {
         return vec![Remedy::manual(
             "Wait for the plan rotate-ca, which replaces the expired CA",
         )];
@@ -71,32 +71,37 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     /// After the first exchange, the plan is complete.
-    fn is_idle(&self, record: &Record) -> bool {
-        record.authority == Authority::default()
+    fn is_idle(&self, state: &PersistedState) -> bool {
+        state.authority == Authority::default()
     }
 
-    fn is_due(&self, _: &Model, record: &Record, seat: &Seat) -> bool {
-        let rotation = record.authority.rotation.as_ref();
+    fn is_due(&self, _: &Model, state: &PersistedState, slot: &Slot) -> bool {
+        let rotation = state.authority.rotation.as_ref();
         rotation.is_some_and(|rotation| {
             rotation.stage != RotationStage::Renew
-                && seat.running().is_some_and(|it| it.issued < rotation.since)
+                && slot.running().is_some_and(|it| it.issued < rotation.since)
         })
     }
 
-    fn is_left(&self, _: &Assessment<'_>, record: &Record, _: PodIndex) -> Option<bool> {
-        Some(record.authority.rotation.is_some())
+    fn is_left(
+        &self,
+        _: &Assessment<'_>,
+        state: &PersistedState,
+        _: PodIndex,
+    ) -> Option<bool> {
+        Some(state.authority.rotation.is_some())
     }
 
     /// A restarted member trusts other CAs. The next one waits until the peers have connected to it.
     fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
-        let (model, record) = (draft.model, &draft.record);
-        let mut restarted = record
-            .seats
+        let (model, state) = (draft.model, &draft.state);
+        let mut restarted = state
+            .slots
             .values()
-            .filter(|seat| !self.is_due(model, record, seat));
+            .filter(|slot| !self.is_due(model, state, slot));
         if model.status(index).is_serving()
             && let Some(why) =
-                restarted.find_map(|seat| links::unconfirmed(model, seat.name()))
+                restarted.find_map(|slot| links::unconfirmed(model, slot.name()))
         {
             draft.wait(index, WaitingReason::WaitingForOthers { why });
             return Next::Wait;
@@ -105,16 +110,20 @@ impl Procedure for Plan {
     }
 
     /// The new authority is in use, and clients need it before the old one is forgotten.
-    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
-        let rotation = record.authority.rotation.as_ref();
-        let mut seats = record.seats.iter();
+    fn awaits(
+        &self,
+        model: &Assessment<'_>,
+        state: &PersistedState,
+    ) -> Option<WaitingReason> {
+        let rotation = state.authority.rotation.as_ref();
+        let mut slots = state.slots.iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)
-            && seats.all(|(index, pod)| !has_old_certificate(model, index, pod));
+            && slots.all(|(index, pod)| !has_old_certificate(model, index, pod));
         is_renewed.then(|| awaiting_clients().into())
     }
 
     fn approve(&self, model: &mut Model) {
-        if let Some(rotation) = &mut model.record.authority.rotation {
+        if let Some(rotation) = &mut model.state.authority.rotation {
             rotation.stage = RotationStage::Forget;
             rotation.since = model.clock;
         }
@@ -133,31 +142,31 @@ impl Procedure for Plan {
         if starts && !switch_tls::is_on(model) {
             return Some(Err(PlanRefusal::NoTls));
         }
-        begins(&model.record, told).then_some(Ok(()))
+        begins(&model.state, told).then_some(Ok(()))
     }
 
     fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
-        let record = &mut model.record;
-        if begins(record, command) {
-            begin(&mut record.authority, &command.by, model.clock);
-            record.overrides.plan_completed(PlanName::RotateCa);
+        let state = &mut model.state;
+        if begins(state, command) {
+            begin(&mut state.authority, &command.by, model.clock);
+            state.overrides.plan_completed(PlanName::RotateCa);
             return true;
         }
         // It can be taken back as long as no member has a new certificate.
-        let rotation = record.authority.rotation.as_ref();
+        let rotation = state.authority.rotation.as_ref();
         let is_early = rotation.is_some_and(|it| it.stage == RotationStage::Trust);
         let is_stopped = command.verb == PlanVerb::Stop && command.part.phase.is_none();
         if is_early && is_stopped {
-            record.authority.rotation = None;
+            state.authority.rotation = None;
         }
         is_early && is_stopped
     }
 }
 
-fn begins(record: &Record, command: &PlanCommand) -> bool {
+fn begins(state: &PersistedState, command: &PlanCommand) -> bool {
     command.part == PlanPart::plan(PlanName::RotateCa)
         && command.verb == PlanVerb::Start
-        && record.authority.rotation.is_none()
+        && state.authority.rotation.is_none()
 }
 
 fn begin(authority: &mut Authority, by: &str, now: Timestamp) {
@@ -170,8 +179,8 @@ fn begin(authority: &mut Authority, by: &str, now: Timestamp) {
 
 /// The certificate authorities that must exist before this command is carried out.
 pub fn next_authorities(model: &Model, command: &PlanCommand) -> Option<Authority> {
-    begins(&model.record, command).then(|| {
-        let mut authority = model.record.authority.clone();
+    begins(&model.state, command).then(|| {
+        let mut authority = model.state.authority.clone();
         begin(&mut authority, &command.by, model.clock);
         authority
     })
@@ -179,21 +188,21 @@ pub fn next_authorities(model: &Model, command: &PlanCommand) -> Option<Authorit
 
 /// Whether a member with TLS is not known to use a certificate of the new authority for its
 /// peers.
-fn has_old_certificate(model: &Model, index: PodIndex, seat: &Seat) -> bool {
-    let has_some = seat
+fn has_old_certificate(model: &Model, index: PodIndex, slot: &Slot) -> bool {
+    let has_some = slot
         .wish
-        .recipe
+        .launch_config
         .as_ref()
         .is_some_and(|it| it.tls.has_certificates());
     let seen = model.seen(index).certificates.as_ref();
     let peers = seen.and_then(|seen| seen.peers.as_ref());
-    let next = model.record.authority.number + 1;
+    let next = model.state.authority.number + 1;
     has_some && peers.and_then(|seen| seen.authority) != Some(next)
 }
 
 /// Goes on to the next stage when all members are ready for it.
 pub(crate) fn go_on(draft: &mut Draft<'_>) {
-    let Some(rotation) = draft.record.authority.rotation.clone() else {
+    let Some(rotation) = draft.state.authority.rotation.clone() else {
         return;
     };
     if rotation.stage == RotationStage::Renew {
@@ -201,15 +210,15 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
         return;
     }
     let is_ready = |index: &PodIndex| {
-        !Plan.is_due(draft.model, &draft.record, draft.seat(*index))
+        !Plan.is_due(draft.model, &draft.state, draft.slot(*index))
             && member_list::is_settled(draft, *index)
             && links::unconfirmed(draft.model, *index).is_none()
     };
-    if !draft.seat_names().iter().all(is_ready) {
+    if !draft.slot_names().iter().all(is_ready) {
         return;
     }
     let now = draft.now();
-    let authority = &mut draft.record.authority;
+    let authority = &mut draft.state.authority;
     if rotation.stage == RotationStage::Forget {
         authority.number += 1;
         authority.rotation = None;
@@ -221,13 +230,13 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
 
 /// Has executors ask for new certificates until their members use them.
 fn renew_certificates(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let seat = draft.seat(index);
-        let Some(launch) = seat.running() else {
+    for index in draft.slot_names() {
+        let slot = draft.slot(index);
+        let Some(launch) = slot.running() else {
             continue;
         };
         let asked = draft.model.seen(index).renewal_asked;
-        let is_old = has_old_certificate(draft.model, index, seat);
+        let is_old = has_old_certificate(draft.model, index, slot);
         let is_time = asked.is_none_or(|at| draft.now().since(at) >= ASK_AGAIN_AFTER);
         if is_old && is_time {
             let effect = Effect::RenewCertificates {

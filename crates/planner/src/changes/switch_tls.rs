@@ -14,12 +14,12 @@ use etcd_launch::{PodIndex, TlsStage};
 
 use crate::changes::update;
 use crate::health::{links, quorum};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Record, Seat, Seats};
-use crate::model::target::Recipe;
+use crate::model::state::{PersistedState, Slot, Slots};
+use crate::model::target::LaunchConfig;
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -28,42 +28,47 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     /// Other changes of the options come first.
-    fn is_due(&self, model: &Model, record: &Record, seat: &Seat) -> bool {
-        let own = seat.wish.recipe.as_ref();
-        let own = own.filter(|_| seat.votes() && seat.launch.is_some());
-        own.is_some_and(|own| next_stage(model, record).is_some_and(|it| it != own.tls))
-            && recipe::kept_back(model, seat).is_none()
-            && !has_to_prove_stage(model, seat)
-            && !record
-                .seats
+    fn is_due(&self, model: &Model, state: &PersistedState, slot: &Slot) -> bool {
+        let own = slot.wish.launch_config.as_ref();
+        let own = own.filter(|_| slot.votes() && slot.launch.is_some());
+        own.is_some_and(|own| next_stage(model, state).is_some_and(|it| it != own.tls))
+            && launch_config::kept_back(model, slot).is_none()
+            && !has_to_prove_stage(model, slot)
+            && !state
+                .slots
                 .values()
-                .any(|seat| update::differs(model, seat))
+                .any(|slot| update::differs(model, slot))
     }
 
     fn is_left(
         &self,
         model: &Assessment<'_>,
-        record: &Record,
+        state: &PersistedState,
         index: PodIndex,
     ) -> Option<bool> {
-        let seat = record.seats.get(index)?;
-        let own = seat.wish.recipe.as_ref();
+        let slot = state.slots.get(index)?;
+        let own = slot.wish.launch_config.as_ref();
         let is_other = own.is_some_and(|own| own.tls != model.target.tls);
-        Some(is_other || recipe::is_switching_tls(seat))
+        Some(is_other || launch_config::is_switching_tls(slot))
     }
 
-    fn recipe(&self, model: &Model, record: &Record, seat: &Seat) -> Option<Recipe> {
-        let tls = next_stage(model, record)?;
-        let own = seat.wish.recipe.clone()?;
-        Some(Recipe { tls, ..own })
+    fn launch_config(
+        &self,
+        model: &Model,
+        state: &PersistedState,
+        slot: &Slot,
+    ) -> Option<LaunchConfig> {
+        let tls = next_stage(model, state)?;
+        let own = slot.wish.launch_config.clone()?;
+        Some(LaunchConfig { tls, ..own })
     }
 
     /// A member whose new peer port accepts nobody still serves, through the ports of the others.
     fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
-        let (model, record) = (draft.model, &draft.record);
-        let next = self.recipe(model, record, draft.seat(index));
+        let (model, state) = (draft.model, &draft.state);
+        let next = self.launch_config(model, state, draft.slot(index));
         let scheme = next.as_ref().map(|next| next.tls.peer_scheme());
-        let switched: Vec<PodIndex> = recipe::with_recipes(record)
+        let switched: Vec<PodIndex> = launch_config::with_launch_configs(state)
             .filter(|(_, own)| Some(own.tls.peer_scheme()) == scheme)
             .map(|(pod, _)| pod)
             .collect();
@@ -84,39 +89,47 @@ impl Procedure for Plan {
 
     /// Whether every member accepts both schemes from clients, and an operator has to say that
     /// no client uses the old one.
-    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
-        let reached = recipe::tls_of_new_members(model, record);
-        let is_under_way = record
-            .seats
+    fn awaits(
+        &self,
+        model: &Assessment<'_>,
+        state: &PersistedState,
+    ) -> Option<WaitingReason> {
+        let reached = launch_config::tls_of_new_members(model, state);
+        let is_under_way = state
+            .slots
             .values()
-            .any(|seat| seat.wish.updating.is_some());
-        (needs_approval(model, record, reached)
-            && is_even(record, reached)
+            .any(|slot| slot.wish.updating.is_some());
+        (needs_approval(model, state, reached)
+            && is_even(state, reached)
             && !is_under_way)
             .then(|| awaiting_clients(model).into())
     }
 
     fn approve(&self, model: &mut Model) {
-        model.record.overrides.tls_approved = Some(model.target_id.clone());
+        model.state.overrides.tls_approved = Some(model.target_id.clone());
     }
 
     fn needs_all(&self) -> bool {
         true
     }
 
-    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
-        update::Plan.repeat(seats, step);
+    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
+        update::Plan.repeat(slots, step);
     }
 }
 
 /// The last member of a round may begin the next with the same restart, because a rollback undoes both. Without
 /// rollbacks, a member that failed there could return only through the stage that it has skipped.
-fn has_to_prove_stage(model: &Model, seat: &Seat) -> bool {
-    let (Some(proven), Some(own)) = (recipe::proven(seat), &seat.wish.recipe) else {
+fn has_to_prove_stage(model: &Model, slot: &Slot) -> bool {
+    let (Some(proven), Some(own)) =
+        (launch_config::proven(slot), &slot.wish.launch_config)
+    else {
         return false;
     };
     let is_turning_back = own.tls.towards(model.target.tls) == proven.tls;
-    !model.target.update_rollback && recipe::is_switching_tls(seat) && !is_turning_back
+    !model.target.update_rollback
+        && launch_config::is_switching_tls(slot)
+        && !is_turning_back
 }
 
 /// The pause before the last stage.
@@ -134,44 +147,44 @@ pub(crate) fn awaiting_clients(model: &Model) -> Condition {
 }
 
 /// The stage that members are brought to now. `None` if they stay as they are.
-fn next_stage(model: &Model, record: &Record) -> Option<TlsStage> {
-    if !record.cluster.is_formed() {
+fn next_stage(model: &Model, state: &PersistedState) -> Option<TlsStage> {
+    if !state.cluster.is_formed() {
         return None;
     }
-    let reached = recipe::tls_of_new_members(model, record);
-    if !is_even(record, reached) {
+    let reached = launch_config::tls_of_new_members(model, state);
+    if !is_even(state, reached) {
         return Some(reached);
     }
     let next = reached.towards(model.target.tls);
     // An only voter gets its new URL after its start. Until then, a learner could not call it.
     if next.peer_scheme() != reached.peer_scheme()
-        && quorum::voters(record).len() == 1
-        && record.seats.values().any(|it| it.membership.is_learner())
+        && quorum::voters(state).len() == 1
+        && state.slots.values().any(|it| it.membership.is_learner())
     {
         return None;
     }
-    (next != reached && !needs_approval(model, record, reached)).then_some(next)
+    (next != reached && !needs_approval(model, state, reached)).then_some(next)
 }
 
 /// Whether all members have reached a stage. Learners that run have to follow before the others
 /// go on: they are restarted once they vote.
-fn is_even(record: &Record, stage: TlsStage) -> bool {
+fn is_even(state: &PersistedState, stage: TlsStage) -> bool {
     let calls =
-        |seat: &&Seat| seat.votes() || seat.membership.is_learner() && seat.runs();
-    let members = record.seats.values().filter(calls);
-    let mut recipes = members.filter_map(|seat| seat.wish.recipe.as_ref());
-    recipes.all(|recipe| recipe.tls == stage)
+        |slot: &&Slot| slot.votes() || slot.membership.is_learner() && slot.runs();
+    let members = state.slots.values().filter(calls);
+    let mut launch_configs = members.filter_map(|slot| slot.wish.launch_config.as_ref());
+    launch_configs.all(|launch_config| launch_config.tls == stage)
 }
 
 /// Whether clients could lose their scheme in the next stage, and no operator has said that
 /// they are ready.
-fn needs_approval(model: &Model, record: &Record, reached: TlsStage) -> bool {
+fn needs_approval(model: &Model, state: &PersistedState, reached: TlsStage) -> bool {
     let goal = model.target.tls;
     let is_last = reached != goal && reached.towards(goal) == goal;
-    is_last && record.overrides.tls_approved.as_ref() != Some(&model.target_id)
+    is_last && state.overrides.tls_approved.as_ref() != Some(&model.target_id)
 }
 
 /// Whether all members use TLS, and will go on to.
 pub(crate) fn is_on(model: &Model) -> bool {
-    model.target.tls == TlsStage::On && is_even(&model.record, TlsStage::On)
+    model.target.tls == TlsStage::On && is_even(&model.state, TlsStage::On)
 }

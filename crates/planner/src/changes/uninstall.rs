@@ -11,8 +11,10 @@ use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname};
-use crate::model::record::{AbandonedPlacement, Placement, Record, StopCause, Uninstall};
 use crate::model::retries::Call;
+use crate::model::state::{
+    AbandonedPlacement, PersistedState, Placement, StopCause, Uninstall,
+};
 use crate::model::time::Timestamp;
 use crate::places::{giving_back, release_guard};
 use crate::turn::draft::Draft;
@@ -24,12 +26,12 @@ const WAIT_FOR_LOST_AGENTS: Duration = Duration::from_secs(600);
 /// Records that an operator asks for the removal. If it was asked for before, lost agents
 /// can still be skipped.
 pub(crate) fn ask(
-    record: &mut Record,
+    state: &mut PersistedState,
     by: String,
     skip_lost_agents: bool,
     now: Timestamp,
 ) {
-    let uninstall = record.uninstall.get_or_insert(Uninstall {
+    let uninstall = state.uninstall.get_or_insert(Uninstall {
         since: now,
         by,
         skip_lost_agents,
@@ -40,20 +42,20 @@ pub(crate) fn ask(
 }
 
 /// A new master may not know that the framework was removed, so it is removed again.
-pub(crate) fn note_subscribed(record: &mut Record) {
-    if let Some(uninstall) = &mut record.uninstall {
+pub(crate) fn note_subscribed(state: &mut PersistedState) {
+    if let Some(uninstall) = &mut state.uninstall {
         uninstall.complete = false;
     }
 }
 
 /// Whether the service is being removed, or was removed.
 pub(crate) fn is_asked(model: &Model) -> bool {
-    model.record.uninstall.is_some()
+    model.state.uninstall.is_some()
 }
 
 /// Reports that the service was removed, if it was.
 pub(crate) fn is_complete(draft: &mut Draft<'_>) -> bool {
-    let uninstall = draft.record.uninstall.as_ref();
+    let uninstall = draft.state.uninstall.as_ref();
     let Some(complete) = uninstall.filter(|uninstall| uninstall.complete) else {
         return false;
     };
@@ -65,13 +67,13 @@ pub(crate) fn is_complete(draft: &mut Draft<'_>) -> bool {
 
 /// Notes that Mesos has removed the framework. Places that are left then cannot be given
 /// back any more.
-pub(crate) fn note_framework_removed(record: &mut Record) {
-    let Some(uninstall) = &mut record.uninstall else {
+pub(crate) fn note_framework_removed(state: &mut PersistedState) {
+    let Some(uninstall) = &mut state.uninstall else {
         return;
     };
-    let seats = std::mem::take(&mut record.seats);
-    let of_pods = seats.values().filter_map(|seat| seat.placement.clone());
-    let abandoned = std::mem::take(&mut record.abandoned).into_iter();
+    let slots = std::mem::take(&mut state.slots);
+    let of_pods = slots.values().filter_map(|slot| slot.placement.clone());
+    let abandoned = std::mem::take(&mut state.abandoned).into_iter();
     let places = of_pods.chain(abandoned.map(|place| place.placement));
     let hosts = places.map(|place| place.hostname);
     uninstall.left_behind.extend(hosts);
@@ -80,15 +82,14 @@ pub(crate) fn note_framework_removed(record: &mut Record) {
 
 /// Does the next steps. Quorum does not matter any more, so all members stop at once.
 pub(crate) fn remove_service(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
+    for index in draft.slot_names() {
         remove_pod(draft, index);
     }
     // While a place was kept, its offers were declined.
-    draft.wants_declined_offers |=
-        release_guard::release_for_uninstall(&mut draft.record);
+    draft.wants_declined_offers |= release_guard::release_for_uninstall(&mut draft.state);
     giving_back::give_back_places(draft);
     leave_lost_agents(draft);
-    let is_empty = draft.record.seats.is_empty() && draft.record.abandoned.is_empty();
+    let is_empty = draft.state.slots.is_empty() && draft.state.abandoned.is_empty();
     let is_asked = |effect: &Effect| *effect == Effect::TearDown;
     if is_empty
         && !draft.model.is_in_flight(is_asked)
@@ -101,26 +102,26 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
 
 /// Stops the pod's task. Once the task has ended, only the pod's place is left.
 fn remove_pod(draft: &mut Draft<'_>, index: PodIndex) {
-    let running = draft.seat(index).running();
+    let running = draft.slot(index).running();
     let agent_id = running.map(|launch| launch.agent_id.clone());
     if agent_id.is_some_and(|agent_id| !is_given_up(draft, &agent_id)) {
         stopping::stop_at_once(draft, index, StopCause::Uninstall);
     } else if !draft.accept_in_flight(index) {
         giving_up::abandon_placement(draft, index, "the service is uninstalled");
-        draft.record.seats.remove(index);
+        draft.state.slots.remove(index);
     }
 }
 
 /// Leaves out unwritable volumes and the places on lost agents, and remembers their hosts for the operator.
 fn leave_lost_agents(draft: &mut Draft<'_>) {
-    let places = std::mem::take(&mut draft.record.abandoned);
+    let places = std::mem::take(&mut draft.state.abandoned);
     let is_lost = |place: &AbandonedPlacement| {
         is_given_up(draft, &place.placement.agent_id)
-            || draft.record.is_unwritable(&place.placement)
+            || draft.state.is_unwritable(&place.placement)
     };
     let (lost, left): (Vec<_>, Vec<_>) = places.into_iter().partition(is_lost);
-    draft.record.abandoned = left;
-    if let Some(uninstall) = &mut draft.record.uninstall {
+    draft.state.abandoned = left;
+    if let Some(uninstall) = &mut draft.state.uninstall {
         let hosts = lost.into_iter().map(|place| place.placement.hostname);
         uninstall.left_behind.extend(hosts);
     }
@@ -130,7 +131,7 @@ fn leave_lost_agents(draft: &mut Draft<'_>) {
 /// change of masters, agents need some time to register again.
 fn is_given_up(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
     let (Some(session), Some(uninstall)) =
-        (draft.model.session(), draft.record.uninstall.as_ref())
+        (draft.model.session(), draft.state.uninstall.as_ref())
     else {
         return false;
     };
@@ -145,9 +146,9 @@ fn is_lost(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
 }
 
 fn reason(draft: &Draft<'_>) -> WaitingReason {
-    let of_pods = draft.record.seats.values();
-    let of_pods = of_pods.filter_map(|seat| seat.placement.as_ref());
-    let abandoned = draft.record.abandoned.iter().map(|place| &place.placement);
+    let of_pods = draft.state.slots.values();
+    let of_pods = of_pods.filter_map(|slot| slot.placement.as_ref());
+    let abandoned = draft.state.abandoned.iter().map(|place| &place.placement);
     let places = of_pods.chain(abandoned);
     let (lost, present): (Vec<_>, Vec<_>) =
         places.partition(|place| is_lost(draft, &place.agent_id));

@@ -12,11 +12,11 @@ use etcd_launch::PodIndex;
 
 use crate::changes::downgrade;
 use crate::health::{alarms, member_list, quorum};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::effect::Effect;
 use crate::model::programs::{EtcdVersion, Programs};
 use crate::model::retries::Call;
-use crate::model::target::Recipe;
+use crate::model::target::LaunchConfig;
 use crate::model::versions;
 use crate::model::versions::Way;
 use crate::turn::draft::Draft;
@@ -31,11 +31,16 @@ const SNAPSHOT_COUNTS_FOR: Duration = Duration::from_secs(10 * 60);
 /// be taken.
 pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingReason> {
     let target = &draft.model.target.program;
-    if !draft.record.cluster.is_formed() {
+    if !draft.state.cluster.is_formed() {
         let why = forms_first(draft, next)?;
         return Some(WaitingReason::BeforeAnotherEtcd { why });
     }
-    let own = draft.seat(next).wish.recipe.as_ref().map(|it| &it.program);
+    let own = draft
+        .slot(next)
+        .wish
+        .launch_config
+        .as_ref()
+        .map(|it| &it.program);
     if own.is_some_and(|own| own.has_same_etcd(target)) {
         return None;
     }
@@ -50,7 +55,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
         Some(Ok(way)) => way,
         None => Way::Members,
     };
-    if recipe::has_begun(&draft.record, target) {
+    if launch_config::has_begun(&draft.state, target) {
         let why = to.and_then(|to| downgrade::not_ready(draft.model, next, to));
         return why.map(|why| WaitingReason::BeforeAnotherEtcd { why });
     }
@@ -58,7 +63,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
     // are down. So may an entry that a newer member wrote in an earlier attempt, which
     // has left its snapshot.
     let was_attempted = way == Way::Members && has_snapshot_for(draft, to);
-    let needs_to_finish = was_attempted && recipe::failing(draft, next).is_some();
+    let needs_to_finish = was_attempted && launch_config::failing(draft, next).is_some();
     if (needs_a_patch(draft, next) || needs_to_finish) && !has_quorum(draft) {
         return None;
     }
@@ -76,7 +81,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingR
 /// writes since then, and explains no crash. If a version is unknown, the snapshot counts, since the members may be
 /// unable to start without the upgrade.
 fn has_snapshot_for(draft: &Draft<'_>, wanted: Option<EtcdVersion>) -> bool {
-    if draft.record.snapshot.is_none() {
+    if draft.state.snapshot.is_none() {
         return false;
     }
     match (draft.model.inventory.snapshot_precedes, wanted) {
@@ -87,16 +92,16 @@ fn has_snapshot_for(draft: &Draft<'_>, wanted: Option<EtcdVersion>) -> bool {
     }
 }
 
-/// The target's recipe with the member's present etcd, for an unhealthy member that
+/// The target's launch configuration with the member's present etcd, for an unhealthy member that
 /// cannot get the new etcd yet. The other changes may be what it needs.
-pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<Recipe> {
+pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<LaunchConfig> {
     if draft.status(index).is_serving() {
         return None;
     }
-    let own = draft.seat(index).wish.recipe.as_ref()?;
-    let rest = Recipe {
+    let own = draft.slot(index).wish.launch_config.as_ref()?;
+    let rest = LaunchConfig {
         program: own.program.clone(),
-        ..draft.model.target.recipe_for(draft.seat(index))
+        ..draft.model.target.launch_config_for(draft.slot(index))
     };
     (rest != *own).then_some(rest)
 }
@@ -104,21 +109,26 @@ pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<Recipe>
 /// Whether an upgrade cannot begin before an operator has resolved an alarm.
 pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: PodIndex) -> bool {
     let target = &draft.model.target.program;
-    let own = draft.seat(index).wish.recipe.as_ref().map(|it| &it.program);
+    let own = draft
+        .slot(index)
+        .wish
+        .launch_config
+        .as_ref()
+        .map(|it| &it.program);
     own.is_some_and(|own| !own.has_same_etcd(target))
-        && !recipe::has_begun(&draft.record, target)
+        && !launch_config::has_begun(&draft.state, target)
         && !alarms::raised(draft.model).is_empty()
 }
 
-/// A founder that has run gets no older minor version until the cluster is known to have
+/// An initial member that has run gets no older minor version until the cluster is known to have
 /// formed. The cluster may have formed without the scheduler seeing it, and work as the
 /// newer version.
 fn forms_first(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
-    let seat = draft.seat(next);
-    let own = seat.wish.recipe.as_ref()?.program.version?;
+    let slot = draft.slot(next);
+    let own = slot.wish.launch_config.as_ref()?.program.version?;
     let to = draft.model.target.program.version?;
     let is_older = (to.major, to.minor) < (own.major, own.minor);
-    (is_older && seat.launch.is_some()).then(|| {
+    (is_older && slot.launch.is_some()).then(|| {
         let (own, to) = (own.minor_version(), to.minor_version());
         cause!(
             "the cluster has to form with etcd {own} first, whose data etcd {to} \
@@ -135,14 +145,20 @@ pub(crate) fn may_be_given_again(
     index: PodIndex,
     before: &Programs,
 ) -> bool {
-    let Some(own) = draft.seat(index).wish.recipe.as_ref().map(|it| &it.program) else {
+    let Some(own) = draft
+        .slot(index)
+        .wish
+        .launch_config
+        .as_ref()
+        .map(|it| &it.program)
+    else {
         return true;
     };
     let Some(to) = before.version.filter(|_| !own.has_same_etcd(before)) else {
         return true;
     };
-    // The member's own last answer may date from before the update, so its recipe counts.
-    let others = quorum::voters(&draft.record).into_iter();
+    // The member's own last answer may date from before the update, so its launch configuration counts.
+    let others = quorum::voters(&draft.state).into_iter();
     let others = others.filter(|voter| *voter != index);
     let running: Vec<EtcdVersion> = others
         .filter_map(|voter| running_version(draft, voter))
@@ -152,7 +168,7 @@ pub(crate) fn may_be_given_again(
 }
 
 fn running_versions(draft: &Draft<'_>) -> Vec<EtcdVersion> {
-    let voters = quorum::voters(&draft.record).into_iter();
+    let voters = quorum::voters(&draft.state).into_iter();
     voters
         .filter_map(|voter| running_version(draft, voter))
         .collect()
@@ -163,13 +179,13 @@ fn running_versions(draft: &Draft<'_>) -> Vec<EtcdVersion> {
 fn running_version(draft: &Draft<'_>, voter: PodIndex) -> Option<EtcdVersion> {
     let answer = draft.model.readings(voter);
     let said = answer.and_then(|answer| EtcdVersion::parse(answer.version()));
-    said.or_else(|| draft.seat(voter).launched_recipe()?.program.version)
+    said.or_else(|| draft.slot(voter).launched_launch_config()?.program.version)
 }
 
 /// Why the upgrade cannot begin yet.
 fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let model = draft.model;
-    for voter in quorum::voters(&draft.record) {
+    for voter in quorum::voters(&draft.state) {
         let is_excused = voter == next && can_only_go_on(draft, voter);
         if !is_excused && !model.status(voter).is_serving() {
             return Some(Cause::NotHealthy(voter));
@@ -182,8 +198,8 @@ fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
             alarm.member_id
         ));
     }
-    let mut seats = draft.record.seats.iter();
-    let is_joining = seats.find(|(_, seat)| seat.membership.joins());
+    let mut slots = draft.state.slots.iter();
+    let is_joining = slots.find(|(_, slot)| slot.membership.joins());
     if let Some((index, _)) = is_joining {
         return Some(Cause::NotVoter(index));
     }
@@ -208,11 +224,11 @@ fn needs_a_patch(draft: &Draft<'_>, index: PodIndex) -> bool {
             |it: &EtcdVersion| (it.major, it.minor) == (to.major, to.minor);
         !running.is_empty() && running.iter().all(is_same_minor)
     });
-    is_patch && recipe::failing(draft, index).is_some()
+    is_patch && launch_config::failing(draft, index).is_some()
 }
 
 fn has_quorum(draft: &Draft<'_>) -> bool {
-    let voters = quorum::voters(&draft.record);
+    let voters = quorum::voters(&draft.state);
     let is_well = |voter: &&PodIndex| draft.status(**voter).is_serving();
     voters.iter().filter(is_well).count() >= quorum::majority(voters.len())
 }
@@ -221,25 +237,34 @@ fn has_quorum(draft: &Draft<'_>) -> bool {
 /// keeps crashing, or cannot be downloaded any more, or is left over from a failed
 /// upgrade and no other member has it.
 fn can_only_go_on(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let Some(own) = draft.seat(index).wish.recipe.as_ref().map(|it| &it.program) else {
+    let Some(own) = draft
+        .slot(index)
+        .wish
+        .launch_config
+        .as_ref()
+        .map(|it| &it.program)
+    else {
         return false;
     };
-    let mut others =
-        recipe::with_recipes(&draft.record).filter(|(other, _)| *other != index);
+    let mut others = launch_config::with_launch_configs(&draft.state)
+        .filter(|(other, _)| *other != index);
     needs_a_patch(draft, index)
         || draft.model.observed.why_not_at_hand(own).is_some()
         || others.all(|(_, it)| !it.program.has_same_etcd(own))
 }
 
-/// Members with the same recipe must report the same version. After an upgrade that was
+/// Members with the same launch configuration must report the same version. After an upgrade that was
 /// replaced by another one they may differ.
 fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
-    let mut recipes = recipe::with_recipes(&draft.record).map(|(_, recipe)| recipe);
-    let first = recipes.next()?;
-    if !recipes.all(|recipe| recipe.program.has_same_etcd(&first.program)) {
+    let mut launch_configs = launch_config::with_launch_configs(&draft.state)
+        .map(|(_, launch_config)| launch_config);
+    let first = launch_configs.next()?;
+    if !launch_configs
+        .all(|launch_config| launch_config.program.has_same_etcd(&first.program))
+    {
         return None;
     }
-    let voters = quorum::voters(&draft.record).into_iter();
+    let voters = quorum::voters(&draft.state).into_iter();
     let versions: BTreeSet<&str> = voters
         .filter_map(|voter| draft.model.readings(voter))
         .map(|answer| answer.version())
@@ -256,7 +281,7 @@ fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
 /// Has a snapshot taken, unless there is a recent one.
 fn no_snapshot(draft: &mut Draft<'_>) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
-    let snapshot = draft.record.snapshot.as_ref();
+    let snapshot = draft.state.snapshot.as_ref();
     let is_new = snapshot.is_some_and(|snapshot| {
         let is_for_this = snapshot.target == model.target_id;
         is_for_this && now.since(snapshot.at) <= SNAPSHOT_COUNTS_FOR

@@ -19,7 +19,7 @@ pub(crate) fn launch(draft: &mut Draft<'_>) {
     let Some(verification) = waiting(draft) else {
         return;
     };
-    let pods = draft.seat_names();
+    let pods = draft.slot_names();
     let is_looking = |index| {
         placing::wants_place(draft, index) || launching::is_to_be_launched(draft, index)
     };
@@ -31,8 +31,8 @@ pub(crate) fn launch(draft: &mut Draft<'_>) {
     let offers = draft.untaken_offers().into_iter();
     let with_room = offers.filter(|it| it.base.is_empty() && it.free.covers(&needed));
     // It writes the whole database, and members on the same disk would notice that.
-    let others = draft.record.seats.values();
-    let others = others.filter_map(|seat| Some(&seat.placement.as_ref()?.agent_id));
+    let others = draft.state.slots.values();
+    let others = others.filter_map(|slot| Some(&slot.placement.as_ref()?.agent_id));
     let others: BTreeSet<&AgentId> = others.collect();
     let best = |offer: &&Offer| (!others.contains(&offer.agent_id), offer.free.mem);
     if let Some(offer) = with_room.max_by_key(best) {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use etcd_launch::PodIndex;
 
-use crate::model::record::{Record, Seat};
+use crate::model::state::{PersistedState, Slot};
 use crate::model::target::Network;
 
 /// Where clients reach a voter, unless that is a name which moves with the pod.
-fn address(seat: &Seat) -> Option<String> {
-    let place = seat.placement.as_ref().filter(|_| seat.votes())?;
+fn address(slot: &Slot) -> Option<String> {
+    let place = slot.placement.as_ref().filter(|_| slot.votes())?;
     let is_of_host = !matches!(place.network, Some(Network::Virtual(_)));
     // That of a member that was found on an unreachable agent is not known.
     (is_of_host && !place.address.is_empty())
@@ -17,38 +17,38 @@ fn address(seat: &Seat) -> Option<String> {
 }
 
 /// The addresses from before the moves that still work. If none does, clients must have the current ones.
-fn known_to_clients(record: &Record) -> BTreeSet<String> {
-    let current: BTreeSet<String> = record.seats.values().filter_map(address).collect();
-    match &current & &record.client_addresses {
+fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
+    let current: BTreeSet<String> = state.slots.values().filter_map(address).collect();
+    match &current & &state.client_addresses {
         none if none.is_empty() => current,
         left => left,
     }
 }
 
 /// Remembers the addresses while a member is about to move.
-pub(crate) fn note_addresses(record: &mut Record) {
-    if record
-        .seats
+pub(crate) fn note_addresses(state: &mut PersistedState) {
+    if state
+        .slots
         .values()
         .any(|it| it.votes() && (it.is_to_be_replaced() || it.notes().host_gone))
     {
-        record.client_addresses = known_to_clients(record);
+        state.client_addresses = known_to_clients(state);
     }
 }
 
 /// Sentences to append to the preview of a command that moves these pods.
 pub(super) fn of_move(
-    record: &Record,
+    state: &PersistedState,
     pods: impl IntoIterator<Item = PodIndex>,
 ) -> String {
     let retired: Vec<String> = pods
         .into_iter()
-        .filter_map(|pod| address(record.seats.get(pod)?))
+        .filter_map(|pod| address(state.slots.get(pod)?))
         .collect();
     let list = retired.join(", ");
     if retired.is_empty() {
         String::new()
-    } else if known_to_clients(record)
+    } else if known_to_clients(state)
         .iter()
         .all(|it| retired.contains(it))
     {

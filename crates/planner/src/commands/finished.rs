@@ -11,17 +11,14 @@ use crate::turn::draft::Draft;
 fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[PodIndex]) {
     for plan in PlanName::ALL.into_iter().filter(|plan| plan.is_for_all()) {
         let is_done =
-            |index: &PodIndex| changes::is_done(draft.model, &draft.record, plan, *index);
+            |index: &PodIndex| changes::is_done(draft.model, &draft.state, plan, *index);
         let has_failed = !changes::of(plan).errors(draft.model).is_empty();
         if !has_failed && wanted.iter().all(is_done) {
-            draft.record.overrides.plan_completed(plan);
+            draft.state.overrides.plan_completed(plan);
         }
     }
-    if decommission::surplus(&draft.record, &draft.model.target).is_empty() {
-        draft
-            .record
-            .overrides
-            .plan_completed(PlanName::Decommission);
+    if decommission::surplus(&draft.state, &draft.model.target).is_empty() {
+        draft.state.overrides.plan_completed(PlanName::Decommission);
     }
 }
 
@@ -29,18 +26,18 @@ fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[PodIndex]) {
 fn note_restarted(draft: &mut Draft<'_>) {
     let plan = PlanName::RollingRestart;
     let is_done = |index: PodIndex| {
-        changes::is_done(draft.model, &draft.record, plan, index)
+        changes::is_done(draft.model, &draft.state, plan, index)
             && draft.status(index).is_serving()
     };
     // A scale-down or a move can be taken back until its members are removed.
-    let is_moving = draft.record.seats.names().any(PodIndex::is_leaving);
-    let surplus = decommission::surplus(&draft.record, &draft.model.target);
-    let asked = draft.record.rolling_restart.as_ref();
+    let is_moving = draft.state.slots.names().any(PodIndex::is_leaving);
+    let surplus = decommission::surplus(&draft.state, &draft.model.target);
+    let asked = draft.state.rolling_restart.as_ref();
     if asked.is_some_and(|asked| !asked.is_complete)
         && draft.wanted_pods().all(is_done)
         && surplus.is_empty()
         && !is_moving
-        && let Some(asked) = &mut draft.record.rolling_restart
+        && let Some(asked) = &mut draft.state.rolling_restart
     {
         asked.is_complete = true;
     }
@@ -49,24 +46,24 @@ fn note_restarted(draft: &mut Draft<'_>) {
 /// Forgets operators' commands for steps and plans that have completed.
 pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     note_restarted(draft);
-    if draft.record.overrides.forced.is_empty()
-        && draft.record.overrides.interruptions.is_empty()
+    if draft.state.overrides.forced.is_empty()
+        && draft.state.overrides.interruptions.is_empty()
     {
         return;
     }
     let wanted: Vec<PodIndex> = draft.wanted_pods().collect();
     // A pod that comes back later begins anew.
-    let seats = &draft.record.seats;
-    let is_there = |pod: &PodIndex| wanted.contains(pod) || seats.has(*pod);
-    let forced = &mut draft.record.overrides.forced;
+    let slots = &draft.state.slots;
+    let is_there = |pod: &PodIndex| wanted.contains(pod) || slots.has(*pod);
+    let forced = &mut draft.state.overrides.forced;
     forced.retain(|step| is_there(&step.pod));
     let is_well = |draft: &Draft<'_>, index: PodIndex| {
-        draft.status(index).is_serving() && !draft.seat(index).wish.restart_asked
+        draft.status(index).is_serving() && !draft.slot(index).wish.restart_asked
     };
     let mut recovered = true;
-    for index in draft.seat_names() {
-        let (well, deployed) = (is_well(draft, index), draft.seat(index).deployed);
-        let overrides = &mut draft.record.overrides;
+    for index in draft.slot_names() {
+        let (well, deployed) = (is_well(draft, index), draft.slot(index).deployed);
+        let overrides = &mut draft.state.overrides;
         if deployed {
             overrides.step_completed(PlanName::Deploy, index);
         }
@@ -78,14 +75,14 @@ pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     forget_finished_changes(draft, &wanted);
     if wanted
         .iter()
-        .all(|index| plan_order::is_deployed(&draft.record, *index))
+        .all(|index| plan_order::is_deployed(&draft.state, *index))
     {
-        draft.record.overrides.plan_completed(PlanName::Deploy);
+        draft.state.overrides.plan_completed(PlanName::Deploy);
     }
     if recovered {
         // A pause of the whole recovery plan stays, since operators set it before they
         // maintain agents.
-        let overrides = &mut draft.record.overrides;
+        let overrides = &mut draft.state.overrides;
         let is_for_later = |found: &Interruption| found.at.phase.is_none();
         overrides
             .interruptions

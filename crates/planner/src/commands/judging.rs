@@ -21,7 +21,7 @@ use crate::model::event::Event;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{
+use crate::model::state::{
     HowToReplace, MaintenanceRequest, NewPlace, ReplaceCause, TargetId,
 };
 use crate::model::target::Target;
@@ -201,7 +201,7 @@ impl Command {
             Command::TellPlan { .. } => None,
             _ => self.pod(),
         };
-        if let Some(pod) = pod.filter(|pod| !model.record.seats.has(*pod)) {
+        if let Some(pod) = pod.filter(|pod| !model.state.slots.has(*pod)) {
             return Err(CommandRefusal::UnknownPod(pod));
         }
         match &self {
@@ -214,7 +214,7 @@ impl Command {
                 return Err(CommandRefusal::ReservationInUse(id.clone()));
             }
             Command::FreeReservation { .. } => {}
-            _ if model.record.uninstall.is_some() => {
+            _ if model.state.uninstall.is_some() => {
                 return Err(CommandRefusal::Uninstalled);
             }
             Command::MayDeleteHost { host } => {
@@ -327,7 +327,7 @@ fn judge(
             let preview = replacement::preview(model, *pod, *how);
             let moving = preview.may_move.then_some(*pod);
             return Ok(Some(
-                preview.text + &client_impact::of_move(&model.record, moving),
+                preview.text + &client_impact::of_move(&model.state, moving),
             ));
         }
         Event::ReplaceCanceled { pod } => {
@@ -337,7 +337,7 @@ fn judge(
         Event::AgentGone { host } => {
             let pods = agents::judge_gone(model, host)?;
             return Ok(Some(
-                meaning_of_gone(&pods) + &client_impact::of_move(&model.record, pods),
+                meaning_of_gone(&pods) + &client_impact::of_move(&model.state, pods),
             ));
         }
         Event::AgentDrained { host, .. } => {
@@ -347,7 +347,7 @@ fn judge(
                 .filter(|it| it.1 == Drained::Moves)
                 .map(|it| it.0);
             return Ok(Some(
-                meaning_of_drain(&pods) + &client_impact::of_move(&model.record, moving),
+                meaning_of_drain(&pods) + &client_impact::of_move(&model.state, moving),
             ));
         }
         Event::PauseAsked { pod, .. } => {
@@ -379,7 +379,7 @@ fn judge(
             restore::judge_member(model, *pod, fenced)?;
         }
         Event::KeptDataDiscarded => {
-            let said = match model.record.unsaved().next() {
+            let said = match model.state.unsaved().next() {
                 Some(_) => "The members delete the data from before the restore.",
                 None => "No unsaved data is kept.",
             };
@@ -392,11 +392,11 @@ fn judge(
 
 /// Whether this service uses a reservation, or may still take it over from an earlier scheduler.
 fn may_be_ours(model: &Model, id: &ReservationId) -> bool {
-    let record = &model.record;
-    let looks_around = !record.has_begun()
+    let state = &model.state;
+    let looks_around = !state.has_begun()
         && model.session().is_none()
         && model.observed.not_adopted.is_none();
-    looks_around || record.has_reservation(id)
+    looks_around || state.has_reservation(id)
 }
 
 /// What it means for these pods that their host is gone for good.

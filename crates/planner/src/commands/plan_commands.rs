@@ -1,4 +1,4 @@
-//! The plan commands of the DC/OS SDK: what each command changes in the record, and when
+//! The plan commands of the DC/OS SDK: what each command changes in the state, and when
 //! it changes nothing.
 //!
 //! | command | what it does |
@@ -24,7 +24,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
 use crate::view::plans;
 use crate::view::plans::{PhaseView, PlanView, Status, StepView};
@@ -39,7 +39,7 @@ pub use crate::model::plan_command::PlanRefusal;
 /// Why the command is refused. Nothing changes then.
 pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
     let model = &assess(model);
-    let (record, part) = (&model.record, &command.part);
+    let (state, part) = (&model.state, &command.part);
     let releases =
         command.verb == PlanVerb::Continue && !release::selected(model, part).is_empty();
     if releases || adoption::is_asked_for_minority(model, command) {
@@ -52,10 +52,10 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
         return judged;
     }
     let is_complete = steps.iter().all(|step| step.status == Status::Complete);
-    let is_interrupted = record.overrides.interruption(part).is_some();
+    let is_interrupted = state.overrides.interruption(part).is_some();
     let something_to_do = match command.verb {
         // `start` does not say that clients are ready. Only `continue` does.
-        PlanVerb::Start => !procedure.needs_all() || !held_below(record, part).is_empty(),
+        PlanVerb::Start => !procedure.needs_all() || !held_below(state, part).is_empty(),
         PlanVerb::ForceComplete if procedure.needs_all() => {
             return Err(PlanRefusal::NeedsAll);
         }
@@ -67,10 +67,10 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
             (is_early || !is_complete) && !is_interrupted && !waits
         }
         PlanVerb::Continue => {
-            !held_below(record, part).is_empty() || awaits_approval(model, part)
+            !held_below(state, part).is_empty() || awaits_approval(model, part)
         }
         PlanVerb::Restart => {
-            is_interrupted || steps.iter().any(|step| !is_to_be_done(record, step))
+            is_interrupted || steps.iter().any(|step| !is_to_be_done(state, step))
         }
     };
     match something_to_do {
@@ -79,12 +79,12 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
     }
 }
 
-/// Carries out a command that was accepted. The record must be stored before the operator
+/// Carries out a command that was accepted. The state must be stored before the operator
 /// gets an answer.
 pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp) {
     let part = &command.part;
     if adoption::is_asked_for_minority(model, command) {
-        model.record.adopted = Some(now);
+        model.state.adopted = Some(now);
         return;
     }
     let plan = view(model, part.plan);
@@ -103,26 +103,26 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
     // The other plans do not repeat steps that are complete.
     let begins_anew = matches!(part.plan, PlanName::Deploy | PlanName::Recovery);
     match command.verb {
-        PlanVerb::Interrupt => model.record.overrides.interrupt(part, &command.by, now),
+        PlanVerb::Interrupt => model.state.overrides.interrupt(part, &command.by, now),
         PlanVerb::Continue => go_on(model, part),
-        PlanVerb::ForceComplete => force(&mut model.record, part.plan, &pods),
+        PlanVerb::ForceComplete => force(&mut model.state, part.plan, &pods),
         PlanVerb::Restart => {
-            restart(&mut model.record, part.plan, &pods);
-            model.record.overrides.resume(part);
+            restart(&mut model.state, part.plan, &pods);
+            model.state.overrides.resume(part);
         }
         PlanVerb::Start if procedure.needs_all() => {
-            resume(&mut model.record, part);
+            resume(&mut model.state, part);
         }
         PlanVerb::Start => {
             if begins_anew && plan.status == Status::Complete {
-                restart(&mut model.record, part.plan, &pods);
+                restart(&mut model.state, part.plan, &pods);
             }
             go_on(model, part);
         }
         PlanVerb::Stop => {
-            model.record.overrides.interrupt(part, &command.by, now);
+            model.state.overrides.interrupt(part, &command.by, now);
             if begins_anew {
-                restart(&mut model.record, part.plan, &pods);
+                restart(&mut model.state, part.plan, &pods);
             }
         }
     }
@@ -161,18 +161,18 @@ fn selected_steps<'a>(
 
 /// Whether the step will be done from the start anyway, without a back-off after
 /// failures.
-fn is_to_be_done(record: &Record, step: &StepView) -> bool {
-    let failed = record
-        .seats
+fn is_to_be_done(state: &PersistedState, step: &StepView) -> bool {
+    let failed = state
+        .slots
         .get(step.pod)
-        .is_some_and(|seat| seat.failures.in_a_row > 0);
+        .is_some_and(|slot| slot.failures.in_a_row > 0);
     step.status == Status::Pending && !failed
 }
 
 /// The interruption of the part itself. If there is none, the widest interruptions within
 /// the part.
-fn held_below(record: &Record, part: &PlanPart) -> Vec<PlanPart> {
-    let overrides = &record.overrides;
+fn held_below(state: &PersistedState, part: &PlanPart) -> Vec<PlanPart> {
+    let overrides = &state.overrides;
     if overrides.interruption(part).is_some() {
         return vec![part.clone()];
     }
@@ -198,7 +198,7 @@ fn held_below(record: &Record, part: &PlanPart) -> Vec<PlanPart> {
 
 /// Whether this part waits for an operator's approval.
 fn awaits_approval(model: &Assessment<'_>, part: &PlanPart) -> bool {
-    let awaited = changes::of(part.plan).awaits(model, &model.record);
+    let awaited = changes::of(part.plan).awaits(model, &model.state);
     part.step.is_none() && awaited.is_some()
 }
 
@@ -212,17 +212,17 @@ pub(crate) fn validate_release(
     command: &PlanCommand,
 ) -> Result<Option<String>, ReleaseError> {
     let part = &command.part;
-    if command.verb != PlanVerb::Continue || !held_below(&model.record, part).is_empty() {
+    if command.verb != PlanVerb::Continue || !held_below(&model.state, part).is_empty() {
         return Ok(None);
     }
     release::validate(model, part)
 }
 
 /// Ends the widest interruption of this part. Returns whether there was one.
-fn resume(record: &mut Record, part: &PlanPart) -> bool {
-    let held = held_below(record, part);
+fn resume(state: &mut PersistedState, part: &PlanPart) -> bool {
+    let held = held_below(state, part);
     for part in &held {
-        record.overrides.resume(part);
+        state.overrides.resume(part);
     }
     !held.is_empty()
 }
@@ -230,7 +230,7 @@ fn resume(record: &mut Record, part: &PlanPart) -> bool {
 /// Ends the widest interruption of this part. If there is none, approves what waits for
 /// approval.
 fn go_on(model: &mut Model, part: &PlanPart) {
-    if resume(&mut model.record, part) {
+    if resume(&mut model.state, part) {
         return;
     }
     release::release(model, part);
@@ -239,26 +239,26 @@ fn go_on(model: &mut Model, part: &PlanPart) {
     }
 }
 
-fn force(record: &mut Record, plan: PlanName, pods: &[PodIndex]) {
+fn force(state: &mut PersistedState, plan: PlanName, pods: &[PodIndex]) {
     for pod in pods {
-        record
+        state
             .overrides
             .forced
             .insert(ForcedStep { plan, pod: *pod });
         // A forced restart that has not begun is dropped. Maintenance restarts no pod.
         let is_for_restart = plan != PlanName::Maintenance;
-        if let Some(seat) = record.seats.get_mut(*pod).filter(|_| is_for_restart) {
-            seat.wish.restart_asked &= seat.is_told_to_stop();
+        if let Some(slot) = state.slots.get_mut(*pod).filter(|_| is_for_restart) {
+            slot.wish.restart_asked &= slot.is_told_to_stop();
         }
     }
 }
 
-fn restart(record: &mut Record, plan: PlanName, pods: &[PodIndex]) {
+fn restart(state: &mut PersistedState, plan: PlanName, pods: &[PodIndex]) {
     for pod in pods {
-        record
+        state
             .overrides
             .forced
             .remove(&ForcedStep { plan, pod: *pod });
-        changes::of(plan).repeat(&mut record.seats, *pod);
+        changes::of(plan).repeat(&mut state.slots, *pod);
     }
 }

@@ -61,7 +61,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodInd
 }
 
 fn way_out(model: &Model, pod: PodIndex) -> Remedy {
-    let has_old_member = !pod.is_leaving() && model.record.seats.has(pod.leaving());
+    let has_old_member = !pod.is_leaving() && model.state.slots.has(pod.leaving());
     let pod = Pod(pod);
     if has_old_member {
         Remedy::command(

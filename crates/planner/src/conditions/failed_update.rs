@@ -2,13 +2,13 @@
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 
 pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
-    let (pod, why) = recipe::failed(model, &model.record)?;
-    let failure = recipe::kept_back(model, &model.record.seats[pod])?;
+    let (pod, why) = launch_config::failed(model, &model.state)?;
+    let failure = launch_config::kept_back(model, &model.state.slots[pod])?;
     let outcome = match (failure.went_back, model.status(pod).is_serving()) {
         (true, true) => ". The member runs with its old options",
         (true, false) => ". The member returns to its old options",

@@ -12,7 +12,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::Reason;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
-use crate::model::record::{EndKind, Seat};
+use crate::model::state::{EndKind, Slot};
 use crate::model::time::Timestamp;
 
 /// A start or an election takes less, so no advice is given earlier.
@@ -37,15 +37,15 @@ pub(super) fn condition(model: &Assessment<'_>, pod: PodIndex) -> Condition {
 
 /// The status, and the best explanation that a source has.
 pub(super) fn describe(model: &Assessment<'_>, pod: PodIndex) -> String {
-    let (seat, status) = (&model.record.seats[pod], model.status(pod));
-    match explanation(model, pod, seat) {
+    let (slot, status) = (&model.state.slots[pod], model.status(pod));
+    match explanation(model, pod, slot) {
         Some(explanation) => format!("{status}: {explanation}"),
         None => status.to_string(),
     }
 }
 
-fn explanation(model: &Assessment<'_>, pod: PodIndex, seat: &Seat) -> Option<String> {
-    if let Some(end) = seat.last_end() {
+fn explanation(model: &Assessment<'_>, pod: PodIndex, slot: &Slot) -> Option<String> {
+    if let Some(end) = slot.last_end() {
         return (end.kind != EndKind::Asked).then(|| end.why.clone());
     }
     if let Some(state) = serving::process_state(model, pod) {
@@ -86,7 +86,7 @@ fn logged_error(
 
 /// The next etcd would wait for the same lock, so no restart is advised.
 fn release_database_lock(model: &Model, pod: PodIndex) -> Option<Remedy> {
-    let host = model.record.seats[pod].hostname()?;
+    let host = model.state.slots[pod].hostname()?;
     // etcd logs the same line if the disk hangs.
     let diagnostics = diagnostics(model, pod).filter(|found| found.process.is_none())?;
     diagnostics.awaits_database_lock.then(|| {
@@ -128,7 +128,7 @@ pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition
     // With an unusable volume, no etcd was started.
     if !is_recent
         || restarts.in_series < REPEATED_CRASHES
-        || model.record.volume_fault(pod).is_some()
+        || model.state.volume_fault(pod).is_some()
     {
         return None;
     }
@@ -190,35 +190,36 @@ pub(super) fn last_resort(model: &Assessment<'_>, pod: PodIndex) -> Option<Remed
 
 /// Advice for a member that has not served for longer than a start takes.
 pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
-    let (seat, status) = (&model.record.seats[pod], model.status(pod));
+    let (slot, status) = (&model.state.slots[pod], model.status(pod));
     let symptom = status.symptom();
     let is_at_work = matches!(
         symptom,
         Some(Symptom::Recovering(Operation::Join | Operation::Removal))
     );
-    if model.is_unreachable(pod) || is_at_work || seat.wish.paused.is_some() {
+    if model.is_unreachable(pod) || is_at_work || slot.wish.paused.is_some() {
         return Vec::new();
     }
-    let Some(launch) = seat.running() else {
+    let Some(launch) = slot.running() else {
         let awaits_offer =
-            seat.failures.in_a_row == 0 && seat.membership.enrolled().is_some();
-        let is_overdue = symptom == Some(Symptom::NotRunning) || !seat.is_told_to_stop();
+            slot.failures.in_a_row == 0 && slot.membership.enrolled().is_some();
+        let is_overdue = symptom == Some(Symptom::NotRunning) || !slot.is_told_to_stop();
         return if awaits_offer && is_overdue {
-            members::bring_back_host(model, pod, seat)
+            members::bring_back_host(model, pod, slot)
         } else {
             Vec::new()
         };
     };
-    if seat.is_told_to_stop() {
+    if slot.is_told_to_stop() {
         return Vec::from_iter(on_host(model, pod));
     }
-    let updating = seat.wish.updating.as_ref();
+    let updating = slot.wish.updating.as_ref();
     if let Some(updating) =
         updating.filter(|updating| launch.generation > updating.generation)
     {
-        let recipes = updating.from.as_ref().zip(seat.wish.recipe.as_ref());
-        let change = recipes
-            .and_then(|(old, new)| crate::members::recipe::describe_change(old, new));
+        let launch_configs = updating.from.as_ref().zip(slot.wish.launch_config.as_ref());
+        let change = launch_configs.and_then(|(old, new)| {
+            crate::members::launch_config::describe_change(old, new)
+        });
         let change = change.as_deref().unwrap_or("the new options");
         return vec![
             Remedy::command(
@@ -265,9 +266,14 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
 
 /// An installation has no trial of its options, so a bad flag first shows as a crash.
 fn correct_extra_flags(model: &Model, pod: PodIndex) -> Option<Remedy> {
-    let record = &model.record;
-    let is_installation = !record.cluster.is_formed() && !record.is_restoring();
-    let flags = &record.seats[pod].wish.recipe.as_ref()?.tuning.extra_flags;
+    let state = &model.state;
+    let is_installation = !state.cluster.is_formed() && !state.is_restoring();
+    let flags = &state.slots[pod]
+        .wish
+        .launch_config
+        .as_ref()?
+        .tuning
+        .extra_flags;
     if !is_installation || flags.is_empty() || !has_not_served_since_crash(model, pod) {
         return None;
     }
@@ -283,7 +289,7 @@ fn correct_extra_flags(model: &Model, pod: PodIndex) -> Option<Remedy> {
 
 /// A member cannot have a leader while most voters are away, so the advice is theirs.
 fn waits_for_majority(model: &Assessment<'_>, pod: PodIndex) -> bool {
-    let voters = quorum::voters(&model.record);
+    let voters = quorum::voters(&model.state);
     let present = voters
         .iter()
         .filter(|voter| model.responds(**voter) || model.is_seen_serving(**voter));
@@ -293,8 +299,8 @@ fn waits_for_majority(model: &Assessment<'_>, pod: PodIndex) -> bool {
 
 /// What to look at on the member's host, where the symptom points to something.
 fn on_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
-    let (seat, status) = (&model.record.seats[pod], model.status(pod));
-    let placement = seat.placement.as_ref()?;
+    let (slot, status) = (&model.state.slots[pod], model.status(pod));
+    let placement = slot.placement.as_ref()?;
     let (host, needs) = (&placement.hostname, &placement.needs);
     let network = |text: String| Some(Remedy::new(text, [Action::CheckNetwork]));
     let diagnostics = diagnostics(model, pod);
@@ -327,9 +333,9 @@ fn on_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
             "Check the Mesos agent and the disk on {host}, and end the processes of {pod} there"
         ))),
         Symptom::ReceivesNoData => {
-            let mut seats = model.record.seats.iter();
+            let mut slots = model.state.slots.iter();
             let (_, leader) =
-                seats.find(|(other, _)| quorum::leads(model, &model.record, *other))?;
+                slots.find(|(other, _)| quorum::leads(model, &model.state, *other))?;
             network(format!(
                 "Check that large packets (MTU) get from agent {} to port {} of agent {host}",
                 leader.hostname()?,

@@ -10,13 +10,13 @@ use crate::model::assessment::Assessment;
 /// If most members have the fault, it is the cluster's, and replacing one would not help.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let repeated = |pod| model.history(pod).interruptions.repeated(model.clock);
-    let mut pods = quorum::voters(&model.record);
+    let mut pods = quorum::voters(&model.state);
     let majority = quorum::majority(pods.len()).max(2);
     pods.retain(|pod| {
         repeated(*pod).is_some() && !has_gaps_only_for_scheduler(model, *pod)
     });
     pods.sort_by_key(|pod| std::cmp::Reverse(repeated(*pod)));
-    let mut others = quorum::voters(&model.record)
+    let mut others = quorum::voters(&model.state)
         .into_iter()
         .filter(|voter| !pods.contains(voter));
     let has_other_fault = others.any(|voter| model.status(voter).is_fault());

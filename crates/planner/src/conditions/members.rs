@@ -12,7 +12,7 @@ use crate::health::{certificates, defragmenting, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::member_status::{MemberStatus, Operation};
-use crate::model::record::{Cluster, Seat, VolumeFault};
+use crate::model::state::{Cluster, Slot, VolumeFault};
 
 /// `known` are the conditions that were found so far. A cause among them hides its symptoms.
 pub(super) fn conditions(
@@ -27,9 +27,9 @@ pub(super) fn conditions(
         lacks_certificates || holds(Code::ShutOut) || holds(Code::UsersAreOn);
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
     let impact = impact_on_clients(model);
-    for (pod, seat) in model.record.seats.iter() {
+    for (pod, slot) in model.state.slots.iter() {
         let (lost, flapping) = (
-            unreachable_agent(model, pod, seat),
+            unreachable_agent(model, pod, slot),
             flapping::of_agent(model, pod),
         );
         // Once a witness misses the member, the host may really be lost, or etcd has a fault of its own.
@@ -44,7 +44,7 @@ pub(super) fn conditions(
                 .any(|other| (other.code, &other.subject) == (fault.code, &fault.subject))
         };
         conditions.extend(volume_fault(model, pod).filter(is_new));
-        if !lacks_certificates && let Some(host) = seat.hostname() {
+        if !lacks_certificates && let Some(host) = slot.hostname() {
             conditions.extend(certificates::fault(
                 model,
                 pod,
@@ -52,7 +52,7 @@ pub(super) fn conditions(
             ));
         }
         let is_defragmented =
-            defragmenting::busy(model, &model.record, model.clock) == Some(pod);
+            defragmenting::busy(model, &model.state, model.clock) == Some(pod);
         let mut condition = match model.status(pod) {
             // Its last answer is from before.
             MemberStatus::Serving if is_defragmented => Condition::new(
@@ -67,7 +67,7 @@ pub(super) fn conditions(
             }
             status if !status.is_fault() => changing(model, pod),
             // A member that is being updated may have a cause of its own.
-            _ if is_shut_out && seat.runs() && seat.wish.updating.is_none() => continue,
+            _ if is_shut_out && slot.runs() && slot.wish.updating.is_none() => continue,
             _ => {
                 conditions.extend(failing::repeated_crashes(model, pod));
                 if trouble.is_some_and(|trouble| trouble.explains_silence(model, pod)) {
@@ -82,7 +82,7 @@ pub(super) fn conditions(
     conditions.extend(evidence::conditions(model, &serving, trouble));
     let unplaced = (0..model.target.members)
         .map(PodIndex)
-        .filter(|pod| !model.record.seats.has(*pod));
+        .filter(|pod| !model.state.slots.has(*pod));
     conditions.extend(
         unplaced.map(|pod| Condition::new(Code::MemberChanging, pod, "has no agent yet")),
     );
@@ -91,7 +91,7 @@ pub(super) fn conditions(
 
 /// `Down` if too few voters are left for a quorum, whether that is planned or not.
 fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
-    let voters = quorum::voters(&model.record);
+    let voters = quorum::voters(&model.state);
     let unobserved = voters.iter().filter_map(|voter| model.status(*voter).gap());
     let mut pods = model.pods();
     if unobserved.count() < quorum::majority(voters.len())
@@ -105,12 +105,12 @@ fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
 
 /// A member that is out of service for planned work, or has not been seen for a moment.
 fn changing(model: &Assessment<'_>, pod: PodIndex) -> Condition {
-    let (seat, status) = (&model.record.seats[pod], model.status(pod));
-    if seat.is_being_compared() {
+    let (slot, status) = (&model.state.slots[pod], model.status(pod));
+    if slot.is_being_compared() {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
     }
     let is_slow_bootstrap = matches!(
-        &model.record.cluster,
+        &model.state.cluster,
         Cluster::Forming(cluster) if model.clock.since(cluster.since) >= ADVISED_AFTER
     );
     if !is_slow_bootstrap {
@@ -159,49 +159,49 @@ fn instead_of_refused(condition: &Condition) -> Remedy {
 fn unreachable_agent(
     model: &Assessment<'_>,
     pod: PodIndex,
-    seat: &Seat,
+    slot: &Slot,
 ) -> Option<Condition> {
-    let placement = seat.placement.as_ref()?;
+    let placement = slot.placement.as_ref()?;
     let host = &placement.hostname;
-    let cause = if seat.runs() && model.is_unreachable(pod) {
+    let cause = if slot.runs() && model.is_unreachable(pod) {
         let etcd = if model.status(pod).is_serving() {
             "serves"
         } else {
             "may still run"
         };
         format!("agent {host} is unreachable. Its etcd {etcd}")
-    } else if !seat.runs() && is_unlisted(model, seat) {
+    } else if !slot.runs() && is_unlisted(model, slot) {
         format!("Mesos does not list agent {host}")
     } else {
         return None;
     };
     Some(
         Condition::new(Code::AgentUnreachable, pod, cause)
-            .with(rollback::remedy(model, seat))
-            .with(bring_back_host(model, pod, seat)),
+            .with(rollback::remedy(model, slot))
+            .with(bring_back_host(model, pod, slot)),
     )
 }
 
 /// Whether Mesos does not reach or list the agent of a pod whose host is not given up.
 pub(super) fn is_agent_away(model: &Assessment<'_>, pod: PodIndex) -> bool {
-    let seat = &model.record.seats[pod];
-    !seat.notes().host_gone && unreachable_agent(model, pod, seat).is_some()
+    let slot = &model.state.slots[pod];
+    !slot.notes().host_gone && unreachable_agent(model, pod, slot).is_some()
 }
 
-fn is_unlisted(model: &Model, seat: &Seat) -> bool {
+fn is_unlisted(model: &Model, slot: &Slot) -> bool {
     // The list may be older than a new agent.
-    let offered = seat
+    let offered = slot
         .placement
         .as_ref()
         .and_then(|placement| model.observed.volumes_seen.get(&placement.reservation_id));
-    let is_new = seat.launch.is_none()
+    let is_new = slot.launch.is_none()
         && offered.is_none_or(|volume| model.clock.since(volume.newest) < ADVISED_AFTER);
     let agents =
         model.observed.agents.as_ref().filter(|_| {
-            !is_new || offered.is_none() && seat.membership.enrolled().is_some()
+            !is_new || offered.is_none() && slot.membership.enrolled().is_some()
         });
     agents
-        .zip(seat.placement.as_ref())
+        .zip(slot.placement.as_ref())
         .is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
 }
 
@@ -209,9 +209,9 @@ fn is_unlisted(model: &Model, seat: &Seat) -> bool {
 pub(super) fn bring_back_host(
     model: &Assessment<'_>,
     pod: PodIndex,
-    seat: &Seat,
+    slot: &Slot,
 ) -> Vec<Remedy> {
-    let Some(host) = seat.hostname().filter(|_| !seat.notes().host_gone) else {
+    let Some(host) = slot.hostname().filter(|_| !slot.notes().host_gone) else {
         return Vec::new();
     };
     let finding = model.finding(pod);
@@ -227,7 +227,7 @@ pub(super) fn bring_back_host(
         return vec![Remedy::new(check, [Action::CheckNetwork])];
     }
     // The member has no vote yet, so the scheduler needs no permission to give it up.
-    if model.has_quorum() && seat.membership.joins() {
+    if model.has_quorum() && slot.membership.joins() {
         let text = format!(
             "Bring back agent {host}. Otherwise the scheduler gives this new member up after about 1 min, and tries another agent"
         );
@@ -236,7 +236,7 @@ pub(super) fn bring_back_host(
     let is_gone = agents::judge_gone(model, &host).is_ok();
     let host = host.0;
     // Without a quorum, any member may have the last copy of a write.
-    let give_up = if model.has_quorum() && !seat.is_to_be_replaced() {
+    let give_up = if model.has_quorum() && !slot.is_to_be_replaced() {
         Action::replace(pod)
     } else if is_gone && !quorum_loss::is_recovery_paused(model) {
         Action::AgentGone { host: host.clone() }
@@ -253,8 +253,8 @@ pub(super) fn bring_back_host(
 /// It holds also while the pod is launched again, when no waiting reason names it.
 fn volume_fault(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
     let fault = quorum_loss::volume_fault(model, pod)?;
-    let seat = &model.record.seats[pod];
-    let cause = match &seat.failures.last {
+    let slot = &model.state.slots[pod];
+    let cause = match &slot.failures.last {
         Some(last) if fault == VolumeFault::Unusable => {
             format!("{}: {last}", fault.as_str())
         }
@@ -265,7 +265,7 @@ fn volume_fault(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
         VolumeFault::Missing => {
             condition(Code::DataMissing).with(quorum_loss::repairs(model, [pod]))
         }
-        _ if seat.is_to_be_replaced() || seat.membership.enrolled().is_none() => {
+        _ if slot.is_to_be_replaced() || slot.membership.enrolled().is_none() => {
             return None;
         }
         VolumeFault::Damaged => {

@@ -9,7 +9,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
-use crate::model::record::{
+use crate::model::state::{
     AbandonedPlacement, Fate, HowToReplace, NewPlace, PlacementStage, ReplaceCause,
 };
 use crate::places::{exclusion, placing};
@@ -28,7 +28,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
             format!("{why}. Running members stay. A lost member could not be replaced.");
         conditions.push(Condition::of_service(Code::NoSpareAgent, cause));
     }
-    if model.record.uninstall.is_none() {
+    if model.state.uninstall.is_none() {
         conditions.extend(model.pods().filter_map(|pod| excluded_host(model, pod)));
         conditions.extend(
             PlanName::ALL
@@ -40,18 +40,18 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 }
 
 fn excluded_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
-    let seat = &model.record.seats[pod];
-    if !seat.votes()
-        || seat.is_to_be_replaced()
+    let slot = &model.state.slots[pod];
+    if !slot.votes()
+        || slot.is_to_be_replaced()
         || pod.is_leaving()
         || !model.target.wants(pod)
     {
         return None;
     }
-    let constraint = exclusion::excluding_constraint(model, &model.record, pod)?;
+    let constraint = exclusion::excluding_constraint(model, &model.state, pod)?;
     let cause = format!(
         "{pod} is on {}, which the placement constraint {constraint} excludes",
-        seat.hostname()?
+        slot.hostname()?
     );
     let how = HowToReplace::default();
     let remedy = match replacement::validate(model, pod, how, ReplaceCause::Operator) {
@@ -70,7 +70,7 @@ fn excluded_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
 
 fn failed_maintenance(model: &Model) -> Option<Condition> {
     let why = model
-        .record
+        .state
         .maintenance
         .round
         .as_ref()?
@@ -87,7 +87,7 @@ fn failed_maintenance(model: &Model) -> Option<Condition> {
 }
 
 fn options(model: &Model) -> Vec<Condition> {
-    let (observed, record) = (&model.observed, &model.record);
+    let (observed, state) = (&model.observed, &model.state);
     let mut conditions = Vec::new();
     for error in &observed.target_errors {
         let cause = format!(
@@ -102,17 +102,17 @@ fn options(model: &Model) -> Vec<Condition> {
     }
     // After a restore it is switched off as a precaution, which fails until the members have a leader.
     if let Some((_, why)) = &observed.authentication.refused
-        && (model.target.authentication || record.authentication)
+        && (model.target.authentication || state.authentication)
     {
         let cause = format!(
             "etcd authentication does not match the options yet; retrying: {why}"
         );
         conditions.push(Condition::of_service(Code::AuthNotApplied, cause));
     }
-    let adopted = record
-        .seats
+    let adopted = state
+        .slots
         .iter()
-        .filter(|(_, seat)| record.runs_as_found(seat));
+        .filter(|(_, slot)| state.runs_as_found(slot));
     let adopted: Vec<String> = adopted.map(|(pod, _)| pod.to_string()).collect();
     if !adopted.is_empty() {
         let cause = format!(
@@ -145,12 +145,11 @@ fn many_open_files(model: &Model) -> impl Iterator<Item = Condition> {
 /// Offers show them only while the scheduler asks for offers, and the list of agents at any time.
 fn unknown_reservations(model: &Model) -> Vec<String> {
     let offered = &model.observed.unknown_reservations;
-    if !offered.is_empty() || !model.record.cluster.is_formed() {
+    if !offered.is_empty() || !model.state.cluster.is_formed() {
         return offered.iter().cloned().collect();
     }
     let is_known = |id: &ReservationId| {
-        model.record.has_reservation(id)
-            || model.inventory.known_reservations.contains(id)
+        model.state.has_reservation(id) || model.inventory.known_reservations.contains(id)
     };
     let mut unknown = Vec::new();
     for agent in model
@@ -172,7 +171,7 @@ fn unknown_reservations(model: &Model) -> Vec<String> {
 }
 
 fn volumes(model: &Model) -> Vec<Condition> {
-    let record = &model.record;
+    let persisted = &model.state;
     let unknown = unknown_reservations(model).into_iter().map(|reservation| {
         let cause = format!(
             "Reservation {reservation} has the labels of this service, and the scheduler does not know it. Its volume may \
@@ -184,16 +183,18 @@ fn volumes(model: &Model) -> Vec<Condition> {
     });
     // A volume that only an operator releases has a condition of its own.
     let is_explained = |old: &&AbandonedPlacement| {
-        record.kept_for_operator().any(|kept| kept == *old)
-            && !record.is_unwritable(&old.placement)
+        persisted.kept_for_operator().any(|kept| kept == *old)
+            && !persisted.is_unwritable(&old.placement)
     };
     // It is only remembered in case Mesos grants it late. A host can also die before it confirms one that has data.
     let was_never_granted = |old: &&AbandonedPlacement| {
         matches!(old.placement.stage, PlacementStage::Requested(_))
             && old.fate == Fate::GiveBack
-            && record.protection(&old.placement.reservation_id).is_none()
+            && persisted
+                .protection(&old.placement.reservation_id)
+                .is_none()
     };
-    let left = record
+    let left = persisted
         .abandoned
         .iter()
         .filter(|old| !is_explained(old) && !was_never_granted(old))
@@ -201,8 +202,8 @@ fn volumes(model: &Model) -> Vec<Condition> {
             if let Some(save) = kept_volumes::of_save(model, old) {
                 return save;
             }
-            let is_protected = record.protection(&old.placement.reservation_id).is_some();
-            let what_follows = if record.is_unwritable(&old.placement) {
+            let is_protected = persisted.protection(&old.placement.reservation_id).is_some();
+            let what_follows = if persisted.is_unwritable(&old.placement) {
                 "The volume is unwritable, and is kept until you release it."
             } else if old.absent_since.is_some() {
                 "The agent no longer offers the volume."
@@ -210,7 +211,7 @@ fn volumes(model: &Model) -> Vec<Condition> {
                 "The volume may have data from before a restore, and is kept until that is saved or you release it by naming its pod in the plan decommission."
             } else if is_protected {
                 "The volume may have data that is in no backup, and is kept."
-            } else if record.is_held_by_restore(old) {
+            } else if persisted.is_held_by_restore(old) {
                 "The volume is kept until the data from before the restore is saved and the new cluster serves."
             } else if old.fate == Fate::Superseded && retained::may_have_only_copy(model, old) {
                 "The volume may have the only copy of the data, and is kept until the cluster has a quorum."
@@ -227,7 +228,7 @@ fn volumes(model: &Model) -> Vec<Condition> {
             if let Some(result) = kept_volumes::describe_success(retained::state(model, old)) {
                 cause += &format!(" It {result}.");
             }
-            let release = record
+            let release = persisted
                 .is_held_by_restore(old)
                 .then(|| kept_volumes::release_remedy(model, old.pod));
             Condition::new(Code::VolumeLeft, old.pod, cause).with(release)

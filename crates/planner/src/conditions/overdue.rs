@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Code, Condition, Remedy, Report, Subject};
 
 use super::refusals;
 use crate::model::assessment::Assessment;
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 
 /// A subject whose fault among `known` has a next step needs no second one, unless its very replacement is overdue.
 pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Condition> {
@@ -19,12 +19,12 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
         })
     };
     // Without a source for the next cluster, all pods wait for the operator.
-    let awaits_backup = model.record.lifecycle().lacks_source();
+    let awaits_backup = model.state.lifecycle().lacks_source();
     let waits = model.waits.iter().filter(|_| !awaits_backup);
     waits
         .filter_map(|(subject, wait)| {
             let overdue = wait.overdue.as_ref()?;
-let is_replaced = matches!(subject, Subject::Pod(pod) if model.record.seats.get(pod.0).is_some_and(Seat::is_to_be_replaced));
+let is_replaced = matches!(subject, Subject::Pod(pod) if model.state.slots.get(pod.0).is_some_and(Slot::is_to_be_replaced));
 if has_next_step(subject) && !is_replaced { return None; }
             let cause = format!(
                 "no progress for over {} s: {}",
@@ -49,7 +49,7 @@ fn remedy(model: &Assessment<'_>, subject: &Subject, code: Code) -> Remedy {
         Subject::Pod(pod) => Some(*pod),
         _ => None,
     };
-    let host = pod.and_then(|pod| model.record.seats.get(pod.0)?.hostname());
+    let host = pod.and_then(|pod| model.state.slots.get(pod.0)?.hostname());
     let offers = Action::Show {
         report: Report::Offers,
     };
@@ -87,9 +87,9 @@ fn remedy(model: &Assessment<'_>, subject: &Subject, code: Code) -> Remedy {
         )),
         (Code::Retrying | Code::Uninstalling, _) => refusals::mesos_remedy(None),
         (Code::StopWouldCostQuorum | Code::RemovalBlocked | Code::OthersNotWell, _) => {
-            let missing = model.record.seats.iter().find(|(other, seat)| {
+            let missing = model.state.slots.iter().find(|(other, slot)| {
                 Some(*other) != pod.map(|pod| pod.0)
-                    && (seat.is_told_to_stop() || !model.status(*other).is_serving())
+                    && (slot.is_told_to_stop() || !model.status(*other).is_serving())
             });
             let missing = missing
                 .map_or("the member that is named".to_owned(), |(other, _)| {

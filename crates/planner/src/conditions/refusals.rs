@@ -73,7 +73,7 @@ pub(super) fn mesos_remedy(permission: Option<&str>) -> Remedy {
 
 pub(super) fn etcd_remedy(model: &Model) -> Remedy {
     let mut pods = model.pods();
-    match pods.find(|pod| quorum::leads(model, &model.record, *pod)) {
+    match pods.find(|pod| quorum::leads(model, &model.state, *pod)) {
         Some(leader) => Remedy::command(
             "Check that all members reach each other, and read the leader's log with",
             Action::logs(leader),

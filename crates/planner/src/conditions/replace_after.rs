@@ -10,16 +10,16 @@ use crate::health::history;
 use crate::health::member_status::DOWN_AFTER;
 use crate::model::assessment::Assessment;
 use crate::model::finding::{Doubt, Standing, Witness};
-use crate::model::record::{HowToReplace, ReplaceCause};
+use crate::model::state::{HowToReplace, ReplaceCause};
 
 /// One condition for each reason, since an outage gives all members the same one.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
-    if model.target.replace_after_ms.is_none() || !model.record.cluster.is_formed() {
+    if model.target.replace_after_ms.is_none() || !model.state.cluster.is_formed() {
         return Vec::new();
     }
     let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (pod, seat) in model.record.seats.iter() {
-        let is_subject = seat.votes() && !seat.is_to_be_replaced() && !pod.is_leaving();
+    for (pod, slot) in model.state.slots.iter() {
+        let is_subject = slot.votes() && !slot.is_to_be_replaced() && !pod.is_leaving();
         if is_subject
             && model.status(pod).has_failed_for(DOWN_AFTER, model.clock)
             && let Some(reason) = reason(model, pod)
@@ -39,7 +39,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 
 /// `None` while the timer runs.
 fn reason(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
-    let seat = &model.record.seats[pod];
+    let slot = &model.state.slots[pod];
     let reason = match model.finding(pod).standing {
         Standing::Up(Witness::Executor) => "its executor sees the member serve",
         Standing::Up(Witness::Peers) => "the other members follow it as their leader",
@@ -60,7 +60,7 @@ fn reason(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
         Standing::Down(_) if !history::counts_for_replacement(model, pod) => {
             "the scheduler sees no majority of the voters serve"
         }
-        Standing::Down(_) if seat.down_since.is_none() => {
+        Standing::Down(_) if slot.down_since.is_none() => {
             "the member is being restarted or defragmented"
         }
         Standing::Down(_) => return obstacle_when_due(model, pod),
@@ -69,7 +69,7 @@ fn reason(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
 }
 
 fn obstacle_when_due(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
-    if model.clock < policy::due_at(model, &model.record.seats[pod])? {
+    if model.clock < policy::due_at(model, &model.state.slots[pod])? {
         return None;
     }
     if let Err(refusal) =
@@ -78,9 +78,9 @@ fn obstacle_when_due(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
         return Some(refusal.to_string());
     }
     let (busy, _) = model
-        .record
-        .seats
+        .state
+        .slots
         .iter()
-        .find(|(_, seat)| seat.is_to_be_replaced())?;
+        .find(|(_, slot)| slot.is_to_be_replaced())?;
     Some(format!("{busy} is replaced first"))
 }

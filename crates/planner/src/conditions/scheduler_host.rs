@@ -23,7 +23,7 @@ pub(super) struct HostTrouble {
 
 impl HostTrouble {
     pub(super) fn find(model: &Assessment<'_>) -> Option<Self> {
-        let mut affected = quorum::voters(&model.record);
+        let mut affected = quorum::voters(&model.state);
         let majority = quorum::majority(affected.len());
         let condition = match lacks_resources(model) {
             Some(condition) => condition,

@@ -65,8 +65,8 @@ fn authentication_differs(model: &Model) -> Option<Condition> {
 fn peer_urls(model: &Assessment<'_>) -> Vec<Condition> {
     let listed = member_list::members_now(model).unwrap_or_default();
     let mut conditions = Vec::new();
-    for (pod, seat) in model.record.seats.iter() {
-        let Some(recorded) = seat.membership.enrolled().filter(|_| !seat.has_moved())
+    for (pod, slot) in model.state.slots.iter() {
+        let Some(recorded) = slot.membership.enrolled().filter(|_| !slot.has_moved())
         else {
             continue;
         };

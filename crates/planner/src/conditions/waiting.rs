@@ -9,7 +9,7 @@ use super::failing::ADVISED_AFTER;
 use crate::changes::{pause, rotate_ca, switch_tls, update};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::{NewPlace, Seat};
+use crate::model::state::{NewPlace, Slot};
 use crate::places::placing::fit;
 use crate::places::{earlier_service, lent_memory};
 use crate::view::plans::PlanView;
@@ -76,12 +76,12 @@ pub(super) fn of_plans<'a>(
 }
 
 /// The operator who has paused a pod.
-pub(super) fn paused_by(seat: &Seat) -> Option<&str> {
-    let paused = seat
+pub(super) fn paused_by(slot: &Slot) -> Option<&str> {
+    let paused = slot
         .wish
         .paused
         .as_ref()
-        .filter(|_| !seat.is_being_compared())?;
+        .filter(|_| !slot.is_being_compared())?;
     Some(&paused.by)
 }
 
@@ -90,7 +90,7 @@ pub(super) fn of_pod(
     pod: PodIndex,
     reason: &WaitingReason,
 ) -> Option<Condition> {
-    let seat = model.record.seats.get(pod);
+    let slot = model.state.slots.get(pod);
     match reason.condition_code() {
         // These have checks of their own.
         Code::DataDeleted
@@ -101,15 +101,15 @@ pub(super) fn of_pod(
             let mut blocked = with_remedies(model, pod, condition(pod, reason));
             blocked.cause = update::changed_options::append_to(
                 &blocked.cause,
-                &model.record,
+                &model.state,
                 &model.target,
                 pod,
             );
             Some(blocked)
         }
-        Code::TooLittleMemory => lent_memory::condition(seat?),
-        Code::Paused => Some(pause::paused(seat?, paused_by(seat?)?)),
-        Code::EarlierService => earlier_service::found(model, &model.record),
+        Code::TooLittleMemory => lent_memory::condition(slot?),
+        Code::Paused => Some(pause::paused(slot?, paused_by(slot?)?)),
+        Code::EarlierService => earlier_service::found(model, &model.state),
         Code::ClientsSwitch => Some(switch_tls::awaiting_clients(model)),
         Code::ClientsRenew => Some(rotate_ca::awaiting_clients()),
         _ => Some(with_remedies(model, pod, condition(pod, reason))),
@@ -123,7 +123,7 @@ pub(super) fn with_remedies(
     mut condition: Condition,
 ) -> Condition {
     let pod = Pod(index);
-    let host = model.record.seats.get(index).and_then(Seat::hostname);
+    let host = model.state.slots.get(index).and_then(Slot::hostname);
     let host = host.map(|host| host.0).unwrap_or_default();
     let replace = Action::replace(pod.0);
     let logs = Action::logs(pod.0);
@@ -188,8 +188,8 @@ pub(super) fn with_remedies(
             vec![Remedy::manual(format!("Reactivate agent {host} in Mesos"))]
         }
         Code::CannotBePlaced | Code::NoSuitableOffer => {
-            let mut seats = model.record.seats.values();
-            let is_updating = seats.any(|seat| update::differs(model, seat));
+            let mut slots = model.state.slots.values();
+            let is_updating = slots.any(|slot| update::differs(model, slot));
             let cancel = Remedy::command(
                 "If the new options fit no agent, roll them back with",
                 Action::CancelUpdate,
@@ -235,23 +235,23 @@ pub(super) fn with_remedies(
 
 /// A launch after a failure usually repairs it, as after a killed executor. Two ends in a row can still be an accident.
 fn may_recover_by_itself(model: &Assessment<'_>, pod: PodIndex) -> bool {
-    let seat = model.record.seats.get(pod);
-    seat.is_some_and(|seat| seat.failures.in_a_row <= 2)
+    let slot = model.state.slots.get(pod);
+    slot.is_some_and(|slot| slot.failures.in_a_row <= 2)
         && !model.status(pod).has_failed_for(ADVISED_AFTER, model.clock)
 }
 
 fn is_replaced_in_place(model: &Model, pod: PodIndex) -> bool {
     let request = model
-        .record
-        .seats
+        .state
+        .slots
         .get(pod)
-        .and_then(|seat| seat.duty.request());
+        .and_then(|slot| slot.duty.request());
     request.is_some_and(|request| request.how.place == NewPlace::InPlace)
 }
 
 /// Whether the pod's launches are those of an update's successor. The update fails at the third that does.
 fn is_starting_with_new_options(model: &Model, pod: PodIndex) -> bool {
-    let seat = model.record.seats.get(pod).filter(|seat| !seat.votes());
-    seat.and_then(|seat| seat.wish.updating.as_ref())
+    let slot = model.state.slots.get(pod).filter(|slot| !slot.votes());
+    slot.and_then(|slot| slot.wish.updating.as_ref())
         .is_some_and(|updating| updating.moves)
 }

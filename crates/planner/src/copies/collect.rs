@@ -11,7 +11,7 @@ use crate::health::{links, quorum_loss};
 use crate::model::Model;
 use crate::model::inventory::{Reader, StoredBackup, StoredBackups};
 use crate::model::offer::ReservationId;
-use crate::model::record::{Holds, Placement, PlacementStage, Seat, VolumeFault};
+use crate::model::state::{Holds, Placement, PlacementStage, Slot, VolumeFault};
 use crate::model::time::Timestamp;
 
 /// A volume on a listed agent counts as unreadable if no executor has reported it for this long. With its default
@@ -22,17 +22,17 @@ pub(crate) const READ_WITHIN: Duration = Duration::from_secs(120);
 pub(crate) const READER_ATTEMPTS: u32 = 3;
 
 pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
-    let record = &model.record;
+    let state = &model.state;
     let mut copies = Vec::new();
-    for seat in record.seats.values() {
-        if record.cluster.is_formed() && record.is_cluster_unknown() {
-            copies.extend(of_adopted_member(model, seat));
-        } else if record.cluster.is_formed() {
-            copies.extend(of_member(model, seat));
+    for slot in state.slots.values() {
+        if state.cluster.is_formed() && state.is_cluster_unknown() {
+            copies.extend(of_adopted_member(model, slot));
+        } else if state.cluster.is_formed() {
+            copies.extend(of_member(model, slot));
         }
-        copies.extend(set_aside_beside(model, seat));
+        copies.extend(set_aside_beside(model, slot));
     }
-    for volume in idle::volumes(record, &model.inventory) {
+    for volume in idle::volumes(state, &model.inventory) {
         copies.extend(on_idle_volume(model, volume));
     }
     for copy in in_ledger(model) {
@@ -108,20 +108,20 @@ fn has_no_wal(model: &Model, pod: PodIndex) -> bool {
     report.is_some_and(|report| report.has_no_log)
 }
 
-/// The data of a voter of the cluster that the record knows.
-fn of_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
-    let (record, pod) = (&model.record, seat.name());
-    let ids = record.ids_of(pod).filter(|_| seat.votes())?;
-    let location = Location::InPlace(volume(pod, seat.placement.as_ref()?, false));
+/// The data of a voter of the cluster that the state knows.
+fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
+    let (state, pod) = (&model.state, slot.name());
+    let ids = state.ids_of(pod).filter(|_| slot.votes())?;
+    let location = Location::InPlace(volume(pod, slot.placement.as_ref()?, false));
     let is_away = model
         .task(pod)
         .is_none_or(|task| task.state.is_out_of_reach());
     let position = last_entry(model, pod);
 
-    let access = match record.volume_fault(pod) {
+    let access = match state.volume_fault(pod) {
         Some(VolumeFault::Missing) => return None,
         _ if links::is_data_deleted(model, pod) => return None,
-        _ if seat.notes().host_gone => Access::Gone,
+        _ if slot.notes().host_gone => Access::Gone,
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
         None if is_away => Access::Unreachable,
         // An initial member may not have met the others before its host moved.
@@ -136,11 +136,11 @@ fn of_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
     })
 }
 
-/// The data in a member slot while the record does not know the cluster.
-fn of_adopted_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
-    let pod = seat.name();
-    seat.membership.enrolled()?;
-    let location = Location::InPlace(volume(pod, seat.placement.as_ref()?, false));
+/// The data in a member slot while the state does not know the cluster.
+fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
+    let pod = slot.name();
+    slot.membership.enrolled()?;
+    let location = Location::InPlace(volume(pod, slot.placement.as_ref()?, false));
     let reported = match model.phase(pod) {
         Some(Phase::Holds { member_id, .. }) => Some(*member_id),
         _ => None,
@@ -149,13 +149,13 @@ fn of_adopted_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
     let member = reported.or(answer.map(|answer| answer.member_id()));
 
     let is_away = answer.is_none() && quorum_loss::is_host_away(model, pod);
-    let access = match model.record.volume_fault(pod) {
+    let access = match model.state.volume_fault(pod) {
         Some(VolumeFault::Missing) => return None,
-        _ if seat.notes().host_gone && (is_away || member.is_none()) => Access::Gone,
+        _ if slot.notes().host_gone && (is_away || member.is_none()) => Access::Gone,
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
         None if is_away => Access::Unreachable,
-        None if member.is_some() || runs_etcd(model, seat) => Access::Readable,
-        None => unread(model, model.record.adopted.unwrap_or_default()),
+        None if member.is_some() || runs_etcd(model, slot) => Access::Readable,
+        None => unread(model, model.state.adopted.unwrap_or_default()),
     };
     let position = if has_no_wal(model, pod) {
         Some(LogPosition::default())
@@ -167,15 +167,15 @@ fn of_adopted_member(model: &Model, seat: &Seat) -> Option<KnownCopy> {
         position: position.filter(|_| access == Access::Readable),
         ..unknown(location, access)
     };
-    Some(match seat.notes().holds {
+    Some(match slot.notes().holds {
         Some(holds) => with_holds(copy, holds),
         None => copy,
     })
 }
 
-fn runs_etcd(model: &Model, seat: &Seat) -> bool {
-    let is_unpaused = seat.running().is_some_and(|launch| !launch.paused);
-    is_unpaused && seat.wish.paused.is_none() && model.task(seat.name()).is_some()
+fn runs_etcd(model: &Model, slot: &Slot) -> bool {
+    let is_unpaused = slot.running().is_some_and(|launch| !launch.paused);
+    is_unpaused && slot.wish.paused.is_none() && model.task(slot.name()).is_some()
 }
 
 /// The access to a volume on a listed agent that no executor has reported.
@@ -189,26 +189,26 @@ fn unread(model: &Model, wanted_since: Timestamp) -> Access {
 }
 
 /// What the executor in a member slot has reported of former members.
-fn set_aside_beside(model: &Model, seat: &Seat) -> Vec<KnownCopy> {
-    let pod = seat.name();
-    let (Some(placement), Some((_, report))) = (&seat.placement, &model.seen(pod).volume)
+fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
+    let pod = slot.name();
+    let (Some(placement), Some((_, report))) = (&slot.placement, &model.seen(pod).volume)
     else {
         return Vec::new();
     };
-    if !seat.runs() || !model.record.is_present(pod, report.generation) {
+    if !slot.runs() || !model.state.is_present(pod, report.generation) {
         return Vec::new();
     }
     let copy =
-        |kept| set_aside(volume(pod, placement, false), in_slot(model, seat), kept);
+        |kept| set_aside(volume(pod, placement, false), in_slot(model, slot), kept);
     report.kept.iter().flatten().map(copy).collect()
 }
 
-fn in_slot(model: &Model, seat: &Seat) -> Access {
-    if seat.notes().host_gone {
+fn in_slot(model: &Model, slot: &Slot) -> Access {
+    if slot.notes().host_gone {
         Access::Gone
-    } else if quorum_loss::is_host_away(model, seat.name()) {
+    } else if quorum_loss::is_host_away(model, slot.name()) {
         Access::Unreachable
-    } else if seat.runs() {
+    } else if slot.runs() {
         Access::Readable
     } else {
         Access::NotRead
@@ -254,9 +254,9 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
     copies
 }
 
-/// What the task on a volume says in its label, while the record does not know the cluster. Only a slot has notes.
+/// What the task on a volume says in its label, while the state does not know the cluster. Only a slot has notes.
 fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
-    if !model.record.is_cluster_unknown() {
+    if !model.state.is_cluster_unknown() {
         return None;
     }
     let mut tasks = model.inventory.labels.tasks().iter();
@@ -294,10 +294,10 @@ fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> 
 
 /// The replaced data in member slots. The ledger knows it also while no executor runs there.
 fn in_ledger(model: &Model) -> Vec<KnownCopy> {
-    let record = &model.record;
+    let state = &model.state;
     let slot_with = |volume: &ReservationId| {
-        let mut seats = record.seats.values();
-        seats.find(|seat| record.reservation_of(seat.name()) == Some(volume))
+        let mut slots = state.slots.values();
+        slots.find(|slot| state.reservation_of(slot.name()) == Some(volume))
     };
     let is_read = |volume: &ReservationId| {
         let reader = model.inventory.readers.get(volume);
@@ -305,18 +305,18 @@ fn in_ledger(model: &Model) -> Vec<KnownCopy> {
     };
 
     let mut copies = Vec::new();
-    for entry in &record.replaced {
+    for entry in &state.replaced {
         for copy in &entry.copies {
-            let (Some(kept), Some(seat)) =
+            let (Some(kept), Some(slot)) =
                 (entry.kept(copy), slot_with(&copy.reservation_id))
             else {
                 continue;
             };
-            if let Some(placement) = &seat.placement
+            if let Some(placement) = &slot.placement
                 && !is_read(&copy.reservation_id)
             {
-                let volume = volume(seat.name(), placement, false);
-                copies.push(set_aside(volume, in_slot(model, seat), &kept));
+                let volume = volume(slot.name(), placement, false);
+                copies.push(set_aside(volume, in_slot(model, slot), &kept));
             }
         }
     }
@@ -329,7 +329,7 @@ fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
     };
     let is_ours = |stored: &&StoredBackup| {
         let cluster = Some(stored.cluster_id);
-        cluster == model.record.known_cluster()
+        cluster == model.state.known_cluster()
             || on_volumes.iter().any(|copy| copy.cluster == cluster)
     };
     let own: Vec<&String> = all

@@ -7,8 +7,8 @@ use etcd_launch::PodIndex;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::inventory::Inventory;
-use crate::model::record::{
-    Fate, Lifecycle, Placement, Protection, Record, Seat, SwitchStep,
+use crate::model::state::{
+    Fate, Lifecycle, PersistedState, Placement, Protection, Slot, SwitchStep,
 };
 
 /// An election or a restart of the scheduler has ended after this time, and should not cause any reader task.
@@ -24,24 +24,24 @@ pub(crate) struct IdleVolume<'r> {
 }
 
 pub(crate) fn volumes<'r>(
-    record: &'r Record,
+    state: &'r PersistedState,
     inventory: &Inventory,
 ) -> impl Iterator<Item = IdleVolume<'r>> {
-    let in_slots = record.seats.values().filter(|seat| is_idle(seat));
-    let in_slots = in_slots.filter_map(|seat| {
+    let in_slots = state.slots.values().filter(|slot| is_idle(slot));
+    let in_slots = in_slots.filter_map(|slot| {
         Some(IdleVolume {
-            pod: seat.name(),
-            placement: seat.placement.as_ref()?,
+            pod: slot.name(),
+            placement: slot.placement.as_ref()?,
             is_retained: false,
         })
     });
-    let former = record.abandoned.iter();
+    let former = state.abandoned.iter();
     // A release waits for the end of an export.
     let retained = former.filter(|former| {
         let volume = &former.placement.reservation_id;
         former.fate != Fate::GiveBack
             || inventory.is_being_saved(volume)
-            || record.protection(volume) == Some(Protection::Unsaved)
+            || state.protection(volume) == Some(Protection::Unsaved)
     });
     in_slots.chain(retained.map(|former| IdleVolume {
         pod: former.pod,
@@ -50,19 +50,19 @@ pub(crate) fn volumes<'r>(
     }))
 }
 
-fn is_idle(seat: &Seat) -> bool {
-    seat.notes().was_used && seat.membership.enrolled().is_none() && !seat.runs()
+fn is_idle(slot: &Slot) -> bool {
+    slot.notes().was_used && slot.membership.enrolled().is_none() && !slot.runs()
 }
 
 /// Whether the next cluster may have to start from an idle volume, since no voter has its data.
 pub(crate) fn are_candidates(model: &Model) -> bool {
-    let record = &model.record;
-    match record.lifecycle() {
-        _ if record.uninstall.is_some() => false,
+    let state = &model.state;
+    match state.lifecycle() {
+        _ if state.uninstall.is_some() => false,
         Lifecycle::Adopting | Lifecycle::AwaitingSource(SwitchStep::Stopped) => true,
         Lifecycle::Running => {
-            let voters = quorum::voters(record);
-            !voters.into_iter().any(|pod| record.may_have_data(pod))
+            let voters = quorum::voters(state);
+            !voters.into_iter().any(|pod| state.may_have_data(pod))
         }
         _ => false,
     }
@@ -73,11 +73,10 @@ pub(crate) fn are_candidates(model: &Model) -> bool {
 /// A state that is out of date does not know which volumes have the newest writes, and nothing shows that it is. So the
 /// idle ones are read before any recovery, even if a voter has its data.
 fn outage(model: &Model) -> Option<Duration> {
-    let record = &model.record;
-    let is_running =
-        matches!(record.lifecycle(), Lifecycle::Running | Lifecycle::Joining);
+    let state = &model.state;
+    let is_running = matches!(state.lifecycle(), Lifecycle::Running | Lifecycle::Joining);
     let since = model.observed.without_quorum_since;
-    let since = since.filter(|_| is_running && record.uninstall.is_none())?;
+    let since = since.filter(|_| is_running && state.uninstall.is_none())?;
     Some(model.clock.since(since))
 }
 

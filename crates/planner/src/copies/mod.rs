@@ -18,7 +18,7 @@ use etcd_launch::{ClusterId, LogPosition, MemberId, PodIndex, SupersededIdentity
 
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 
 pub(crate) use collect::{READ_WITHIN, READER_ATTEMPTS, last_entry};
 
@@ -124,13 +124,13 @@ pub(crate) struct Ranking {
 }
 
 pub(crate) fn rank(model: &Model) -> Ranking {
-    Ranking::new(collect::all(model), &history(&model.record))
+    Ranking::new(collect::all(model), &history(&model.state))
 }
 
 /// The clusters that this scheduler knows to have followed each other, the oldest first.
-fn history(record: &Record) -> Vec<ClusterId> {
-    let replaced = record.replaced.iter().map(|entry| entry.cluster_id);
-    let current = record
+fn history(state: &PersistedState) -> Vec<ClusterId> {
+    let replaced = state.replaced.iter().map(|entry| entry.cluster_id);
+    let current = state
         .cluster
         .incarnation()
         .map(|cluster| cluster.cluster_id);

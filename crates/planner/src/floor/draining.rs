@@ -13,7 +13,7 @@ use crate::turn::draft::Draft;
 /// Drains the member that stops next during the last seconds of settling, once for each task.
 pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
     let (model, now) = (draft.model, draft.now());
-    let voters = quorum::voters(&draft.record);
+    let voters = quorum::voters(&draft.state);
     if voters.len() < 3 || !voters.iter().all(|voter| model.status(*voter).is_serving()) {
         return;
     }

@@ -15,7 +15,7 @@ use crate::model::effect::Effect;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberSeen;
 use crate::model::offer::{AgentId, TaskId};
-use crate::model::record::{Cluster, Seat, StopCause};
+use crate::model::state::{Cluster, Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -37,7 +37,7 @@ pub(super) enum StopGround {
     /// A restore or another bootstrap replaces the cluster.
     ClusterEnding,
     Uninstall,
-    /// An earlier permit is in the record.
+    /// An earlier permit is in the state.
     AlreadyStopping,
     /// The task is no pod's, and no member of a cluster that may be the current one.
     StrayTask,
@@ -54,7 +54,7 @@ pub(super) struct StopPermit {
 
 impl StopPermit {
     fn for_pod(draft: &Draft<'_>, pod: PodIndex, ground: StopGround) -> Option<Self> {
-        let launch = draft.seat(pod).launch.as_ref()?;
+        let launch = draft.slot(pod).launch.as_ref()?;
         Some(StopPermit {
             pod: Some(pod),
             task_id: launch.task_id.clone(),
@@ -99,8 +99,8 @@ pub(crate) fn request_removal_permit(
     pod: PodIndex,
     members: &[MemberSeen],
 ) -> Result<RemovalPermit, Cause> {
-    let (seats, target) = (&draft.record.seats, &draft.model.target);
-    let member_id = seats[pod].membership.member_id();
+    let (slots, target) = (&draft.state.slots, &draft.model.target);
+    let member_id = slots[pod].membership.member_id();
     let member_id = member_id.ok_or(Cause::NoMemberList)?;
     let voters = members.iter().filter(|member| !member.is_learner).count();
     let others = draft.count_without(pod).serving;
@@ -111,14 +111,14 @@ pub(crate) fn request_removal_permit(
         return Err(cause!("only {others} of {voters} voters are healthy"));
     }
     // A pod's two members become one.
-    let pairs = seats.iter().filter(|(name, old)| {
+    let pairs = slots.iter().filter(|(name, old)| {
         name.is_leaving() && old.votes() && draft.status(old.pod).is_serving()
     });
     if serves
         && !target.wants(pod)
         && others < usize::from(target.members) + pairs.count()
         && let Some(missing) = draft.wanted_pods().find(|pod| {
-            !draft.seat(*pod).votes() || quorum::is_going_down(&draft.record, *pod)
+            !draft.slot(*pod).votes() || quorum::is_going_down(&draft.state, *pod)
         })
     {
         return Err(cause!(
@@ -147,7 +147,7 @@ impl Witnesses {
             && !member_list::change_in_flight(model)
             && model
                 .observed
-                .seats
+                .slots
                 .values()
                 .any(|seen| seen.silent_since() > settled_at);
         member_list::is_changing(model) && !has_shown
@@ -181,18 +181,18 @@ pub(super) fn unconditional_permit(
     draft: &Draft<'_>,
     pod: PodIndex,
 ) -> Option<StopPermit> {
-    let (record, seat) = (&draft.record, draft.seat(pod));
-    let ground = if matches!(record.cluster, Cluster::Abandoning { .. }) {
+    let (state, slot) = (&draft.state, draft.slot(pod));
+    let ground = if matches!(state.cluster, Cluster::Abandoning { .. }) {
         StopGround::ClusterEnding
-    } else if record.uninstall.is_some() {
+    } else if state.uninstall.is_some() {
         StopGround::Uninstall
-    } else if seat.is_told_to_stop() {
+    } else if slot.is_told_to_stop() {
         StopGround::AlreadyStopping
-    } else if seat.running().is_none_or(|launch| launch.paused) {
+    } else if slot.running().is_none_or(|launch| launch.paused) {
         StopGround::NoEtcd
-    } else if record.is_cluster_unknown() {
+    } else if state.is_cluster_unknown() {
         StopGround::NoCluster
-    } else if seat.runs_as_former_member() || member_list::is_proven_learner(draft, pod) {
+    } else if slot.runs_as_former_member() || member_list::is_proven_learner(draft, pod) {
         StopGround::NoVoter
     } else {
         return None;
@@ -206,7 +206,7 @@ pub(super) fn request_permit(
     pod: PodIndex,
     cause: StopCause,
 ) -> Result<StopPermit, WaitingReason> {
-    let (model, record) = (draft.model, &draft.record);
+    let (model, state) = (draft.model, &draft.state);
     let has_failed = draft
         .status(pod)
         .has_failed_for(member_status::DOWN_AFTER, draft.now());
@@ -216,8 +216,8 @@ pub(super) fn request_permit(
     if model.task(pod).is_none() && !is_repair {
         return Err(WaitingReason::Reconciling);
     }
-    if defragmenting::busy(model, record, draft.now()) == Some(pod)
-        && !runs_no_etcd(model, record, pod)
+    if defragmenting::busy(model, state, draft.now()) == Some(pod)
+        && !runs_no_etcd(model, state, pod)
     {
         return Err(WaitingReason::OneAtATime { busy: pod });
     }
@@ -231,7 +231,7 @@ pub(super) fn request_permit(
         ground
     } else if has_failed && is_idle_without_quorum(draft, pod) {
         StopGround::NobodyIsServed
-    } else if draft.seat(pod).wish.restart_forced {
+    } else if draft.slot(pod).wish.restart_forced {
         quorum_ground(draft, pod, Witnesses::AlsoExecutors)?
     } else {
         quorum_ground(draft, pod, Witnesses::Scheduler)?
@@ -250,39 +250,39 @@ fn quorum_ground(
     pod: PodIndex,
     witnesses: Witnesses,
 ) -> Result<StopGround, WaitingReason> {
-    let (model, record) = (draft.model, &draft.record);
-    if !record.cluster.is_formed() {
+    let (model, state) = (draft.model, &draft.state);
+    if !state.cluster.is_formed() {
         return Ok(StopGround::NoCluster);
     }
-    if runs_no_etcd(model, record, pod) {
+    if runs_no_etcd(model, state, pod) {
         return Ok(StopGround::NoEtcd);
     }
-    if record.staging.is_some() {
+    if state.staging.is_some() {
         return Err(waits!(
             RestoreIsStaging,
             "waiting for the restore, whose data the members are staging"
         ));
     }
     if let Some(busy) =
-        defragmenting::busy(model, record, draft.now()).filter(|busy| *busy != pod)
+        defragmenting::busy(model, state, draft.now()).filter(|busy| *busy != pod)
     {
         return Err(WaitingReason::OneAtATime { busy });
     }
-    let count = VoterCount::of(model, record, |other| {
+    let count = VoterCount::of(model, state, |other| {
         other != pod && witnesses.see_serving(model, other)
     });
     let is_unprobed =
         |pod: &PodIndex| model.status(*pod).gap() == Some(Gap::NotProbedYet);
     if count.allows_stop().is_err()
-        && let Some(unprobed) = record.seats.names().find(is_unprobed)
+        && let Some(unprobed) = state.slots.names().find(is_unprobed)
     {
         let why = Cause::NotAsked(unprobed);
         return Err(WaitingReason::WaitingForOthers { why });
     }
     count.allows_stop()?;
-    let mut others = record.seats.iter().filter(|(other, _)| *other != pod);
+    let mut others = state.slots.iter().filter(|(other, _)| *other != pod);
     if let Some((busy, _)) =
-        others.find(|(other, seat)| is_being_worked_on(model, *other, seat, witnesses))
+        others.find(|(other, slot)| is_being_worked_on(model, *other, slot, witnesses))
     {
         return Err(WaitingReason::OneAtATime { busy });
     }
@@ -304,21 +304,21 @@ fn quorum_ground(
 pub(super) fn returns_by_itself(
     model: &Assessment<'_>,
     pod: PodIndex,
-    seat: &Seat,
+    slot: &Slot,
 ) -> bool {
-    is_being_worked_on(model, pod, seat, Witnesses::Scheduler)
+    is_being_worked_on(model, pod, slot, Witnesses::Scheduler)
 }
 
 fn is_being_worked_on(
     model: &Assessment<'_>,
     pod: PodIndex,
-    seat: &Seat,
+    slot: &Slot,
     witnesses: Witnesses,
 ) -> bool {
-    let is_restarting = seat.launch.as_ref().is_some_and(|launch| {
+    let is_restarting = slot.launch.as_ref().is_some_and(|launch| {
         let is_relaunch = launch.follows_stop
-            && seat.failures.in_a_row == 0
-            && !seat.is_to_be_replaced();
+            && slot.failures.in_a_row == 0
+            && !slot.is_to_be_replaced();
         launch.stop_asked.is_some() || is_relaunch && !witnesses.see_serving(model, pod)
     });
     // Otherwise two members that fail after their restarts would each wait for the other.
@@ -328,8 +328,8 @@ fn is_being_worked_on(
             && operation(status).is_none()
             && status.has_failed_for(member_status::DOWN_AFTER, model.clock)
     };
-    (is_restarting || seat.membership.joins())
-        && seat.wish.paused.is_none()
+    (is_restarting || slot.membership.joins())
+        && slot.wish.paused.is_none()
         && !model.is_unreachable(pod)
         && !planned::is_stop_overdue(model, pod)
         && !has_fault_of_its_own()
@@ -359,12 +359,12 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
         .has_failed_for(member_status::DOWN_AFTER, draft.now())
         && model.finding(pod).is_inactive();
     // These serve without it, whatever their links report.
-    let serving = draft.record.seats.iter().filter(|(other, seat)| {
-        !seat.is_told_to_stop() && draft.status(*other).is_serving()
+    let serving = draft.state.slots.iter().filter(|(other, slot)| {
+        !slot.is_told_to_stop() && draft.status(*other).is_serving()
     });
     if !is_silent {
         None
-    } else if serving.count() >= quorum::majority(quorum::voter_count(&draft.record)) {
+    } else if serving.count() >= quorum::majority(quorum::voter_count(&draft.state)) {
         Some(StopGround::QuorumKept)
     } else {
         is_idle_without_quorum(draft, pod).then_some(StopGround::NobodyIsServed)
@@ -373,11 +373,11 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
 
 /// Whether nobody is served, and no other member is about to start. With that one, this one may make a quorum.
 fn is_idle_without_quorum(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let mut others = draft.record.seats.iter().filter(|(other, _)| *other != pod);
+    let mut others = draft.state.slots.iter().filter(|(other, _)| *other != pod);
     quorum::possible_quorum(draft.model, &[]).is_empty()
-        && others.all(|(other, seat)| {
-            let is_stopping = seat.runs()
-                && seat.is_told_to_stop()
+        && others.all(|(other, slot)| {
+            let is_stopping = slot.runs()
+                && slot.is_told_to_stop()
                 && !planned::is_stop_overdue(draft.model, other);
             let is_starting = operation(draft.status(other)) == Some(Operation::Start);
             !(is_stopping || is_starting) || !draft.is_reachable(other)

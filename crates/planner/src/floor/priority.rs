@@ -2,7 +2,7 @@
 
 use etcd_launch::PodIndex;
 
-use crate::model::record::Membership;
+use crate::model::state::Membership;
 use crate::turn::draft::Draft;
 
 /// The earlier variant goes first.
@@ -18,14 +18,14 @@ pub(crate) enum Priority {
 
 impl Priority {
     pub(crate) fn of(draft: &Draft<'_>, pod: PodIndex) -> Priority {
-        let seat = draft.seat(pod);
-        let has_old_member = !pod.is_leaving() && draft.record.seats.has(pod.leaving());
-        let is_missing = seat.deployed && !has_old_member && !seat.votes();
-        let is_voter_down = seat.membership.has_vote() && draft.model.health(pod).is_down;
-        let is_joining = !seat.votes() && seat.membership != Membership::Absent;
+        let slot = draft.slot(pod);
+        let has_old_member = !pod.is_leaving() && draft.state.slots.has(pod.leaving());
+        let is_missing = slot.deployed && !has_old_member && !slot.votes();
+        let is_voter_down = slot.membership.has_vote() && draft.model.health(pod).is_down;
+        let is_joining = !slot.votes() && slot.membership != Membership::Absent;
         if is_missing || is_voter_down {
             Priority::Repair
-        } else if has_old_member || is_joining || seat.duty.way().is_some() {
+        } else if has_old_member || is_joining || slot.duty.way().is_some() {
             Priority::InProgress
         } else {
             Priority::New

@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 
 use crate::health::{certificates, clocks, links};
 use crate::model::Model;
-use crate::model::record::StopCause;
+use crate::model::state::StopCause;
 use crate::words::WaitingReason;
 
 /// Why the member would stay down. One that `is_unresponsive` has nothing left to lose.
@@ -14,8 +14,8 @@ pub(crate) fn obstacle(
     cause: StopCause,
     is_unresponsive: bool,
 ) -> Option<WaitingReason> {
-    let seat = model.record.seats.get(pod)?;
-    let placement = seat
+    let slot = model.state.slots.get(pod)?;
+    let placement = slot
         .placement
         .as_ref()
         .filter(|_| cause != StopCause::Replace)?;
@@ -25,8 +25,9 @@ pub(crate) fn obstacle(
             "the member could not start again, since its data files were deleted"
         ));
     }
-    let recipe = seat.wish.recipe.as_ref();
-    let needs_signature = recipe.is_some_and(|recipe| recipe.tls.has_certificates())
+    let launch_config = slot.wish.launch_config.as_ref();
+    let needs_signature = launch_config
+        .is_some_and(|launch_config| launch_config.tls.has_certificates())
         && !model.target.members_sign;
     if let Some(skew) = clocks::skew(model, pod).filter(|_| needs_signature) {
         return Some(waits!(
@@ -35,8 +36,10 @@ pub(crate) fn obstacle(
         ));
     }
     let next_files = match cause {
-        StopCause::Restart => recipe.and_then(|next| next.tuning.certificate.clone()),
-        StopCause::Roll => model.target.recipe_for(seat).tuning.certificate,
+        StopCause::Restart => {
+            launch_config.and_then(|next| next.tuning.certificate.clone())
+        }
+        StopCause::Roll => model.target.launch_config_for(slot).tuning.certificate,
         _ => None,
     };
     if let Some(error) = certificates::file_error(model, pod)
@@ -47,11 +50,11 @@ pub(crate) fn obstacle(
         let why = format!("etcd could not start again, since {}", error.cause);
         return Some(WaitingReason::NoCertificates { why });
     }
-    // The other causes may bring another recipe.
-    if let Some(recipe) =
-        recipe.filter(|_| cause == StopCause::Restart && !is_unresponsive)
+    // The other causes may bring another launch configuration.
+    if let Some(launch_config) =
+        launch_config.filter(|_| cause == StopCause::Restart && !is_unresponsive)
     {
-        let is_pre_issued = recipe.tuning.certificate.is_some();
+        let is_pre_issued = launch_config.tuning.certificate.is_some();
         let why = if is_pre_issued {
             certificates::has_expired(model, pod)
                 .then(|| "the pre-issued one has expired".to_owned())
@@ -61,7 +64,7 @@ pub(crate) fn obstacle(
         if let Some(why) = why.filter(|_| needs_signature) {
             return Some(WaitingReason::NoCertificates { why });
         }
-        if let Some(why) = model.observed.why_not_at_hand(&recipe.program) {
+        if let Some(why) = model.observed.why_not_at_hand(&launch_config.program) {
             return Some(waits!(
                 ProgramMissing,
                 "the member's binaries cannot be fetched: {why}"

@@ -13,7 +13,7 @@ use crate::model::effect::Effect;
 use crate::model::finding::Reason;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::offer::{Hostname, TaskId};
-use crate::model::record::{Record, Seat, StopCause};
+use crate::model::state::{PersistedState, Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
@@ -36,18 +36,18 @@ pub(crate) fn judge(
     model: &Assessment<'_>,
     index: PodIndex,
 ) -> Result<(), WouldLoseQuorum> {
-    let seats = model.record.seats.iter();
-    let seats = seats.filter(|(index, seat)| !index.is_leaving() && seat.deployed);
+    let slots = model.state.slots.iter();
+    let slots = slots.filter(|(index, slot)| !index.is_leaving() && slot.deployed);
     let (mut voters, mut left) = (0, 0);
     let (mut paused, mut down) = (Vec::new(), Vec::new());
-    for (other, seat) in seats {
+    for (other, slot) in slots {
         voters += 1;
         if other == index {
             continue;
         }
         // The pod's member is being replaced.
         let is_replaced =
-            seat.is_to_be_replaced() || !seat.votes() && seat.placement.is_some();
+            slot.is_to_be_replaced() || !slot.votes() && slot.placement.is_some();
         let status = model.status(other);
         let is_up = match status {
             MemberStatus::Serving => true,
@@ -58,10 +58,10 @@ pub(crate) fn judge(
             } => model.seen(other).in_use.is_some(),
             MemberStatus::Unobserved { gap, .. } => gap.is_transient(),
             MemberStatus::OutOfService { .. } | MemberStatus::Failing { .. } => false,
-        } || model.record.seats.has(other.leaving());
-        if seat.wish.paused.is_some() {
+        } || model.state.slots.has(other.leaving());
+        if slot.wish.paused.is_some() {
             paused.push(other);
-        } else if is_up || is_replaced || guard::returns_by_itself(model, other, seat) {
+        } else if is_up || is_replaced || guard::returns_by_itself(model, other, slot) {
             left += 1;
         } else {
             down.push(other);
@@ -87,7 +87,7 @@ pub(crate) fn judge(
 
 /// The next step to stop a task: ask the guard, move the leadership away, send the kill.
 pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
-    if draft.seat(index).is_told_to_stop() {
+    if draft.slot(index).is_told_to_stop() {
         return stop_at_once(draft, index, cause);
     }
     match guard::request_permit(draft, index, cause) {
@@ -107,7 +107,7 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
 pub(crate) fn stop_at_once(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
     match guard::unconditional_permit(draft, index) {
         Some(permit) => record_and_kill(draft, index, cause, permit),
-        None if draft.seat(index).runs() => stop(draft, index, cause),
+        None if draft.slot(index).runs() => stop(draft, index, cause),
         None => {}
     }
 }
@@ -125,7 +125,7 @@ fn record_and_kill(
     cause: StopCause,
     permit: StopPermit,
 ) {
-    if let Some(launch) = &mut draft.seat_mut(index).launch {
+    if let Some(launch) = &mut draft.slot_mut(index).launch {
         launch.stop_asked.get_or_insert(cause);
     }
     kill(draft, permit);
@@ -134,7 +134,7 @@ fn record_and_kill(
         // The task cannot be told to stop.
         false => WaitingReason::AgentUnreachable {
             hostname: draft
-                .seat(index)
+                .slot(index)
                 .hostname()
                 .unwrap_or_else(Hostname::unknown),
         },
@@ -146,20 +146,20 @@ fn record_and_kill(
 /// wanted. But if the task has not received the kill and the others would lose quorum
 /// without the member, the stop is taken back.
 pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let running = draft.seat(index).running();
+    for index in draft.slot_names() {
+        let running = draft.slot(index).running();
         let Some(launch) = running.filter(|it| it.stop_asked.is_some()) else {
             continue;
         };
         // The restore that wanted this stop was rolled back.
         let is_withdrawn = launch.stop_asked == Some(StopCause::AbandonedBirth)
-            && draft.record.cluster.is_formed();
+            && draft.state.cluster.is_formed();
         let is_needed = || {
             draft.status(index).is_serving()
                 && draft.count_without(index).allows_stop().is_err()
         };
         if is_unheard(draft, &launch.task_id) && (is_withdrawn || is_needed()) {
-            if let Some(launch) = &mut draft.seat_mut(index).launch {
+            if let Some(launch) = &mut draft.slot_mut(index).launch {
                 launch.stop_asked = None;
             }
         } else if !is_withdrawn
@@ -176,22 +176,26 @@ fn is_unheard(draft: &Draft<'_>, task_id: &TaskId) -> bool {
     let session = draft.model.session().map(|session| session.since);
     let told = draft.model.observed.kills.get(task_id).copied();
     let is_late = |told| draft.now().since(told) >= KILL_AGAIN_AFTER;
-    told.max(session).is_some_and(is_late) && draft.record.cluster.is_formed()
+    told.max(session).is_some_and(is_late) && draft.state.cluster.is_formed()
 }
 
 /// Whether a task outlasts its kill, although its agent is reachable. Nothing waits for its end then.
 pub(crate) fn does_not_stop(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    draft.seat(pod).runs() && draft.model.health(pod).ignores_kill
+    draft.slot(pod).runs() && draft.model.health(pod).ignores_kill
 }
 
 /// Whether there is no etcd to stop: no task runs, the pod is paused, or etcd keeps
 /// crashing.
-pub(crate) fn runs_no_etcd(model: &Model, record: &Record, index: PodIndex) -> bool {
+pub(crate) fn runs_no_etcd(
+    model: &Model,
+    state: &PersistedState,
+    index: PodIndex,
+) -> bool {
     let has_crashed = matches!(
         model.phase(index),
         Some(Phase::Crashed { crashes, .. }) if *crashes >= CRASHES_IN_A_ROW
     );
-    let running = record.seats.get(index).and_then(Seat::running);
+    let running = state.slots.get(index).and_then(Slot::running);
     has_crashed || running.is_none_or(|launch| launch.paused)
 }
 
@@ -208,7 +212,7 @@ pub(crate) fn move_leader_away(draft: &mut Draft<'_>, index: PodIndex) -> bool {
 /// The healthy voter that has applied most of the log, if the pod leads and there is
 /// still time to move the leadership.
 fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
-    let own_id = draft.seat(index).membership.member_id()?;
+    let own_id = draft.slot(index).membership.member_id()?;
     if quorum::leader(draft.model)? != own_id {
         return None;
     }
@@ -216,9 +220,9 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
     if asked.is_some_and(|at| draft.now().since(at) >= GIVE_UP_MOVING_LEADER_AFTER) {
         return None;
     }
-    quorum::voters(&draft.record)
+    quorum::voters(&draft.state)
         .into_iter()
-        .filter(|voter| *voter != index && !quorum::is_going_down(&draft.record, *voter))
+        .filter(|voter| *voter != index && !quorum::is_going_down(&draft.state, *voter))
         .filter(|voter| draft.status(*voter).is_serving())
         .filter_map(|voter| draft.model.readings(voter))
         .max_by_key(|answer| (answer.applied_index(), answer.member_id()))

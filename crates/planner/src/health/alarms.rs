@@ -9,8 +9,8 @@ use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
-use crate::model::record::{Record, Seat};
 use crate::model::retries::Call;
+use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -91,9 +91,9 @@ pub(crate) fn of_members(model: &Model, kind: &AlarmKind) -> Vec<Alarm> {
 }
 
 fn pod_of(model: &Model, alarm: &Alarm) -> Option<PodIndex> {
-    let mut seats = model.record.seats.iter();
-    seats
-        .find(|(_, seat)| seat.membership.member_id() == Some(alarm.member_id))
+    let mut slots = model.state.slots.iter();
+    slots
+        .find(|(_, slot)| slot.membership.member_id() == Some(alarm.member_id))
         .map(|(index, _)| index)
 }
 
@@ -101,22 +101,24 @@ fn pod_of(model: &Model, alarm: &Alarm) -> Option<PodIndex> {
 /// larger quota or made room. A maintenance round that frees space clears them itself.
 pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     let full = of_members(draft.model, &AlarmKind::NoSpace);
-    let open = draft.record.maintenance.open();
+    let open = draft.state.maintenance.open();
     if full.is_empty() || open.is_some_and(|round| round.space.is_some()) {
         return;
     }
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
     let has_room = |index: PodIndex| {
-        let recipe = draft.seat(index).launched_recipe();
+        let launch_config = draft.slot(index).launched_launch_config();
         let probe = draft.model.seen(index).last_probe();
         let answer = answers::current(draft.model, index);
         let is_new = probe.is_some_and(|probe| probe.at > asked);
-        answer.zip(recipe).is_some_and(|(answer, recipe)| {
-            let quota = recipe.tuning.quota_backend_bytes;
-            is_new && answer.db_size_bytes <= quota / 100 * ROOMY_BELOW_PERCENT
-        })
+        answer
+            .zip(launch_config)
+            .is_some_and(|(answer, launch_config)| {
+                let quota = launch_config.tuning.quota_backend_bytes;
+                is_new && answer.db_size_bytes <= quota / 100 * ROOMY_BELOW_PERCENT
+            })
     };
-    let all_have_room = quorum::voters(&draft.record).into_iter().all(has_room);
+    let all_have_room = quorum::voters(&draft.state).into_iter().all(has_room);
     if all_have_room && full.iter().all(|it| is_told_by_its_member(draft.model, it)) {
         disarm(draft, full);
     }
@@ -141,7 +143,7 @@ pub const COMPACT_FROM_PERCENT: u64 = 75;
 pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
     if draft.service_waiting.is_none() {
         draft.service_waiting =
-            full_databases(draft.model, &draft.record).map(|condition| {
+            full_databases(draft.model, &draft.state).map(|condition| {
                 WaitingReason::NoSpace {
                     what: condition.to_string(),
                 }
@@ -152,7 +154,7 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
 /// While a full database is being repaired: the members that will not serve soon. Clients cannot wait for them.
 pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<PodIndex> {
     let frees_space = model
-        .record
+        .state
         .maintenance
         .open()
         .is_some_and(|round| round.space.is_some());
@@ -163,10 +165,10 @@ pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<PodIndex> {
     {
         return Vec::new();
     }
-    let absent = model.record.seats.iter().filter(|(pod, seat)| {
+    let absent = model.state.slots.iter().filter(|(pod, slot)| {
         model.status(*pod).is_fault()
-            || seat.wish.paused.is_some()
-            || seat.placement.is_none()
+            || slot.wish.paused.is_some()
+            || slot.placement.is_none()
     });
     absent.map(|(pod, _)| pod).collect()
 }
@@ -174,12 +176,12 @@ pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<PodIndex> {
 /// One of those, if no other voter can be defragmented without them.
 pub(crate) fn blocking_member(model: &Assessment<'_>) -> Option<PodIndex> {
     let absent = absent_members(model);
-    let voters = quorum::voters(&model.record);
+    let voters = quorum::voters(&model.state);
     let present = voters
         .iter()
         .filter(|voter| !absent.contains(voter))
         .count();
-    let count = quorum::voter_count(&model.record);
+    let count = quorum::voter_count(&model.state);
     let can_spare_one = present > quorum::majority(count) || (present, count) == (1, 1);
     // No new member joins while a voter is down.
     absent
@@ -190,7 +192,7 @@ pub(crate) fn blocking_member(model: &Assessment<'_>) -> Option<PodIndex> {
 
 pub(crate) fn full_databases(
     model: &Assessment<'_>,
-    record: &Record,
+    state: &PersistedState,
 ) -> Option<Condition> {
     // The alarm holds also while the scheduler waits for answers that show a membership change.
     let mut full = raised(model);
@@ -201,19 +203,19 @@ pub(crate) fn full_databases(
         return None;
     }
     let pods = full.iter().filter_map(|alarm| pod_of(model, alarm));
-    let told: Vec<String> = pods.map(|index| said_of(model, record, index)).collect();
+    let told: Vec<String> = pods.map(|index| said_of(model, state, index)).collect();
     let cause = format!(
         "the database is full, and etcd refuses writes: {}",
         told.join(", ")
     );
-    let is_mended = record
+    let is_mended = state
         .maintenance
         .open()
         .is_some_and(|round| round.space.is_some());
     if let Some(pod) = blocking_member(model).filter(|_| is_mended) {
         let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
-        let seat = &model.record.seats[pod];
-        if !seat.votes() || seat.is_to_be_replaced() || seat.wish.paused.is_some() {
+        let slot = &model.state.slots[pod];
+        if !slot.votes() || slot.is_to_be_replaced() || slot.wish.paused.is_some() {
             return Some(Condition::of_service(Code::NoSpace, cause));
         }
         let remedy = if model.finding(pod).is_only_cut_off() {
@@ -254,8 +256,8 @@ pub(crate) fn full_databases(
     )
 }
 
-fn said_of(model: &Model, record: &Record, index: PodIndex) -> String {
-    let quota = record.seats.get(index).and_then(quota).unwrap_or_default();
+fn said_of(model: &Model, state: &PersistedState, index: PodIndex) -> String {
+    let quota = state.slots.get(index).and_then(quota).unwrap_or_default();
     answers::current(model, index).map_or_else(
         || index.to_string(),
         |answer| fullness(index, answer, quota),
@@ -263,9 +265,9 @@ fn said_of(model: &Model, record: &Record, index: PodIndex) -> String {
 }
 
 /// The quota in bytes that a pod's member runs with.
-pub fn quota(seat: &Seat) -> Option<u64> {
-    let recipe = seat.wish.recipe.as_ref()?;
-    Some(recipe.tuning.quota_backend_bytes)
+pub fn quota(slot: &Slot) -> Option<u64> {
+    let launch_config = slot.wish.launch_config.as_ref()?;
+    Some(launch_config.tuning.quota_backend_bytes)
 }
 
 /// How full a member's database is, as text for operators.

@@ -37,8 +37,8 @@ pub(super) fn all(
 /// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
 /// leader, alarms, version and size must not count, and the member itself may well serve.
 pub(crate) fn validate(model: &mut Model, pod: PodIndex, probe: &mut Probe) {
-    let cluster = model.record.cluster.incarnation();
-    let expected = cluster.filter(|_| !model.record.is_cluster_unknown());
+    let cluster = model.state.cluster.incarnation();
+    let expected = cluster.filter(|_| !model.state.is_cluster_unknown());
     let foreign = probe.answer.as_ref().ok().filter(|answer| {
         expected.is_some_and(|expected| expected.cluster_id != answer.cluster_id)
     });
@@ -91,9 +91,9 @@ pub(super) fn is_repeated(model: &Model, pod: PodIndex, answer: &MemberAnswer) -
 
 /// The pods whose members a list lacks, although the scheduler is not removing them.
 fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<PodIndex> {
-    let seats = model.record.seats.iter();
-    let missing = seats.filter(|(pod, seat)| {
-        seat.membership
+    let slots = model.state.slots.iter();
+    let missing = slots.filter(|(pod, slot)| {
+        slot.membership
             .enrolled()
             .is_some_and(|own| !lists(answer, own.member_id))
             && !planned::is_being_removed(model, *pod)
@@ -102,8 +102,8 @@ fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<PodIndex> {
 }
 
 fn is_majority(model: &Model, pods: &[PodIndex]) -> bool {
-    let voters = pods.iter().filter(|pod| model.record.seats[**pod].votes());
-    voters.count() >= quorum::majority(quorum::voters(&model.record).len())
+    let voters = pods.iter().filter(|pod| model.state.slots[**pod].votes());
+    voters.count() >= quorum::majority(quorum::voters(&model.state).len())
 }
 
 /// The pods whose removal by hand a list claims, and other sources do not bear out. etcd exits when its member is
@@ -120,7 +120,7 @@ fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<PodIndex>
 
 /// Whether an answer has a member list of this cluster that nothing contradicts.
 pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -> bool {
-    let cluster = model.record.cluster.incarnation();
+    let cluster = model.state.cluster.incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == answer.cluster_id)
         && lists(answer, answer.member_id)
         && disputed_pods(model, answer).is_empty()
@@ -134,7 +134,7 @@ pub(crate) fn disputed_majority(
         let answer = current(model, source).filter(|answer| {
             answer.linearizable
                 && !answer.members.is_empty()
-                && !model.record.is_cluster_unknown()
+                && !model.state.is_cluster_unknown()
         })?;
         let disputed = disputed_pods(model, answer);
         (!disputed.is_empty() && is_majority(model, &unlisted(model, answer)))

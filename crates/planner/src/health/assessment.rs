@@ -9,7 +9,7 @@ use super::{answers, finding, member_status, planned};
 use crate::model::Model;
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::member_status::Symptom;
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 
 /// A task that still runs this long after a kill gets another one, since the first may not have reached its agent.
 pub(crate) const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -19,13 +19,13 @@ const STABILITY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Derives the health of all members from what was seen of them.
 pub fn assess(model: &Model) -> Assessment<'_> {
-    let seats = model.record.seats.iter();
-    let members = seats.map(|(pod, seat)| (pod, health(model, pod, seat)));
+    let slots = model.state.slots.iter();
+    let members = slots.map(|(pod, slot)| (pod, health(model, pod, slot)));
     let members = members.collect();
     Assessment { model, members }
 }
 
-fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
+fn health(model: &Model, pod: PodIndex, slot: &Slot) -> MemberHealth {
     let table = WitnessTable::of(model, pod);
     let finding = finding::derive(&table);
     let status = member_status::of_finding(model, pod, finding);
@@ -35,23 +35,23 @@ fn health(model: &Model, pod: PodIndex, seat: &Seat) -> MemberHealth {
     // A member that has failed has no clients to drain.
     let is_late =
         |since| status.is_fault() && model.clock.since(since) >= KILL_AGAIN_AFTER;
-    let ignores_kill = seat.is_told_to_stop()
-        && seat.runs()
+    let ignores_kill = slot.is_told_to_stop()
+        && slot.runs()
         && !model.is_unreachable(pod)
         && (model.history(pod).stopping_since.is_some_and(is_late)
             || planned::is_stop_overdue(model, pod));
     let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
-        || status.is_fault() && seat.is_to_be_replaced() && has_waited(model, pod);
+        || status.is_fault() && slot.is_to_be_replaced() && has_waited(model, pod);
     let is_out = is_unreachable
-        || !seat.runs()
-        || !seat.membership.has_vote()
+        || !slot.runs()
+        || !slot.membership.has_vote()
         || status.symptom() == Some(Symptom::Corrupt);
     MemberHealth {
         status,
         finding,
         // The quorum guard has counted a member as down since its kill.
         is_down: ignores_kill
-            || seat.is_told_to_stop() && is_unreachable
+            || slot.is_told_to_stop() && is_unreachable
             || !status.is_serving()
                 && (is_out || has_lasted && !awaits_quorum(model, pod) && !is_unprobed),
         ignores_kill,

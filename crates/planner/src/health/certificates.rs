@@ -15,7 +15,7 @@ pub(crate) fn has_expired(model: &Model, pod: PodIndex) -> bool {
     certificate.is_some_and(|certificate| {
         certificate.expires < model.to_calendar(model.clock)
             && !clocks::is_in_future_there(model, pod, certificate.expires)
-    }) && model.record.seats.get(pod).is_some_and(|seat| seat.runs())
+    }) && model.state.slots.get(pod).is_some_and(|slot| slot.runs())
         && answers::current(model, pod).is_none()
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn fault(model: &Model, pod: PodIndex, place: &str) -> Option<Conditi
 
 /// Holds if no running voter has a valid certificate.
 pub(crate) fn outage(model: &Model) -> Option<Condition> {
-    let mut running = quorum::voters(&model.record);
+    let mut running = quorum::voters(&model.state);
     running.retain(|pod| !model.is_unreachable(*pod) && model.runs(*pod));
     let faults = running
         .iter()
@@ -69,8 +69,10 @@ pub(crate) fn outage(model: &Model) -> Option<Condition> {
 }
 
 fn renewal(model: &Model, pod: PodIndex, place: &str) -> Remedy {
-    let recipe = model.record.seats[pod].launched_recipe();
-    match recipe.and_then(|recipe| recipe.tuning.certificate.as_ref()) {
+    let launch_config = model.state.slots[pod].launched_launch_config();
+    match launch_config
+        .and_then(|launch_config| launch_config.tuning.certificate.as_ref())
+    {
         Some([file, _key]) => Remedy::new(
             format!(
                 "Put a renewed certificate into {file} {place}. No restart is needed"

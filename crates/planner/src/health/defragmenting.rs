@@ -9,7 +9,7 @@ use crate::health::answers;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
-use crate::model::record::{Record, Stage};
+use crate::model::state::{PersistedState, Stage};
 use crate::model::time::Timestamp;
 
 /// Wait before the next attempt.
@@ -31,8 +31,12 @@ pub(crate) fn limit(db_size_bytes: u64) -> Duration {
 
 /// The member whose database is being defragmented. After a restart the scheduler only
 /// knows when the defragmentation began, so it assumes the longest time.
-pub(crate) fn busy(model: &Model, record: &Record, now: Timestamp) -> Option<PodIndex> {
-    let round = record.maintenance.round.as_ref()?;
+pub(crate) fn busy(
+    model: &Model,
+    state: &PersistedState,
+    now: Timestamp,
+) -> Option<PodIndex> {
+    let round = state.maintenance.round.as_ref()?;
     let mut steps = round.steps.iter();
     let begun = steps.find(|(index, step)| match step.stage {
         Stage::Begun { at, size_before } => {

@@ -18,8 +18,8 @@ use crate::model::evidence::ClientCheckError;
 use crate::model::interruptions::Interruptions;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::Probe;
-use crate::model::record::{EndKind, Record, Seat};
 use crate::model::seen::Seen;
+use crate::model::state::{EndKind, PersistedState, Slot};
 use crate::model::time::{Stopwatch, Timestamp};
 use crate::model::{Model, interruptions};
 use crate::turn::draft::Draft;
@@ -134,7 +134,7 @@ pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
     let pauses = &mut model.observed.host.pauses;
     pauses.retain(|pause| now.since(pause.end) <= interruptions::WINDOW);
     pauses.push(since..now);
-    for seen in model.observed.seats.values_mut() {
+    for seen in model.observed.slots.values_mut() {
         seen.probes.last = None;
         let history = &mut seen.history;
         history.interruptions.record(None, since);
@@ -163,8 +163,8 @@ pub(crate) fn record_task_end(
 ) {
     model.see(pod, forget_answers);
     model.see(pod, |seen| seen.probes.silent_since = None);
-    let seat = model.record.seats.get(pod);
-    if kind != EndKind::Asked && !seat.is_some_and(planned::was_never_sent) {
+    let slot = model.state.slots.get(pod);
+    if kind != EndKind::Asked && !slot.is_some_and(planned::was_never_sent) {
         record_crash(model, pod, reason);
     }
     // Otherwise each restart would excuse a member that never comes up once more.
@@ -184,8 +184,8 @@ pub(crate) fn record_task_end(
 
 /// Whether a voter's launch ends before it has served. Of an earlier scheduler's launch, that is not known.
 fn is_start_abandoned(model: &Model, pod: PodIndex) -> bool {
-    let seat = model.record.seats.get(pod).filter(|seat| seat.votes());
-    seat.and_then(|seat| seat.launch.as_ref())
+    let slot = model.state.slots.get(pod).filter(|slot| slot.votes());
+    slot.and_then(|slot| slot.launch.as_ref())
         .is_some_and(|launch| {
             !launch.paused
                 && model.started.is_some_and(|started| started < launch.issued)
@@ -217,20 +217,20 @@ fn record_crash(model: &mut Model, pod: PodIndex, reason: &str) {
 }
 
 /// Before the model takes over `next`: a voter that leaves without a request has failed, even if nobody saw that.
-pub(crate) fn record_lost_voters(model: &mut Model, next: &Record) {
-    let is_replaced_in_next = |pod, seat: &Seat| {
-        next.seats.get(pod).is_some_and(|new| {
-            new.membership.member_id() != seat.membership.member_id()
-                && next.reservation_of(pod) == model.record.reservation_of(pod)
+pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
+    let is_replaced_in_next = |pod, slot: &Slot| {
+        next.slots.get(pod).is_some_and(|new| {
+            new.membership.member_id() != slot.membership.member_id()
+                && next.reservation_of(pod) == model.state.reservation_of(pod)
         })
     };
     let lost: Vec<PodIndex> = model
-        .record
-        .seats
+        .state
+        .slots
         .iter()
-        .filter(|(pod, seat)| {
-            seat.votes()
-                && is_replaced_in_next(*pod, seat)
+        .filter(|(pod, slot)| {
+            slot.votes()
+                && is_replaced_in_next(*pod, slot)
                 && !planned::is_being_removed(model, *pod)
         })
         .map(|(pod, _)| pod)
@@ -239,22 +239,22 @@ pub(crate) fn record_lost_voters(model: &mut Model, next: &Record) {
 }
 
 /// Before the model takes over `next`.
-pub(crate) fn record_member_list(model: &mut Model, next: &Record) {
-    let member_ids = |record: &Record| -> BTreeSet<MemberId> {
-        let seats = record.seats.values();
-        let managed = seats.filter_map(|seat| seat.membership.member_id());
-        let unmanaged = record.unmanaged.iter().map(|member| member.member_id);
+pub(crate) fn record_member_list(model: &mut Model, next: &PersistedState) {
+    let member_ids = |state: &PersistedState| -> BTreeSet<MemberId> {
+        let slots = state.slots.values();
+        let managed = slots.filter_map(|slot| slot.membership.member_id());
+        let unmanaged = state.unmanaged.iter().map(|member| member.member_id);
         managed.chain(unmanaged).collect()
     };
-    if member_ids(&model.record) != member_ids(next) {
+    if member_ids(&model.state) != member_ids(next) {
         model.observed.members_changed_at = model.clock;
     }
 }
 
 /// After each pass. Only what a pass has seen counts as a failure, since the events before it come in any order.
 pub(crate) fn record_pass(model: &mut Model) {
-    let record = &model.record;
-    let is_formed = record.cluster.is_formed();
+    let state = &model.state;
+    let is_formed = state.cluster.is_formed();
     if !is_formed {
         // A restored cluster has the users of its backup.
         model.observed.authentication.state = None;
@@ -262,7 +262,7 @@ pub(crate) fn record_pass(model: &mut Model) {
     model
         .observed
         .failed_pods
-        .retain(|pod| is_formed && record.seats.has(*pod));
+        .retain(|pod| is_formed && state.slots.has(*pod));
     let assessment = assess(model);
     let counting: Vec<PodIndex> = model
         .pods()
@@ -270,7 +270,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         .collect();
     for (pod, MemberHealth { status, .. }) in assessment.members {
         count_downtime(model, pod, counting.contains(&pod));
-        let is_stopping = model.record.seats[pod].is_told_to_stop();
+        let is_stopping = model.state.slots[pod].is_told_to_stop();
         if status.is_fault() || is_formed && is_stopping && is_start_abandoned(model, pod)
         {
             model.observed.failed_pods.insert(pod);
@@ -283,13 +283,13 @@ pub(crate) fn record_pass(model: &mut Model) {
 /// cut off. If that time counted, the first member to answer after the cut would let it remove the others.
 pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: PodIndex) -> bool {
     model.is_witnessed_down(pod)
-        && quorum::count_without(model, &model.record, pod).is_majority()
+        && quorum::count_without(model, &model.state, pod).is_majority()
 }
 
 fn count_downtime(model: &mut Model, pod: PodIndex, counts: bool) {
     let (now, is_unreachable) = (model.clock, model.is_unreachable(pod));
     let is_reported = model.task(pod).is_some();
-    let is_down = model.record.seats[pod].down_since.is_some();
+    let is_down = model.state.slots[pod].down_since.is_some();
     let Some(history) = model.history_mut(pod) else {
         return;
     };
@@ -309,7 +309,7 @@ fn count_downtime(model: &mut Model, pod: PodIndex, counts: bool) {
 
 fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus, at: Timestamp) {
     let now: Timestamp = model.clock;
-    let is_formed = model.record.cluster.is_formed();
+    let is_formed = model.state.cluster.is_formed();
     let launch = model.running(pod);
     let generation = launch.map(|launch| launch.generation);
     let is_stopping = launch.is_some_and(|launch| launch.stop_asked.is_some());
@@ -340,20 +340,20 @@ fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus, at: Tim
 /// Persists since when each voter is down, unless that is wanted.
 pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
-    for pod in draft.seat_names() {
-        let seat = draft.seat(pod);
+    for pod in draft.slot_names() {
+        let slot = draft.slot(pod);
         // On a lost agent, the task cannot be told to stop.
-        let is_stopped = (seat.wish.restart_asked || seat.is_told_to_stop())
+        let is_stopped = (slot.wish.restart_asked || slot.is_told_to_stop())
             && draft.is_reachable(pod);
-        let counts = (seat.deployed || draft.record.cluster.is_formed())
-            && seat.votes()
-            && seat.wish.paused.is_none()
+        let counts = (slot.deployed || draft.state.cluster.is_formed())
+            && slot.votes()
+            && slot.wish.paused.is_none()
             && !is_stopped
             && !model.finding(pod).is_up()
-            && defragmenting::busy(model, &draft.record, now) != Some(pod);
+            && defragmenting::busy(model, &draft.state, now) != Some(pod);
         let is_down = model.health(pod).is_down && model.is_witnessed_down(pod);
-        if !counts || is_down && !planned::was_never_sent(seat) {
-            track(&mut draft.seat_mut(pod).down_since, counts, now);
+        if !counts || is_down && !planned::was_never_sent(slot) {
+            track(&mut draft.slot_mut(pod).down_since, counts, now);
         }
     }
 }

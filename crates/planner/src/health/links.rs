@@ -53,10 +53,10 @@ pub(crate) fn note_losses(model: &mut Model, from: PodIndex, new: &HealthReport)
 /// The death of a host breaks its links first, while its last answers still look fresh.
 fn has_outlived_link(model: &Model, from: PodIndex, to: PodIndex) -> bool {
     let member_id = model
-        .record
-        .seats
+        .state
+        .slots
         .get(to)
-        .and_then(|seat| seat.membership.member_id());
+        .and_then(|slot| slot.membership.member_id());
     let Some(lost) = member_id.and_then(|id| model.observed.links_lost.get(&(from, id)))
     else {
         return true;
@@ -101,7 +101,7 @@ fn state(
     report
         .links
         .outgoing
-        .get(&model.record.seats.get(to)?.membership.member_id()?)
+        .get(&model.state.slots.get(to)?.membership.member_id()?)
 }
 
 fn error(model: &Model, from: PodIndex, to: PodIndex) -> Option<&str> {
@@ -159,8 +159,8 @@ fn failed_link(
     )?;
     // A member that hangs, or still loads its data, neither answers nor complains. A learner
     // cannot answer before it has got the data through this link.
-    let awaits_data = model.record.seats.get(to)?.membership.is_learner()
-        && model.record.seats[from]
+    let awaits_data = model.state.slots.get(to)?.membership.is_learner()
+        && model.state.slots[from]
             .membership
             .member_id()
             .is_some_and(|id| is_up(model, to, id));
@@ -169,12 +169,12 @@ fn failed_link(
     if !is_alive && self::error(model, to, from).is_none() && !awaits_data {
         return None;
     }
-    let seat = model
-        .record
-        .seats
+    let slot = model
+        .state
+        .slots
         .get(to)
-        .filter(|seat| !seat.is_told_to_stop() && !seat.has_moved())?;
-    let url = &seat.membership.enrolled()?.peer_url;
+        .filter(|slot| !slot.is_told_to_stop() && !slot.has_moved())?;
+    let url = &slot.membership.enrolled()?.peer_url;
     let mut cause = format!("{from} cannot connect to {to} at {url} ({error})");
     if let Some(rejected) =
         report(model, to).and_then(|(_, report)| report.links.rejected.as_ref())
@@ -185,12 +185,12 @@ fn failed_link(
 }
 
 pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = FailedLink> {
-    let seats = &model.record.seats;
+    let slots = &model.state.slots;
     let pods = move || {
-        seats
+        slots
             .iter()
-            .filter(|(pod, seat)| {
-                !seat.is_told_to_stop() && !planned::is_being_removed(model, *pod)
+            .filter(|(pod, slot)| {
+                !slot.is_told_to_stop() && !planned::is_being_removed(model, *pod)
             })
             .map(|(pod, _)| pod)
     };
@@ -243,7 +243,7 @@ pub(crate) fn restart_remedy(
         let outage = model
             .observed
             .without_quorum_since
-            .filter(|_| model.record.is_adopting());
+            .filter(|_| model.state.is_adopting());
         launch
             .zip(outage)
             .is_some_and(|(launch, since)| launch.issued >= since)

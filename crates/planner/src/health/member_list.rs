@@ -10,7 +10,7 @@ use crate::model::alarm::AlarmKind;
 use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
-use crate::model::record::Membership;
+use crate::model::state::Membership;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
 
@@ -75,7 +75,7 @@ pub(crate) fn unconfirmed<'m>(draft: &Draft<'m>) -> Option<&'m [MemberSeen]> {
 pub(crate) fn last_change_has_shown(model: &Model) -> bool {
     let answered = model
         .observed
-        .seats
+        .slots
         .values()
         .filter_map(|seen| seen.last_probe())
         .filter(|probe| probe.answer.is_ok())
@@ -105,7 +105,7 @@ pub(crate) fn change_in_flight(model: &Model) -> bool {
 
 /// What must happen before a member can be added.
 pub(crate) fn unsettled(draft: &Draft<'_>) -> Option<Cause> {
-    if let Some(busy) = defragmenting::busy(draft.model, &draft.record, draft.now()) {
+    if let Some(busy) = defragmenting::busy(draft.model, &draft.state, draft.now()) {
         return Some(cause!("waiting until {busy} has been defragmented"));
     }
     not_settled(draft)
@@ -123,12 +123,12 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
             alarm.member_id
         ));
     }
-    let voters = quorum::voters(&draft.record);
+    let voters = quorum::voters(&draft.state);
     // A single voter has no peers that must be connected.
     let has_peers = voters.len() > 1;
     for voter in voters {
         if !draft.status(voter).is_serving() {
-            let is_paused = draft.seat(voter).wish.paused.is_some();
+            let is_paused = draft.slot(voter).wish.paused.is_some();
             return Some(match is_paused {
                 true => Cause::Paused(voter),
                 false => Cause::NotHealthy(voter),
@@ -141,13 +141,13 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
     None
 }
 
-/// Whether etcd itself lists a pod's member as a learner. The record alone does not prove
+/// Whether etcd itself lists a pod's member as a learner. The state alone does not prove
 /// that: the member may have been promoted since, or is being promoted, and the others may need
 /// its vote.
 pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: PodIndex) -> bool {
     let model = draft.model;
-    let pod = model.record.seats.get(index);
-    let member_id = pod.and_then(|seat| seat.membership.member_id());
+    let pod = model.state.slots.get(index);
+    let member_id = pod.and_then(|slot| slot.membership.member_id());
     let is_promotion =
         |effect: &Effect| matches!(effect, Effect::Promote { pod, .. } if *pod == index);
     if model.is_in_flight(is_promotion) || draft.effects.iter().any(is_promotion) {
@@ -169,7 +169,7 @@ pub(crate) fn is_settled(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// The voter that is furthest behind, if it is too far behind the others.
 pub(crate) fn lagging(model: &Model) -> Option<Cause> {
     let answers = answers::all(model)
-        .filter(|(pod, _)| model.record.seats[*pod].membership.has_vote())
+        .filter(|(pod, _)| model.state.slots[*pod].membership.has_vote())
         .map(|(pod, answer)| (pod, answer.raft_applied_index));
     let newest = answers.clone().map(|(_, applied)| applied).max()?;
     let (pod, applied) = answers.min_by_key(|(_, applied)| *applied)?;
@@ -181,9 +181,9 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
 /// A member that belongs to no pod and keeps etcd from adding others. Its owner may be
 /// about to start it, so only an operator may remove it.
 pub(crate) fn unfinished(model: &Assessment<'_>) -> Option<Cause> {
-    let seats = model.record.seats.values();
+    let slots = model.state.slots.values();
     let is_ours = |member: &MemberSeen| {
-        seats.clone().any(|seat| match &seat.membership {
+        slots.clone().any(|slot| match &slot.membership {
             Membership::Adding { peer_url } => member.peer_urls.contains(peer_url),
             known => known.member_id() == Some(member.member_id),
         })

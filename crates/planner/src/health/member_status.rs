@@ -13,7 +13,7 @@ use crate::model::Model;
 use crate::model::finding::{Finding, ProbeResult, Reason};
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberAnswer;
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 use crate::model::time::Timestamp;
 
 /// One lost answer means nothing.
@@ -35,19 +35,19 @@ pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
 }
 
 pub(super) fn of_finding(model: &Model, pod: PodIndex, finding: Finding) -> MemberStatus {
-    let Some(seat) = model.record.seats.get(pod) else {
+    let Some(slot) = model.state.slots.get(pod) else {
         return MemberStatus::ABSENT;
     };
     if finding.probe == ProbeResult::Healthy {
         return MemberStatus::Serving;
     }
     let since = finding.since;
-    let since = seat.down_since.map_or(since, |down| down.min(since));
-    match planned::operation(model, pod, seat) {
+    let since = slot.down_since.map_or(since, |down| down.min(since));
+    match planned::operation(model, pod, slot) {
         Some(operation @ (Operation::Bootstrap | Operation::Pause)) => {
             MemberStatus::OutOfService { operation }
         }
-        Some(operation) if has_failed_before(model, pod, seat, operation) => {
+        Some(operation) if has_failed_before(model, pod, slot, operation) => {
             MemberStatus::Failing {
                 symptom: Symptom::Recovering(operation),
                 since,
@@ -72,13 +72,13 @@ pub(super) fn symptom_of_answer(
     pod: PodIndex,
     answer: &MemberAnswer,
 ) -> Option<Symptom> {
-    let is_ours = model.record.ids_of(pod).is_some_and(|ids| {
+    let is_ours = model.state.ids_of(pod).is_some_and(|ids| {
         (ids.cluster_id, ids.member_id) == (answer.cluster_id, answer.member_id)
     });
     let stalled_since = model.history(pod).stalled_since;
     let stalled_for = stalled_since.map(|since| model.clock.since(since));
-    // Until an adopted cluster has a leader, the record has no IDs to compare with.
-    if !is_ours && model.record.is_adopting() && answer.leader.is_none() {
+    // Until an adopted cluster has a leader, the state has no IDs to compare with.
+    if !is_ours && model.state.is_adopting() && answer.leader.is_none() {
         Some(Symptom::NoLeader)
     } else if !is_ours {
         Some(Symptom::WrongIdentity)
@@ -113,17 +113,17 @@ pub fn lag(model: &Model, pod: PodIndex) -> Option<u64> {
 fn has_failed_before(
     model: &Model,
     pod: PodIndex,
-    seat: &Seat,
+    slot: &Slot,
     operation: Operation,
 ) -> bool {
-    // The record remembers this across a restart of the scheduler.
+    // The state remembers this across a restart of the scheduler.
     let was_down_at_launch = || {
-        let launch = seat.running().zip(seat.down_since);
+        let launch = slot.running().zip(slot.down_since);
         launch.is_some_and(|(launch, since)| since <= launch.issued)
             && !planned::is_new_cluster(model)
     };
     let is_relaunch = matches!(operation, Operation::Start | Operation::Join)
-        && (seat.failures.in_a_row > 0 || was_down_at_launch());
+        && (slot.failures.in_a_row > 0 || was_down_at_launch());
     is_relaunch || model.observed.failed_pods.contains(&pod)
 }
 
@@ -140,7 +140,7 @@ fn unplanned(
         ProbeResult::Healthy | ProbeResult::NoAnswer | ProbeResult::NotProbed => None,
     };
     let is_probed = finding.probe != ProbeResult::NotProbed;
-    let seat = &model.record.seats[pod];
+    let slot = &model.state.slots[pod];
     let failing = |symptom| MemberStatus::Failing { symptom, since };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since };
     let is_within = |grace| {
@@ -151,16 +151,16 @@ fn unplanned(
         let since = finding.since.max(last_excuse);
         model.clock.since(since) < grace && !model.observed.failed_pods.contains(&pod)
     };
-    if seat.membership.is_lost() {
+    if slot.membership.is_lost() {
         return failing(Symptom::DataLost);
     }
-    if !seat.runs() || model.record.volume_fault(pod).is_some() {
+    if !slot.runs() || model.state.volume_fault(pod).is_some() {
         return failing(Symptom::NotRunning);
     }
     if answered.is_none() && model.is_unreachable(pod) {
         return unobserved(Gap::AgentUnreachable);
     }
-    if seat.is_told_to_stop() {
+    if slot.is_told_to_stop() {
         return failing(Symptom::DoesNotStop);
     }
     match answered {
@@ -183,7 +183,7 @@ fn unplanned(
     }
     // A start that is overdue has had its time.
     let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
-        || evidence.served_in == Some(seat.generation);
+        || evidence.served_in == Some(slot.generation);
     match finding.reason {
         Reason::RejectsScheduler => unobserved(Gap::NoAnswer),
         _ if has_answered && is_within(MISSED_PROBE) => unobserved(Gap::MissedProbe),
@@ -191,7 +191,7 @@ fn unplanned(
         _ => failing(match phase {
             None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,
             Some(Phase::EtcdStarted)
-                if seat.membership.is_learner() && quorum::leader(model).is_some() =>
+                if slot.membership.is_learner() && quorum::leader(model).is_some() =>
             {
                 Symptom::ReceivesNoData
             }

@@ -20,14 +20,14 @@ use etcd_launch::MemberId;
 use super::{answers, other_clusters};
 use crate::model::Model;
 use crate::model::observed::{MemberAnswer, MemberSeen};
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 use crate::model::task_list::LabelledTask;
 
 /// The tasks that show the state to be outdated. An uninstall gives up all data, so nothing holds it back.
 pub(crate) fn tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     let listed = model.inventory.labels.tasks().iter();
     listed.filter(|task| {
-        model.record.uninstall.is_none()
+        model.state.uninstall.is_none()
             && is_suspect(model, task)
             && shows_newer_member(model, task)
     })
@@ -35,50 +35,47 @@ pub(crate) fn tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
 
 /// Whether a member list has a member that may turn out to be newer, once the master has listed the tasks.
 pub(crate) fn awaits_tasks(model: &Model) -> bool {
-    let record = &model.record;
+    let state = &model.state;
     let is_unknown = |member: &MemberSeen| {
-        !member.name.is_empty() && !has_had(record, member.member_id)
+        !member.name.is_empty() && !has_had(state, member.member_id)
     };
-    record.uninstall.is_none()
-        && record.known_cluster().is_some()
+    state.uninstall.is_none()
+        && state.known_cluster().is_some()
         && other_clusters::awaits_list(model)
         && answers::all(model).any(|(_, answer)| answer.members.iter().any(is_unknown))
 }
 
 /// Whether the scheduler should ask this task's etcd for its member list.
 #[must_use]
-pub fn is_unknown_member_task(record: &Record, task: &LabelledTask) -> bool {
-    let mut launches = record
-        .seats
-        .values()
-        .filter_map(|seat| seat.launch.as_ref());
-    record.known_cluster() == Some(task.cluster_id)
+pub fn is_unknown_member_task(state: &PersistedState, task: &LabelledTask) -> bool {
+    let mut launches = state.slots.values().filter_map(|slot| slot.launch.as_ref());
+    state.known_cluster() == Some(task.cluster_id)
         && !launches.any(|launch| launch.task_id == task.task_id)
 }
 
 fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
-    let record = &model.record;
+    let state = &model.state;
     let began_before = |time| task.started_ms < model.to_calendar(time).0;
     // An adoption does not learn who the former members were, whose tasks may return with their hosts.
-    let precedes_adoption = record.adopted.is_some_and(began_before);
-    let was_left_behind = record.abandoned.iter().any(|former| {
+    let precedes_adoption = state.adopted.is_some_and(began_before);
+    let was_left_behind = state.abandoned.iter().any(|former| {
         former.placement.reservation_id == task.reservation_id
             && began_before(former.since)
     });
     // The list may be older than the release.
-    let is_released = !record.has_reservation(&task.reservation_id)
+    let is_released = !state.has_reservation(&task.reservation_id)
         && model
             .inventory
             .known_reservations
             .contains(&task.reservation_id);
-    is_unknown_member_task(record, task)
+    is_unknown_member_task(state, task)
         && !precedes_adoption
         && !was_left_behind
         && !is_released
 }
 
 fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
-    let record = &model.record;
+    let state = &model.state;
     let own = task.answer.as_ref();
     let own = own.filter(|answer| answer.cluster_id == task.cluster_id);
     let is_its = |member: &MemberSeen| match own {
@@ -87,22 +84,22 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
     };
     let lists_it = |answer: &MemberAnswer| {
         let mut members = answer.members.iter();
-        members.any(|member| is_its(member) && !has_had(record, member.member_id))
+        members.any(|member| is_its(member) && !has_had(state, member.member_id))
     };
 
     let mut lists = answers::all(model).map(|(_, answer)| answer).chain(own);
     if let Some(confirmed) = lists.clone().find(|answer| answer.linearizable) {
         return lists_it(confirmed);
     }
-    lists.any(lists_it) || own.is_none() && !record.has_reservation(&task.reservation_id)
+    lists.any(lists_it) || own.is_none() && !state.has_reservation(&task.reservation_id)
 }
 
 /// Whether the state names this member, as a current one or as a former one.
-fn has_had(record: &Record, member: MemberId) -> bool {
-    let mut current = record.seats.values();
-    let in_slots = record.seats.values().map(|seat| &seat.superseded);
-    let on_volumes = record.abandoned.iter().map(|former| &former.superseded);
+fn has_had(state: &PersistedState, member: MemberId) -> bool {
+    let mut current = state.slots.values();
+    let in_slots = state.slots.values().map(|slot| &slot.superseded);
+    let on_volumes = state.abandoned.iter().map(|former| &former.superseded);
     let mut former = in_slots.chain(on_volumes).flatten();
-    current.any(|seat| seat.membership.member_id() == Some(member))
+    current.any(|slot| slot.membership.member_id() == Some(member))
         || former.any(|former| former.member_id == member)
 }

@@ -18,7 +18,7 @@ use super::{newer_members, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::TaskId;
-use crate::model::record::{Record, RestoreSource, RestoreStage};
+use crate::model::state::{PersistedState, RestoreSource, RestoreStage};
 use crate::model::task_list::LabelledTask;
 use crate::model::time::Timestamp;
 
@@ -61,8 +61,7 @@ pub(crate) fn awaits_list(model: &Model) -> bool {
 
 /// A recorded cluster that serves is the current one, and an uninstall gives up all of them.
 fn is_state_in_doubt(model: &Assessment<'_>) -> bool {
-    model.record.uninstall.is_none()
-        && !model.pods().any(|pod| model.is_seen_serving(pod))
+    model.state.uninstall.is_none() && !model.pods().any(|pod| model.is_seen_serving(pod))
 }
 
 /// The tasks that are not killed for now, because the state has never known their clusters.
@@ -74,7 +73,7 @@ pub(crate) fn spared<'m>(
 
 /// Whether a task that is no pod's has to keep running. Until the master has listed it, it may be a newer voter's.
 pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
-    awaits_list(model) && model.record.uninstall.is_none()
+    awaits_list(model) && model.state.uninstall.is_none()
         || spared(model).any(|task| task.task_id == *task_id)
 }
 
@@ -87,63 +86,60 @@ pub(crate) fn hold(model: &Assessment<'_>) -> Option<Hold> {
 }
 
 fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
-    let record = &model.record;
+    let state = &model.state;
     model.inventory.labels.tasks().iter().filter(|task| {
-        let mut former = record.abandoned.iter();
+        let mut former = state.abandoned.iter();
         let is_on_former_volume =
             former.any(|former| former.placement.reservation_id == task.reservation_id);
         // An adoption has ranked such a task. Otherwise its volume was given up knowingly, unless it has started since.
         let is_accounted_for = is_on_former_volume
-            && (record.is_cluster_unknown()
+            && (state.is_cluster_unknown()
                 || !task.is_reachable
                 || !may_be_later(model, task));
-        !is_accounted_for && !knows(record, task.cluster_id)
+        !is_accounted_for && !knows(state, task.cluster_id)
     })
 }
 
 /// Whether the state names this cluster, as its current one or as one that it has replaced.
-fn knows(record: &Record, cluster: ClusterId) -> bool {
+fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
     let names_it = |member: &SupersededIdentity| member.cluster_id == cluster;
-    let is_current = record
+    let is_current = state
         .cluster
         .incarnation()
         .is_some_and(|current| current.cluster_id == cluster);
-    let is_in_slot = record.seats.values().any(|seat| {
-        seat.superseded.iter().any(names_it)
-            || seat
+    let is_in_slot = state.slots.values().any(|slot| {
+        slot.superseded.iter().any(names_it)
+            || slot
                 .notes()
                 .holds
                 .is_some_and(|holds| holds.cluster_id == cluster)
     });
-    let is_on_former_volume = record
+    let is_on_former_volume = state
         .abandoned
         .iter()
         .any(|former| former.superseded.iter().any(names_it));
-    let is_in_restore = record.restore.as_ref().is_some_and(|restore| {
+    let is_in_restore = state.restore.as_ref().is_some_and(|restore| {
         matches!(restore.stage, RestoreStage::Restoring { replaces, .. } if replaces == Some(cluster))
             || restore.before.iter().any(|source| {
                 matches!(source, RestoreSource::Member { identity, .. } if names_it(identity))
             })
     });
-    let is_in_ledger = record
-        .replaced
-        .iter()
-        .any(|data| data.cluster_id == cluster);
+    let is_in_ledger = state.replaced.iter().any(|data| data.cluster_id == cluster);
     is_current || is_in_slot || is_on_former_volume || is_in_restore || is_in_ledger
 }
 
 /// Whether a task was launched after the recorded data was chosen. This compares the clocks of two hosts.
 fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
-    chosen_at(&model.record)
+    chosen_at(&model.state)
         .is_none_or(|chosen| task.started_ms >= model.to_calendar(chosen).0)
 }
 
 /// When the recorded cluster was founded or adopted, or its restore was requested.
 ///
 /// The IDs of a cluster that has not formed say nothing, since an outdated state would choose new ones now.
-fn chosen_at(record: &Record) -> Option<Timestamp> {
-    match record.cluster.incarnation() {
-        Some(cluster) if record.cluster.is_formed() => Some(cluster.since),
-        _ => record.restore.as_ref().map(|restore| restore.since),
+fn chosen_at(state: &PersistedState) -> Option<Timestamp> {
+    match state.cluster.incarnation() {
+        Some(cluster) if state.cluster.is_formed() => Some(cluster.since),
+        _ => state.restore.as_ref().map(|restore| restore.since),
     }
 }

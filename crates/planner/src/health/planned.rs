@@ -10,7 +10,7 @@ use crate::health::{alarms, answers, defragmenting, witness_table};
 use crate::model::Model;
 use crate::model::member_status::Operation;
 use crate::model::observed::{MesosLink, TaskState};
-use crate::model::record::{EndKind, Launch, ReplaceCause, Seat};
+use crate::model::state::{EndKind, Launch, ReplaceCause, Slot};
 use crate::model::time::Timestamp;
 
 /// An agent has fetched the binaries, and the executor has checked the volume, within this time.
@@ -35,26 +35,26 @@ const MASTER_FOUND_WITHIN: Duration = Duration::from_secs(2);
 /// and its etcd exits.
 #[must_use]
 pub fn is_being_removed(model: &Model, pod: PodIndex) -> bool {
-    let seats = &model.record.seats;
-    let Some(seat) = seats.get(pod) else {
+    let slots = &model.state.slots;
+    let Some(slot) = slots.get(pod) else {
         return false;
     };
     let is_requested = |cause| cause != ReplaceCause::Policy;
-    let successor_votes = seats.get(pod.successor()).is_some_and(Seat::votes);
+    let successor_votes = slots.get(pod.successor()).is_some_and(Slot::votes);
     let is_cancelled =
-        !pod.is_leaving() && seats.get(pod.leaving()).is_some_and(|old| old.duty.stays());
-    seat.duty.way().is_some() && seat.duty.cause().is_some_and(is_requested)
-        || pod.is_leaving() && !seat.duty.stays() && successor_votes
+        !pod.is_leaving() && slots.get(pod.leaving()).is_some_and(|old| old.duty.stays());
+    slot.duty.way().is_some() && slot.duty.cause().is_some_and(is_requested)
+        || pod.is_leaving() && !slot.duty.stays() && successor_votes
         || is_cancelled
-        || seat.membership.replace_cause().is_some_and(is_requested)
+        || slot.membership.replace_cause().is_some_and(is_requested)
         || !model.target.wants(pod)
 }
 
 /// Whether the pod's launch got lost with a scheduler that ended. That counts as no failure.
-pub(crate) fn was_never_sent(seat: &Seat) -> bool {
-    let unseen = seat.launch.as_ref().filter(|launch| !launch.seen);
+pub(crate) fn was_never_sent(slot: &Slot) -> bool {
+    let unseen = slot.launch.as_ref().filter(|launch| !launch.seen);
     let end = unseen.and_then(|launch| launch.end.as_ref());
-    end.is_some_and(|end| end.kind == EndKind::Gone) && seat.failures.in_a_row == 0
+    end.is_some_and(|end| end.kind == EndKind::Gone) && slot.failures.in_a_row == 0
 }
 
 /// Whether the scheduler has just started, and has not had the time to subscribe.
@@ -71,7 +71,7 @@ pub(crate) fn is_subscribing(model: &Model) -> bool {
 
 /// Whether the cluster has just been bootstrapped or restored. Its members were down from its beginning.
 pub(super) fn is_new_cluster(model: &Model) -> bool {
-    let incarnation = model.record.cluster.incarnation();
+    let incarnation = model.state.cluster.incarnation();
     incarnation.is_some_and(|cluster| is_recent(model, cluster.since, STARTS_WITHIN))
 }
 
@@ -85,45 +85,45 @@ pub(super) fn is_new_launch(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// The work that explains why this member does not serve.
-pub(super) fn operation(model: &Model, pod: PodIndex, seat: &Seat) -> Option<Operation> {
-    let record = &model.record;
-    if !record.cluster.is_formed() {
+pub(super) fn operation(model: &Model, pod: PodIndex, slot: &Slot) -> Option<Operation> {
+    let state = &model.state;
+    if !state.cluster.is_formed() {
         return Some(Operation::Bootstrap);
     }
-    if model.is_unreachable(pod) || record.volume_fault(pod).is_some() {
+    if model.is_unreachable(pod) || state.volume_fault(pod).is_some() {
         return None;
     }
-    if seat.wish.paused.is_some() || seat.running().is_some_and(|launch| launch.paused) {
+    if slot.wish.paused.is_some() || slot.running().is_some_and(|launch| launch.paused) {
         return Some(Operation::Pause);
     }
-    if defragmenting::busy(model, record, model.clock) == Some(pod) {
+    if defragmenting::busy(model, state, model.clock) == Some(pod) {
         return Some(Operation::Defragmentation);
     }
     let has_just_left =
         |limit| is_recent(model, witness_table::unavailable_since(model, pod), limit);
-    if seat.membership.is_lost() {
+    if slot.membership.is_lost() {
         // An initial member whose reservation was never made had no data to lose.
         let is_planned =
-            is_being_removed(model, pod) || !seat.deployed && seat.failures.in_a_row == 0;
+            is_being_removed(model, pod) || !slot.deployed && slot.failures.in_a_row == 0;
         return is_planned.then_some(Operation::Removal);
     }
     if is_being_removed(model, pod) && has_just_left(SETTLES_WITHIN) {
         return Some(Operation::Removal);
     }
-    let starting = if seat.membership.has_vote() {
+    let starting = if slot.membership.has_vote() {
         Operation::Start
     } else {
         Operation::Join
     };
-    let Some(launch) = seat.running() else {
-        return awaits_launch(model, seat).then_some(starting);
+    let Some(launch) = slot.running() else {
+        return awaits_launch(model, slot).then_some(starting);
     };
     if launch.stop_asked.is_some() {
         return (!is_stop_overdue(model, pod)).then_some(Operation::Stop);
     }
     // Without a member, the task is that of a former one, and is about to be stopped.
     let is_expected =
-        seat.membership.enrolled().is_none() || is_starting(model, pod, launch);
+        slot.membership.enrolled().is_none() || is_starting(model, pod, launch);
     is_expected.then_some(starting)
 }
 
@@ -134,19 +134,19 @@ pub(crate) fn is_stop_overdue(model: &Model, pod: PodIndex) -> bool {
     since.is_some_and(|since| !is_recent(model, since, limit))
 }
 
-fn awaits_launch(model: &Model, seat: &Seat) -> bool {
-    if !seat.membership.has_vote() {
-        return seat.failures.in_a_row == 0;
+fn awaits_launch(model: &Model, slot: &Slot) -> bool {
+    if !slot.membership.has_vote() {
+        return slot.failures.in_a_row == 0;
     }
-    let Some(end) = seat.last_end() else {
-        return seat
+    let Some(end) = slot.last_end() else {
+        return slot
             .down_since
             .is_none_or(|since| is_recent(model, since, LAUNCHED_WITHIN));
     };
     let is_expected = end.kind == EndKind::Asked
-        || was_never_sent(seat) && (is_new_cluster(model) || seat.down_since.is_none());
+        || was_never_sent(slot) && (is_new_cluster(model) || slot.down_since.is_none());
     // A resize takes several rounds of offers.
-    let limit = if seat.wish.updating.is_some() {
+    let limit = if slot.wish.updating.is_some() {
         STARTS_WITHIN
     } else {
         LAUNCHED_WITHIN
@@ -163,7 +163,7 @@ fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
     {
         return false;
     }
-    let is_learner = model.record.seats[pod].membership.is_learner();
+    let is_learner = model.state.slots[pod].membership.is_learner();
     let received = seen
         .learner
         .filter(|_| is_learner)
@@ -203,7 +203,7 @@ fn load_time(model: &Model) -> Duration {
 
 /// The size of the largest database that is known.
 pub(crate) fn database_bytes(model: &Model) -> u64 {
-    let seen = || model.observed.seats.values();
+    let seen = || model.observed.slots.values();
     let in_use = seen().filter_map(|seen| Some(seen.in_use?.0)).max();
     // That includes the WAL, which is allocated in advance.
     let on_disk = || {

@@ -7,7 +7,7 @@ use etcd_launch::{MemberId, PodIndex};
 use crate::health::{answers, assess, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 use crate::turn::draft::Draft;
 use crate::words::StopWouldCostQuorum;
 
@@ -32,18 +32,18 @@ pub(crate) fn is_confirmed(model: &Model) -> bool {
 }
 
 /// The pods whose members are voters.
-pub fn voters(record: &Record) -> Vec<PodIndex> {
-    record
-        .seats
+pub fn voters(state: &PersistedState) -> Vec<PodIndex> {
+    state
+        .slots
         .iter()
-        .filter(|(_, seat)| seat.membership.has_vote())
+        .filter(|(_, slot)| slot.membership.has_vote())
         .map(|(index, _)| index)
         .collect()
 }
 
 /// The number of voters in etcd's member list, including those that were added by hand.
-pub fn voter_count(record: &Record) -> usize {
-    voters(record).len() + record.unmanaged_voters().count()
+pub fn voter_count(state: &PersistedState) -> usize {
+    voters(state).len() + state.unmanaged_voters().count()
 }
 
 /// What every decision about the quorum counts.
@@ -57,14 +57,14 @@ pub(crate) struct VoterCount {
 impl VoterCount {
     pub(crate) fn of(
         model: &Assessment<'_>,
-        record: &Record,
+        state: &PersistedState,
         serves: impl Fn(PodIndex) -> bool,
     ) -> Self {
-        let mut pods = voters(record);
-        pods.retain(|pod| serves(*pod) && !is_going_down(record, *pod));
+        let mut pods = voters(state);
+        pods.retain(|pod| serves(*pod) && !is_going_down(state, *pod));
         VoterCount {
             serving: tolerance::connected_voters(model, &pods),
-            voters: voter_count(record),
+            voters: voter_count(state),
         }
     }
 
@@ -86,23 +86,23 @@ impl VoterCount {
 
 pub(crate) fn count_without(
     model: &Assessment<'_>,
-    record: &Record,
+    state: &PersistedState,
     pod: PodIndex,
 ) -> VoterCount {
     let serves = |other| other != pod && model.status(other).is_serving();
-    VoterCount::of(model, record, serves)
+    VoterCount::of(model, state, serves)
 }
 
 impl Draft<'_> {
     pub(crate) fn count_without(&self, pod: PodIndex) -> VoterCount {
-        count_without(self.model, &self.record, pod)
+        count_without(self.model, &self.state, pod)
     }
 }
 
 /// Whether a pod's member was told to stop, or an operator has paused it.
-pub(crate) fn is_going_down(record: &Record, index: PodIndex) -> bool {
-    let seat = record.seats.get(index);
-    seat.is_some_and(|seat| seat.wish.paused.is_some() || seat.is_told_to_stop())
+pub(crate) fn is_going_down(state: &PersistedState, index: PodIndex) -> bool {
+    let slot = state.slots.get(index);
+    slot.is_some_and(|slot| slot.wish.paused.is_some() || slot.is_told_to_stop())
 }
 
 /// Whether the cluster still accepts writes while this pod is stopped.
@@ -111,16 +111,16 @@ pub(crate) fn is_going_down(record: &Record, index: PodIndex) -> bool {
 /// outage during a restart.
 pub fn may_stop(
     model: &Model,
-    record: &Record,
+    state: &PersistedState,
     index: PodIndex,
 ) -> Result<(), StopWouldCostQuorum> {
-    count_without(&assess(model), record, index).allows_stop()
+    count_without(&assess(model), state, index).allows_stop()
 }
 
 /// Whether a pod's member leads.
-pub(crate) fn leads(model: &Model, record: &Record, index: PodIndex) -> bool {
-    let seat = record.seats.get(index);
-    let member_id = seat.and_then(|seat| seat.membership.member_id());
+pub(crate) fn leads(model: &Model, state: &PersistedState, index: PodIndex) -> bool {
+    let slot = state.slots.get(index);
+    let member_id = slot.and_then(|slot| slot.membership.member_id());
     member_id.is_some() && leader(model) == member_id
 }
 
@@ -141,8 +141,8 @@ pub(crate) fn possible_quorum(
     fenced: &[PodIndex],
 ) -> Vec<PodIndex> {
     // A lost member may have been a learner.
-    let voting = model.record.seats.values().filter(|seat| seat.votes());
-    let mut voters = voters(&model.record);
+    let voting = model.state.slots.values().filter(|slot| slot.votes());
+    let mut voters = voters(&model.state);
     voters.retain(|pod| !fenced.contains(pod) && !model.finding(*pod).is_ruled_out());
     if voters.len() < majority(voting.count())
         && !voters.iter().any(|pod| model.is_seen_serving(*pod))

@@ -15,7 +15,7 @@ use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing};
 use crate::model::member_status::{Gap, Symptom};
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::record::{Placement, Record, Seat, VolumeFault};
+use crate::model::state::{PersistedState, Placement, Slot, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::words::WaitingReason;
 
@@ -97,28 +97,28 @@ pub(crate) fn unplanned_outage(
     recovery: Recovery,
 ) -> Option<Outage> {
     let outage = outage(model, recovery)?;
-    let is_planned = |(pod, seat): (PodIndex, &Seat)| {
-        seat.wish.paused.is_none() && !model.status(pod).is_fault()
+    let is_planned = |(pod, slot): (PodIndex, &Slot)| {
+        slot.wish.paused.is_none() && !model.status(pod).is_fault()
     };
     let mut voters = model
-        .record
-        .seats
+        .state
+        .slots
         .iter()
-        .filter(|(_, seat)| seat.membership.has_vote());
+        .filter(|(_, slot)| slot.membership.has_vote());
     let has_cause = matches!(outage, Outage::Rejected(_))
         || is_deadlocked(model)
-        || model.record.unmanaged_voters().next().is_some()
-        || model.record.seats.values().any(Seat::has_moved)
+        || model.state.unmanaged_voters().next().is_some()
+        || model.state.slots.values().any(Slot::has_moved)
         || links::failed(model).next().is_some();
     (has_cause || !voters.all(is_planned)).then_some(outage)
 }
 
 /// No host has to be brought back if no member has data there.
 pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
-    let record = &model.record;
-    let has_lost_all = record.seats.values().any(|seat| seat.membership.is_lost())
-        && !record.seats.values().any(Seat::votes);
-    (has_lost_all && !record.is_restoring() && record.cluster.is_formed()).then(|| {
+    let state = &model.state;
+    let has_lost_all = state.slots.values().any(|slot| slot.membership.is_lost())
+        && !state.slots.values().any(Slot::votes);
+    (has_lost_all && !state.is_restoring() && state.cluster.is_formed()).then(|| {
         no_quorum(
             "the data of all members is lost".to_owned(),
             recovery(model),
@@ -130,17 +130,16 @@ pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<O
 /// members that are known to be down count as such, since a scheduler that has just started knows
 /// nothing about any member.
 pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
-    let record = &model.record;
+    let state = &model.state;
     let has = |reason| move |pod| model.finding(pod).reason == reason;
-    if !record.cluster.is_formed()
-        || record.seats.names().any(has(Reason::ServesScheduler))
+    if !state.cluster.is_formed() || state.slots.names().any(has(Reason::ServesScheduler))
     {
         return None;
     }
     if let Some(expired) = certificates::outage(model) {
         return Some(Outage::Rejected(expired));
     }
-    let voters = quorum::voters(record);
+    let voters = quorum::voters(state);
     let (mut down, mut left, mut silent) = (Vec::new(), Vec::new(), Vec::new());
     for pod in voters.iter().copied() {
         let (status, why) = (
@@ -174,7 +173,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
             _ => left.push(pod),
         }
     }
-    let count = quorum::voter_count(record);
+    let count = quorum::voter_count(state);
     let needed = quorum::majority(count);
     let is_served = voters.iter().copied().any(has(Reason::ServesExecutor));
     if is_served || left.len() < needed && left.len() + silent.len() >= needed {
@@ -192,7 +191,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
     let with_data: Vec<PodIndex> = voters
         .iter()
         .copied()
-        .filter(|pod| record.may_have_data(*pod))
+        .filter(|pod| state.may_have_data(*pod))
         .collect();
     if with_data.len() >= needed
         && let Some(link) = links::conditions(model).into_iter().next()
@@ -325,7 +324,7 @@ fn listed<'b>(
     pods: impl Iterator<Item = &'b (PodIndex, String)>,
     with_unmanaged: bool,
 ) -> String {
-    let unmanaged = model.record.unmanaged_voters().filter(|_| with_unmanaged);
+    let unmanaged = model.state.unmanaged_voters().filter(|_| with_unmanaged);
     let entries: Vec<String> = pods
         .map(|(pod, why)| format!("{pod} ({why})"))
         .chain(unmanaged.map(|member| format!("{member} (added manually)")))
@@ -335,28 +334,28 @@ fn listed<'b>(
 
 /// A restore that has not replaced this cluster yet is the remedy already.
 fn is_being_restored(model: &Assessment<'_>) -> bool {
-    let cluster = model.record.cluster.incarnation();
-    model.record.restore.as_ref().is_some_and(|restore| {
+    let cluster = model.state.cluster.incarnation();
+    model.state.restore.as_ref().is_some_and(|restore| {
         restore.is_under_way()
             && cluster.is_some_and(|cluster| cluster.since < restore.since)
     })
 }
 
-/// The fault of a pod's volume, for operators. The record has a missing volume only later, since the member may then be given up.
+/// The fault of a pod's volume, for operators. The state has a missing volume only later, since the member may then be given up.
 pub(crate) fn volume_fault(model: &Model, pod: PodIndex) -> Option<VolumeFault> {
-    let seat = model.record.seats.get(pod)?;
-    let is_missed = !seat.runs()
-        && seat.votes()
+    let slot = model.state.slots.get(pod)?;
+    let is_missed = !slot.runs()
+        && slot.votes()
         && is_not_offered(model, pod, VOLUME_IS_MISSED_AFTER);
     model
-        .record
+        .state
         .volume_fault(pod)
         .or(is_missed.then_some(VolumeFault::Missing))
 }
 
 /// Whether the offers of a pod's agent have lacked its volume for so long.
 fn is_not_offered(model: &Model, pod: PodIndex, duration: Duration) -> bool {
-    let reservation = model.record.reservation_of(pod);
+    let reservation = model.state.reservation_of(pod);
     let offered = reservation.and_then(|id| model.observed.volumes_seen.get(id));
     offered.is_some_and(|volume| {
         !volume.present && volume.newest.since(volume.since) >= duration
@@ -398,15 +397,15 @@ pub(crate) fn repairs(
 
 /// The placement of a member that may have voted, unless its host is given up.
 fn placement_with_data(model: &Model, pod: PodIndex) -> Option<&Placement> {
-    let may_vote = |seat: &&Seat| {
-        let has_started = seat
+    let may_vote = |slot: &&Slot| {
+        let has_started = slot
             .membership
             .enrolled()
             .is_some_and(|member| member.started);
-        !seat.notes().host_gone && (seat.votes() || has_started)
+        !slot.notes().host_gone && (slot.votes() || has_started)
     };
-    let seat = model.record.seats.get(pod).filter(may_vote);
-    seat?.placement.as_ref()
+    let slot = model.state.slots.get(pod).filter(may_vote);
+    slot?.placement.as_ref()
 }
 
 fn repair(model: &Model, pod: PodIndex, host: &Hostname, task: &str) -> Remedy {
@@ -471,16 +470,16 @@ fn do_not_meet(model: &Assessment<'_>, voters: &[PodIndex]) -> bool {
     let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
     if let ([only], [_]) = (voters, running.as_slice()) {
         // Its learner may have become a voter unseen.
-        let mut seats = model.record.seats.values();
-        return model.record.seats[*only].has_moved()
-            && seats.any(|seat| seat.membership.is_learner() && seat.has_moved())
+        let mut slots = model.state.slots.values();
+        return model.state.slots[*only].has_moved()
+            && slots.any(|slot| slot.membership.is_learner() && slot.has_moved())
             && model
                 .status(*only)
                 .has_failed_for(member_status::DOWN_AFTER, model.clock)
             && answers::current(model, *only).is_none();
     }
     running.len() >= quorum::majority(voters.len())
-        && are_scattered(&model.record, &running)
+        && are_scattered(&model.state, &running)
 }
 
 /// The members with their errors, and an error that they all have only once.
@@ -541,7 +540,7 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
 /// An operator pauses the whole plan before switching hosts off, so their absence is no reason to give them up.
 pub(crate) fn is_recovery_paused(model: &Model) -> bool {
     let recovery = PlanPart::plan(PlanName::Recovery);
-    model.record.overrides.interruption(&recovery).is_some()
+    model.state.overrides.interruption(&recovery).is_some()
 }
 
 /// The advice for a host that may never return.
@@ -560,7 +559,7 @@ pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
 /// voters than the scheduler knows: the last change of the members came just before the quorum was lost.
 pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
     let is_long_ago = |since: Timestamp| model.clock.since(since) >= DEADLOCKED_AFTER;
-    let cluster = model.record.cluster.incarnation();
+    let cluster = model.state.cluster.incarnation();
     let since = model.observed.without_quorum_since;
     let Some(since) = since.filter(|since| {
         is_long_ago(*since) && cluster.is_none_or(|cluster| is_long_ago(cluster.since))
@@ -579,9 +578,9 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
                 launch.issued > since || answers::current(model, pod).is_some()
             })
     };
-    let mut with_data = quorum::voters(&model.record)
+    let mut with_data = quorum::voters(&model.state)
         .into_iter()
-        .filter(|pod| model.record.may_have_data(*pod));
+        .filter(|pod| model.state.may_have_data(*pod));
     with_data.all(takes_part)
         && links::failed(model).next().is_none()
         && quorum::possible_quorum(model, &[]).is_empty()
@@ -589,7 +588,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
 
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one
 /// of them is where it was, and those may have the oldest logs.
-pub(crate) fn are_scattered(record: &Record, running: &[&PodIndex]) -> bool {
-    let found = running.iter().filter(|it| !record.seats[***it].has_moved());
-    found.count() + 1 < quorum::majority(quorum::voters(record).len())
+pub(crate) fn are_scattered(state: &PersistedState, running: &[&PodIndex]) -> bool {
+    let found = running.iter().filter(|it| !state.slots[***it].has_moved());
+    found.count() + 1 < quorum::majority(quorum::voters(state).len())
 }

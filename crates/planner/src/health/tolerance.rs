@@ -5,10 +5,10 @@ use etcd_launch::PodIndex;
 use crate::health::{assess, defragmenting, links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::UnmanagedMember;
+use crate::model::state::UnmanagedMember;
 
 fn healthy_voters(model: &Assessment<'_>) -> Vec<PodIndex> {
-    let mut voters = quorum::voters(&model.record);
+    let mut voters = quorum::voters(&model.state);
     voters.retain(|pod| model.status(*pod).is_serving());
     voters
 }
@@ -30,7 +30,7 @@ pub(crate) fn is_linked(model: &Assessment<'_>, member: &UnmanagedMember) -> boo
 pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[PodIndex]) -> usize {
     let Some((first, rest)) = pods.split_first() else {
         return model
-            .record
+            .state
             .unmanaged_voters()
             .filter(|member| is_linked(model, member))
             .count();
@@ -51,9 +51,9 @@ pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[PodIndex]) -> usi
 /// Any so many voters may fail, and a majority still reaches each other.
 pub fn tolerated_failures(model: &Model) -> usize {
     let model = &assess(model);
-    let needed = quorum::majority(quorum::voter_count(&model.record));
+    let needed = quorum::majority(quorum::voter_count(&model.state));
     // The last answer of a member that is being defragmented is from before.
-    let busy = defragmenting::busy(model, &model.record, model.clock);
+    let busy = defragmenting::busy(model, &model.state, model.clock);
     let mut voters = healthy_voters(model);
     voters.retain(|pod| Some(*pod) != busy);
     connected_voters(model, &voters).saturating_sub(needed)

@@ -189,7 +189,7 @@ fn probe(model: &Model, pod: PodIndex) -> Option<Statement<ProbeAnswer>> {
         return is_first_probe_due(model, pod)
             .then(|| said_at(model, model.clock, ProbeAnswer::Due));
     };
-    let ids = model.record.ids_of(pod);
+    let ids = model.state.ids_of(pod);
     let answer = match &probe.answer {
         Ok(answer)
             if ids.is_some_and(|ids| {
@@ -257,7 +257,7 @@ fn served_without_gap(
 
 /// Only peers that serve are asked. The age is that of the oldest report that the answer rests on.
 fn peers(model: &Model, pod: PodIndex) -> Option<Statement<PeersAnswer>> {
-    let Some(member_id) = model.record.seats.get(pod)?.membership.member_id() else {
+    let Some(member_id) = model.state.slots.get(pod)?.membership.member_id() else {
         return Some(said_at(model, model.clock, PeersAnswer::MissIt));
     };
     let serving = || answers::all(model).filter(|(_, answer)| answer.linearizable);
@@ -284,15 +284,15 @@ fn peers(model: &Model, pod: PodIndex) -> Option<Statement<PeersAnswer>> {
         }
     }
     let has_current_executor = |peer: PodIndex| {
-        let recipe = model.record.seats[peer].launched_recipe();
-        recipe.is_some_and(|recipe| {
-            recipe.program.executor == model.target.program.executor
+        let launch_config = model.state.slots[peer].launched_launch_config();
+        launch_config.is_some_and(|launch_config| {
+            launch_config.program.executor == model.target.program.executor
         })
     };
     let answer = if !is_connected || is_frozen {
         PeersAnswer::MissIt
     } else if serving().any(|(peer, _)| {
-        quorum::leads(model, &model.record, peer) && has_current_executor(peer)
+        quorum::leads(model, &model.state, peer) && has_current_executor(peer)
     }) {
         PeersAnswer::Connected
     } else {
@@ -331,12 +331,12 @@ fn agent_unregistered(model: &Model, pod: PodIndex) -> Option<Duration> {
 }
 
 fn stop_reason(model: &Model, pod: PodIndex) -> Option<StopReason> {
-    match (model.record.seats.get(pod), model.running(pod)) {
+    match (model.state.slots.get(pod), model.running(pod)) {
         (None, _) => Some(StopReason::NoSlot),
-        (Some(seat), _) if seat.membership.is_lost() => Some(StopReason::DataLost),
-        (Some(seat), _) if seat.notes().host_gone => Some(StopReason::HostGone),
+        (Some(slot), _) if slot.membership.is_lost() => Some(StopReason::DataLost),
+        (Some(slot), _) if slot.notes().host_gone => Some(StopReason::HostGone),
         (_, None) => Some(StopReason::NotRunning),
-        (Some(seat), Some(launch)) if launch.paused && seat.is_being_compared() => {
+        (Some(slot), Some(launch)) if launch.paused && slot.is_being_compared() => {
             Some(StopReason::VolumeBeingRead)
         }
         (_, Some(launch)) => launch.paused.then_some(StopReason::Paused),

@@ -10,8 +10,8 @@ use crate::floor::stopping;
 use crate::health::member_list;
 use crate::members::joining;
 use crate::model::observed::MemberSeen;
-use crate::model::record::{
-    Enrolled, Failures, Membership, Seat, StopCause, UnmanagedMember,
+use crate::model::state::{
+    Enrolled, Failures, Membership, Slot, StopCause, UnmanagedMember,
 };
 use crate::turn::draft::Draft;
 
@@ -19,7 +19,7 @@ use crate::turn::draft::Draft;
 /// change.
 pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[MemberSeen]) {
     let own = draft
-        .seat(index)
+        .slot(index)
         .membership
         .enrolled()
         .map(|it| it.member_id);
@@ -31,15 +31,15 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
         .as_ref()
         .and_then(|url| joining::new_member_at(draft, index, members, url));
     let was_added =
-        draft.seat(index).membership == Membership::Absent && successor.is_some();
+        draft.slot(index).membership == Membership::Absent && successor.is_some();
     if own.is_none() && !was_added {
         return;
     }
-    let superseded = draft.record.ids_of(index);
-    let seat = draft.seat_mut(index);
-    seat.superseded.extend(superseded);
-    seat.failures = Failures::default();
-    seat.membership = match (successor, peer_url) {
+    let superseded = draft.state.ids_of(index);
+    let slot = draft.slot_mut(index);
+    slot.superseded.extend(superseded);
+    slot.failures = Failures::default();
+    slot.membership = match (successor, peer_url) {
         (Some(member), Some(peer_url)) => membership_of(member, peer_url),
         _ => Membership::Absent,
     };
@@ -47,30 +47,30 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[Membe
 
 /// Records the members of etcd's list that belong to no pod.
 pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
-    let (model, seats) = (draft.model, &draft.record.seats);
+    let (model, slots) = (draft.model, &draft.state.slots);
     // Adding a voter can cost the quorum at once, so an unconfirmed list counts unless it is outdated.
     let answers = model.all_readings();
     let applied = answers.map(|(_, answer)| answer.applied_index()).max();
-    let reached = seats
+    let reached = slots
         .values()
-        .filter_map(|seat| Some(seat.reached()?.index))
+        .filter_map(|slot| Some(slot.reached()?.index))
         .max();
     let Some(members) = member_list::unconfirmed(draft).filter(|_| applied >= reached)
     else {
         return;
     };
-    let is_of = |seat: &Seat, member: &MemberSeen| {
-        seat.membership.member_id() == Some(member.member_id)
-            || seat
+    let is_of = |slot: &Slot, member: &MemberSeen| {
+        slot.membership.member_id() == Some(member.member_id)
+            || slot
                 .superseded
                 .iter()
                 .any(|former| former.member_id == member.member_id)
-            || matches!(&seat.membership, Membership::Adding { peer_url } if member.peer_urls.contains(peer_url))
+            || matches!(&slot.membership, Membership::Adding { peer_url } if member.peer_urls.contains(peer_url))
     };
     let unmanaged = members
         .iter()
-        .filter(|member| !seats.values().any(|seat| is_of(seat, member)));
-    draft.record.unmanaged = unmanaged
+        .filter(|member| !slots.values().any(|slot| is_of(slot, member)));
+    draft.state.unmanaged = unmanaged
         .map(|member| UnmanagedMember {
             member_id: member.member_id,
             peer_urls: member.peer_urls.clone(),
@@ -81,8 +81,8 @@ pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
 
 /// Stops tasks whose member is no longer in the cluster. No quorum can need them.
 pub(crate) fn stop_former_members(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        if draft.seat(index).runs_as_former_member() {
+    for index in draft.slot_names() {
+        if draft.slot(index).runs_as_former_member() {
             stopping::stop_at_once(draft, index, StopCause::Replace);
         }
     }

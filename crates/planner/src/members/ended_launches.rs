@@ -7,7 +7,7 @@ use etcd_launch::PodIndex;
 
 use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
-use crate::model::record::{Clearance, EndKind, Failures, PlacementStage};
+use crate::model::state::{Clearance, EndKind, Failures, PlacementStage};
 use crate::turn::draft::Draft;
 
 /// After a member has been healthy for this long, its failures are forgotten.
@@ -15,20 +15,20 @@ pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
 
 /// Decides what to do about launches that have ended and places that are gone.
 pub(crate) fn settle(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let seat = draft.seat_mut(index);
-        if seat
+    for index in draft.slot_names() {
+        let slot = draft.slot_mut(index);
+        if slot
             .placement
             .as_ref()
             .is_some_and(|placement| placement.stage == PlacementStage::GivenUp)
         {
-            seat.launch = None;
+            slot.launch = None;
             let why = &cause!("an operator marked the agent as gone").to_string();
             abandon_placement(draft, index, why);
             lose_member(draft, index, why);
             continue;
         }
-        let Some(end) = seat.last_end().cloned() else {
+        let Some(end) = slot.last_end().cloned() else {
             continue;
         };
         match end.kind {
@@ -41,7 +41,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             EndKind::DataMissing => give_up_missing_data(draft, index, &end.why),
             EndKind::PlaceUnusable => leave_unusable_place(draft, index, &end.why),
             EndKind::AgentGivenUp => {
-                seat.launch = None;
+                slot.launch = None;
                 let why = cause!("the agent is gone: {}", end.why).to_string();
                 abandon_placement(draft, index, &why);
                 lose_member(draft, index, &why);
@@ -55,17 +55,17 @@ fn give_up_missing_data(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     if is_data_needed(draft, index) {
         return;
     }
-    let seat = draft.seat_mut(index);
-    seat.launch = None;
-    seat.failures = Failures::default();
+    let slot = draft.slot_mut(index);
+    slot.launch = None;
+    slot.failures = Failures::default();
     super::giving_up::lose_member_revocably(draft, index, why);
 }
 
 /// Leaves a place where nothing was started. The pod tries other agents first.
 fn leave_unusable_place(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
-    let seat = draft.seat_mut(index);
-    seat.launch = None;
-    if let Some(placement) = &seat.placement {
+    let slot = draft.slot_mut(index);
+    slot.launch = None;
+    if let Some(placement) = &slot.placement {
         let agent_id = placement.agent_id.clone();
         avoid(draft, agent_id, why);
     }
@@ -76,19 +76,19 @@ fn leave_unusable_place(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
 /// Notes healthy pods. The first time completes their deployment. After some time their
 /// failures are forgotten.
 pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
+    for index in draft.slot_names() {
         if !draft.status(index).is_serving() {
             continue;
         }
         let steady = quorum::has_answered_for(draft, index, STEADY_AFTER);
-        let seat = draft.seat_mut(index);
+        let slot = draft.slot_mut(index);
         // The deployment is not complete while a restart is requested.
-        seat.deployed |= !seat.wish.restart_asked;
+        slot.deployed |= !slot.wish.restart_asked;
         if steady {
-            seat.failures = Failures::default();
+            slot.failures = Failures::default();
             // The executor of 1.0.0 keeps no data, and does not answer.
-            if let Some(id) = draft.record.reservation_of(index).cloned() {
-                draft.record.clear_unread(&id, Clearance::Serving);
+            if let Some(id) = draft.state.reservation_of(index).cloned() {
+                draft.state.clear_unread(&id, Clearance::Serving);
             }
         }
     }

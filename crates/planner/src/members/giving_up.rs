@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 
 use crate::floor::stopping;
 use crate::model::offer::AgentId;
-use crate::model::record::{
+use crate::model::state::{
     AbandonedPlacement, AvoidedAgent, Cluster, Fate, Membership, PlacementStage,
     ReplaceCause, VolumeFault, back_off,
 };
@@ -18,7 +18,7 @@ const AVOID_FROM_STEP: u32 = 4;
 
 /// Gives up a place that the pod never got, or has lost.
 pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
-    let Some(placement) = draft.seat(index).placement.clone() else {
+    let Some(placement) = draft.slot(index).placement.clone() else {
         return;
     };
     let was_confirmed = placement.stage == PlacementStage::Confirmed;
@@ -26,7 +26,7 @@ pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &s
         avoid(draft, placement.agent_id, why);
     } else if is_data_needed(draft, index) {
         return draft
-            .record
+            .state
             .set_volume_fault(index, Some(VolumeFault::Missing));
     }
     abandon_placement(draft, index, why);
@@ -37,26 +37,26 @@ pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &s
 /// until the others are seen to have a quorum, and so every acknowledged write.
 pub(crate) fn is_data_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
     // A learner may have been promoted unseen.
-    let seat = draft.seat(index);
-    let may_vote = seat.votes()
-        || seat
+    let slot = draft.slot(index);
+    let may_vote = slot.votes()
+        || slot
             .membership
             .enrolled()
             .is_some_and(|learner| learner.started);
     let others = draft.count_without(index);
-    draft.record.cluster.is_formed() && may_vote && !others.is_majority()
+    draft.state.cluster.is_formed() && may_vote && !others.is_majority()
 }
 
 /// Prefers other agents for a while, longer with every failure.
 pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
     let now = draft.now();
-    // Old entries are removed, so that the record stays small.
+    // Old entries are removed, so that the state stays small.
     draft
-        .record
+        .state
         .avoided
         .retain(|_, avoided| now.since(avoided.until) < AVOIDED_IS_FORGOTTEN_AFTER);
     let failures = draft
-        .record
+        .state
         .avoided
         .get(&agent_id)
         .map_or(0, |avoided| avoided.failures);
@@ -65,41 +65,41 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
         until: now.plus(back_off(failures.saturating_add(AVOID_FROM_STEP))),
         why: why.to_owned(),
     };
-    draft.record.avoided.insert(agent_id, avoided);
+    draft.state.avoided.insert(agent_id, avoided);
 }
 
 /// Takes a pod's place away and keeps it as an old place. Nothing on it is changed, since
 /// it may have the newest copy of the data.
 pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
     let now = draft.now();
-    let present = draft.record.ids_of(index);
+    let present = draft.state.ids_of(index);
     let has_failed =
-        draft.status(index).is_fault() && draft.seat(index).is_to_be_replaced();
+        draft.status(index).is_fault() && draft.slot(index).is_to_be_replaced();
     let is_hung = stopping::does_not_stop(draft, index);
-    let seat = draft.seat_mut(index);
-    let superseded = seat.superseded.iter().copied().chain(present).collect();
-    let has_voted = match &seat.membership {
-        Membership::Founder(enrolled) => enrolled.started,
+    let slot = draft.slot_mut(index);
+    let superseded = slot.superseded.iter().copied().chain(present).collect();
+    let has_voted = match &slot.membership {
+        Membership::InitialMember(enrolled) => enrolled.started,
         Membership::Voter(_) | Membership::Lost { .. } => true,
         // A member without a vote has confirmed no writes.
         Membership::Learner(_) | Membership::Adding { .. } | Membership::Absent => false,
     };
-    // A founder from an earlier attempt to form the cluster may have started there.
+    // An initial member from an earlier attempt to form the cluster may have started there.
     let fate = if is_hung {
         // Its disk may hang, and so would the agent that deletes the volume.
         Fate::KeepForOperator
     } else {
-        release_guard::fate_on_leaving(has_voted || seat.notes().was_used)
+        release_guard::fate_on_leaving(has_voted || slot.notes().was_used)
     };
-    let is_drained = seat.duty.cause() == Some(ReplaceCause::Drain);
-    if let Some(mut placement) = seat.placement.take() {
-        seat.generation = seat.generation.next();
+    let is_drained = slot.duty.cause() == Some(ReplaceCause::Drain);
+    if let Some(mut placement) = slot.placement.take() {
+        slot.generation = slot.generation.next();
         // Without a cluster, a recovery would wait for this volume.
-        if !draft.record.cluster.is_formed() {
+        if !draft.state.cluster.is_formed() {
             placement.keep_host_gone();
         }
         let is_avoided = draft
-            .record
+            .state
             .avoided
             .get(&placement.agent_id)
             .is_some_and(|avoided| avoided.until > now);
@@ -111,9 +111,9 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
                 why: why.to_owned(),
             };
             let agent_id = placement.agent_id.clone();
-            draft.record.avoided.insert(agent_id, drained);
+            draft.state.avoided.insert(agent_id, drained);
         }
-        draft.record.abandoned.push(AbandonedPlacement {
+        draft.state.abandoned.push(AbandonedPlacement {
             superseded,
             ..AbandonedPlacement::new(index, placement, now, why, fate)
         });
@@ -123,23 +123,23 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
 /// Records that a pod's member is lost for good. What follows depends on whether the
 /// cluster has formed.
 pub(crate) fn lose_member(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
-    match draft.record.cluster {
+    match draft.state.cluster {
         // No pod has a member id, or all ids are being cleared.
         Cluster::Unborn | Cluster::Abandoning { .. } => {}
-        // The pod stays a founder without a place. `bootstrap::review_attempt` decides
+        // The pod stays an initial member without a place. `bootstrap::review_attempt` decides
         // what follows.
         Cluster::Forming(_) => {
-            draft.seat_mut(index).launch = None;
+            draft.slot_mut(index).launch = None;
             abandon_placement(draft, index, why);
         }
         Cluster::Formed(_) => {
-            let seat = draft.seat_mut(index);
-            if let Some(member_id) = seat
+            let slot = draft.slot_mut(index);
+            if let Some(member_id) = slot
                 .membership
                 .enrolled()
                 .map(|enrolled| enrolled.member_id)
             {
-                seat.membership = Membership::lost(member_id, why);
+                slot.membership = Membership::lost(member_id, why);
             }
         }
     }
@@ -147,17 +147,17 @@ pub(crate) fn lose_member(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
 
 /// The same, but a voter returns if the others lose their quorum before its removal.
 pub(crate) fn lose_member_revocably(draft: &mut Draft<'_>, pod: PodIndex, why: &str) {
-    let seat = draft.seat(pod);
-    let voter = seat.membership.enrolled().filter(|_| seat.votes()).cloned();
+    let slot = draft.slot(pod);
+    let voter = slot.membership.enrolled().filter(|_| slot.votes()).cloned();
     lose_member(draft, pod, why);
-    if let Membership::Lost { may_return, .. } = &mut draft.seat_mut(pod).membership {
+    if let Membership::Lost { may_return, .. } = &mut draft.slot_mut(pod).membership {
         *may_return = voter;
     }
 }
 
 /// Whether a slot has no member, and no task or data to wait for.
 pub(crate) fn has_left(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    draft.seat(pod).membership == Membership::Absent
+    draft.slot(pod).membership == Membership::Absent
         && (!draft.has_task_to_stop(pod) || stopping::does_not_stop(draft, pod))
-        && !draft.record.is_reseed_source(pod)
+        && !draft.state.is_reseed_source(pod)
 }

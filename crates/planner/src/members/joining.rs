@@ -14,8 +14,8 @@ use crate::members::{by_hand, removal};
 use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Enrolled, Fate, Membership, PlacementStage};
 use crate::model::retries::Call;
+use crate::model::state::{Enrolled, Fate, Membership, PlacementStage};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -26,7 +26,7 @@ const OFFERED_WITHIN: Duration = Duration::from_secs(10);
 /// Does the next step of the present membership change, or the first step of the next
 /// one.
 pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
-    if !draft.record.cluster.is_formed() {
+    if !draft.state.cluster.is_formed() {
         return;
     }
     let Some(list) = member_list::member_list(draft.model) else {
@@ -34,18 +34,18 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
         return;
     };
     let members = list.members;
-    for index in draft.seat_names() {
+    for index in draft.slot_names() {
         take_note_of_member_list(draft, index, list);
         if list.shows_last_change {
             by_hand::take_note(draft, index, members);
         }
     }
-    let pods = draft.record.seats.names();
+    let pods = draft.state.slots.names();
     let surplus = pods.filter(|pod| !draft.model.target.wants(*pod));
     due.extend(surplus.map(|pod| (pod, removal::DECOMMISSIONED.to_owned())));
     // An only voter gets its new URL first, since the members that it waits for have to call it.
     due.retain(|pod, _| {
-        quorum::voters(&draft.record) != [*pod] || !peer_url::is_due(draft, *pod)
+        quorum::voters(&draft.state) != [*pod] || !peer_url::is_due(draft, *pod)
     });
     let pods = pods_to_change(draft, &due);
     let Some((&index, others)) = pods.split_first() else {
@@ -69,9 +69,9 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
-    match draft.seat(index).membership.clone() {
+    match draft.slot(index).membership.clone() {
         Membership::Lost { why, .. } => removal::remove(draft, index, &why, members),
-        Membership::Founder(_) | Membership::Voter(_) | Membership::Learner(_)
+        Membership::InitialMember(_) | Membership::Voter(_) | Membership::Learner(_)
             if let Some(why) = due.get(&index) =>
         {
             removal::remove(draft, index, why, members)
@@ -82,16 +82,18 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
         Membership::Learner(enrolled) => promote(draft, index, &enrolled),
         Membership::Adding { peer_url } => add(draft, index, peer_url),
         Membership::Absent => begin_adding(draft, index),
-        Membership::Founder(_) | Membership::Voter(_) => peer_url::change(draft, index),
+        Membership::InitialMember(_) | Membership::Voter(_) => {
+            peer_url::change(draft, index)
+        }
     }
 }
 
 fn wait_for_member_list(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
+    for index in draft.slot_names() {
         if !is_held(draft, index)
             && !matches!(
-                draft.seat(index).membership,
-                Membership::Founder(_) | Membership::Voter(_)
+                draft.slot(index).membership,
+                Membership::InitialMember(_) | Membership::Voter(_)
             )
         {
             let why = Cause::NoMemberList;
@@ -109,7 +111,7 @@ enum MembershipChange {
     Finish,
     /// A voter that is no longer needed and is down, the highest first. It keeps others from being added.
     RemoveDown(Reverse<u16>),
-    /// The record says already that it is being added.
+    /// The state says already that it is being added.
     ContinueAdding,
     Add,
     /// Any other voter that is no longer needed, the highest first.
@@ -119,8 +121,8 @@ enum MembershipChange {
 /// The pods whose membership must change, the next one first.
 fn pods_to_change(draft: &Draft<'_>, due: &DueRemovals) -> Vec<PodIndex> {
     let mut changes: Vec<(MembershipChange, PodIndex)> = draft
-        .record
-        .seats
+        .state
+        .slots
         .names()
         .filter(|pod| !is_held(draft, *pod))
         .filter_map(|pod| Some((needed_change(draft, pod, due)?, pod)))
@@ -134,24 +136,24 @@ fn needed_change(
     pod: PodIndex,
     due: &DueRemovals,
 ) -> Option<MembershipChange> {
-    let seat = draft.seat(pod);
-    let is_placed = seat
+    let slot = draft.slot(pod);
+    let is_placed = slot
         .placement
         .as_ref()
         .is_some_and(|placement| placement.stage == PlacementStage::Confirmed);
     // The task of a former member has to end first.
-    let is_vacant = seat.running().is_none_or(|launch| launch.paused);
+    let is_vacant = slot.running().is_none_or(|launch| launch.paused);
     // A member that has left does not join again.
     let is_wanted = !pod.is_leaving() && draft.model.target.wants(pod);
-    match seat.membership {
-        Membership::Founder(_) | Membership::Voter(_) if due.contains_key(&pod) => {
+    match slot.membership {
+        Membership::InitialMember(_) | Membership::Voter(_) if due.contains_key(&pod) => {
             if removal::is_out(draft, pod) {
                 Some(MembershipChange::RemoveDown(Reverse(pod.0)))
             } else {
                 Some(MembershipChange::RemoveVoter(Reverse(pod.0)))
             }
         }
-        Membership::Founder(_) | Membership::Voter(_) => {
+        Membership::InitialMember(_) | Membership::Voter(_) => {
             peer_url::is_due(draft, pod).then_some(MembershipChange::Finish)
         }
         Membership::Lost { .. } => Some(MembershipChange::RemoveLost),
@@ -180,36 +182,34 @@ fn is_agent_away(draft: &Draft<'_>, pod: PodIndex) -> bool {
 /// A change that has begun is finished, since a learner left behind would keep all others
 /// from joining.
 fn is_held(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let (record, target) = (&draft.record, &draft.model.target);
-    match draft.seat(index).membership {
+    let (state, target) = (&draft.state, &draft.model.target);
+    match draft.slot(index).membership {
         // The operator in a paused container may be about to add it by hand. A pod that has no
         // container yet gets one only as a member.
         Membership::Absent
-            if draft.seat(index).wish.paused.is_some() && draft.seat(index).runs() =>
+            if draft.slot(index).wish.paused.is_some() && draft.slot(index).runs() =>
         {
             true
         }
         // The old member stays, so the pod needs no new one.
         Membership::Absent
-            if record
-                .seats
+            if state
+                .slots
                 .get(index.leaving())
                 .is_some_and(|old| old.duty.stays()) =>
         {
             true
         }
-        Membership::Absent => plan_order::obstacle(record, target, index).is_some(),
-        Membership::Lost { .. } => {
-            plan_order::obstacle_to_repair(record, index).is_some()
-        }
-        Membership::Founder(_)
+        Membership::Absent => plan_order::obstacle(state, target, index).is_some(),
+        Membership::Lost { .. } => plan_order::obstacle_to_repair(state, index).is_some(),
+        Membership::InitialMember(_)
         | Membership::Adding { .. }
         | Membership::Learner(_)
         | Membership::Voter(_) => false,
     }
 }
 
-/// Updates the record from etcd's member list, whether or not the answer to the
+/// Updates the state from etcd's member list, whether or not the answer to the
 /// scheduler's call has arrived.
 fn take_note_of_member_list(
     draft: &mut Draft<'_>,
@@ -217,10 +217,10 @@ fn take_note_of_member_list(
     list: member_list::MemberList<'_>,
 ) {
     let members = list.members;
-    match draft.seat(index).membership.clone() {
+    match draft.slot(index).membership.clone() {
         Membership::Adding { peer_url } => {
             if let Some(membership) = after_adding(draft, index, members, peer_url) {
-                draft.seat_mut(index).membership = membership;
+                draft.slot_mut(index).membership = membership;
             }
         }
         Membership::Learner(enrolled) => {
@@ -228,37 +228,37 @@ fn take_note_of_member_list(
                 member.member_id == enrolled.member_id && !member.is_learner
             });
             if promoted {
-                let seat = draft.seat_mut(index);
-                seat.membership = Membership::Voter(enrolled);
-                seat.note(|place| place.was_used = true);
+                let slot = draft.slot_mut(index);
+                slot.membership = Membership::Voter(enrolled);
+                slot.note(|place| place.was_used = true);
             }
         }
         Membership::Lost { member_id, .. } => {
             let removed = list.is_repeated
                 && members.iter().all(|member| member.member_id != member_id);
-            let identity = draft.record.ids_of(index);
-            let is_adopted = draft.record.adopted.is_some();
+            let identity = draft.state.ids_of(index);
+            let is_adopted = draft.state.adopted.is_some();
             if let Some(identity) = identity.filter(|_| removed) {
                 // Offers of its agent were declined while the member was being removed,
                 // so they are requested again.
                 draft.wants_declined_offers = true;
-                let seat = draft.seat_mut(index);
-                seat.superseded.insert(identity);
-                // Nobody knows who else was on the volume before the record was lost.
-                seat.superseded
+                let slot = draft.slot_mut(index);
+                slot.superseded.insert(identity);
+                // Nobody knows who else was on the volume before the state was lost.
+                slot.superseded
                     .extend(is_adopted.then_some(SupersededIdentity::ANY));
-                seat.membership = Membership::Absent;
+                slot.membership = Membership::Absent;
                 // A task that does not stop still has the volume.
-                seat.launch.take_if(|launch| {
+                slot.launch.take_if(|launch| {
                     launch.end.is_some() || launch.stop_asked.is_none()
                 });
-                seat.generation = seat.generation.next();
+                slot.generation = slot.generation.next();
             }
         }
-        Membership::Founder(_) | Membership::Voter(_) | Membership::Absent => {}
+        Membership::InitialMember(_) | Membership::Voter(_) | Membership::Absent => {}
     }
     // The URL of a member changes with TLS, and with the address of its host.
-    if let Some(enrolled) = draft.seat(index).membership.enrolled()
+    if let Some(enrolled) = draft.slot(index).membership.enrolled()
         && let Some(seen) = members
             .iter()
             .find(|seen| seen.member_id == enrolled.member_id)
@@ -266,7 +266,7 @@ fn take_note_of_member_list(
         && *url != enrolled.peer_url
         && (is_same_address(url, &enrolled.peer_url)
             || draft.peer_url(index).as_ref() == Some(url))
-        && let Some(enrolled) = draft.seat_mut(index).membership.enrolled_mut()
+        && let Some(enrolled) = draft.slot_mut(index).membership.enrolled_mut()
     {
         enrolled.peer_url.clone_from(url);
     }
@@ -315,7 +315,7 @@ pub(crate) fn new_member_at<'m>(
     members: &'m [MemberSeen],
     peer_url: &String,
 ) -> Option<&'m MemberSeen> {
-    let superseded = &draft.seat(index).superseded;
+    let superseded = &draft.slot(index).superseded;
     let is_old = |id: MemberId| superseded.iter().any(|old| old.member_id == id);
     members
         .iter()
@@ -324,28 +324,28 @@ pub(crate) fn new_member_at<'m>(
 
 /// The pod without which a growing cluster would stay at two voters.
 fn missing_third(draft: &Draft<'_>, index: PodIndex) -> Option<PodIndex> {
-    let record = &draft.record;
+    let state = &draft.state;
     // The third may need the agent of an old volume, which is released only after the growth.
-    let grows = !draft.seat(index).deployed
-        && record.abandoned.iter().all(|old| old.fate != Fate::Keep)
-        && quorum::voter_count(record) == 1
-        && !record.seats.names().any(PodIndex::is_leaving);
+    let grows = !draft.slot(index).deployed
+        && state.abandoned.iter().all(|old| old.fate != Fate::Keep)
+        && quorum::voter_count(state) == 1
+        && !state.slots.names().any(PodIndex::is_leaving);
     let mut others = draft
         .wanted_pods()
-        .filter(|pod| grows && *pod != index && !draft.seat(*pod).votes());
+        .filter(|pod| grows && *pod != index && !draft.slot(*pod).votes());
     let third = others.next()?;
     let is_coming = |pod: PodIndex| {
         // A serial plan places it only after this one.
-        let is_later = plan_order::obstacle(record, &draft.model.target, pod).is_some()
+        let is_later = plan_order::obstacle(state, &draft.model.target, pod).is_some()
             && placing::impossible(draft.model).is_none();
-        draft.seat(pod).placement.is_some()
+        draft.slot(pod).placement.is_some()
             || is_later
-            || record.overrides.is_forced(PlanName::Deploy, pod)
+            || state.overrides.is_forced(PlanName::Deploy, pod)
     };
     (!is_coming(third) && !others.any(is_coming)).then_some(third)
 }
 
-/// Begins to add a member as soon as etcd would accept it. The record says so before the
+/// Begins to add a member as soon as etcd would accept it. The state says so before the
 /// call is sent.
 fn begin_adding(draft: &mut Draft<'_>, index: PodIndex) {
     if let Some(third) = missing_third(draft, index) {
@@ -361,7 +361,7 @@ fn begin_adding(draft: &mut Draft<'_>, index: PodIndex) {
     let Some(peer_url) = draft.peer_url(index) else {
         return;
     };
-    draft.seat_mut(index).membership = Membership::Adding {
+    draft.slot_mut(index).membership = Membership::Adding {
         peer_url: peer_url.clone(),
     };
     add(draft, index, peer_url);
@@ -383,7 +383,7 @@ fn add(draft: &mut Draft<'_>, index: PodIndex, peer_url: String) {
 /// Makes a learner a voter once it reports that it has caught up. etcd's own check asks for 90% of the
 /// Raft index, which says little when the index is high, as after a restore.
 fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
-    if draft.seat(index).is_told_to_stop() {
+    if draft.slot(index).is_told_to_stop() {
         // The others would need the vote of a member that goes down.
         return;
     }

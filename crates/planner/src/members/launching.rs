@@ -1,18 +1,20 @@
 //! Launches pods on the places that they have.
 
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
-use etcd_launch::{ClusterStart, DataHistory, FORMAT, Founder, LaunchSpec, PodIndex};
+use etcd_launch::{
+    ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, PodIndex,
+};
 
 use crate::floor::plan_order;
 use crate::health::other_clusters::{self, Hold};
 use crate::health::{member_list, quorum};
-use crate::members::{peer_url, recipe};
+use crate::members::{launch_config, peer_url};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
-use crate::model::record::{
+use crate::model::retries::OperationKind;
+use crate::model::state::{
     Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource, SwitchStep,
 };
-use crate::model::retries::OperationKind;
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
 use crate::places::{amounts, lent_memory, reserving, surplus, volume_size};
@@ -23,7 +25,7 @@ use crate::words::{Cause, WaitingReason};
 /// running task.
 pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
     let hold = other_clusters::hold(draft.model);
-    for index in draft.seat_names() {
+    for index in draft.slot_names() {
         if !is_to_be_launched(draft, index) {
             continue;
         }
@@ -51,7 +53,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
         {
             continue;
         }
-        let resizes = draft.seat(index).placement.as_ref();
+        let resizes = draft.slot(index).placement.as_ref();
         let resizes = resizes.is_some_and(Placement::next_launch_resizes);
         match own_resources(draft, index, Placement::needs_of_next_launch) {
             Some((offer_id, _)) => {
@@ -70,7 +72,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                 }
                 if let Some(reason) = data_at_fault(draft, index) {
                     draft.wait(index, reason);
-                } else if let Some(placement) = &draft.seat(index).placement {
+                } else if let Some(placement) = &draft.slot(index).placement {
                     let hostname = placement.hostname.clone();
                     let agents = draft.model.observed.agents.as_ref();
                     let agent = agents.and_then(|it| it.get(&placement.agent_id));
@@ -101,24 +103,24 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
 
 /// Whether the pod can be launched, apart from its resources and a back-off.
 pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let seat = draft.seat(index);
+    let slot = draft.slot(index);
     let born = matches!(
-        draft.record.cluster,
+        draft.state.cluster,
         Cluster::Forming(_) | Cluster::Formed(_)
     );
     // The source of a later restore is not that of the other initial members.
-    let is_undecided = draft.record.lifecycle().step() == Some(SwitchStep::Outdated);
+    let is_undecided = draft.state.lifecycle().step() == Some(SwitchStep::Outdated);
     born && !is_undecided
-        && seat.placement.is_some()
-        && seat.membership.enrolled().is_some()
-        && !seat.runs()
+        && slot.placement.is_some()
+        && slot.membership.enrolled().is_some()
+        && !slot.runs()
         && !draft.accept_in_flight(index)
-        && !reserving::is_asked(seat)
-        && plan_order::obstacle_to_launch(&draft.record, index).is_none()
+        && !reserving::is_asked(slot)
+        && plan_order::obstacle_to_launch(&draft.state, index).is_none()
 }
 
 fn back_off(draft: &mut Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let failures = &draft.seat(index).failures;
+    let failures = &draft.slot(index).failures;
     let until = failures
         .retry_at
         .filter(|retry_at| *retry_at > draft.now())?;
@@ -135,9 +137,9 @@ fn back_off(draft: &mut Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
 /// because of its data. The pod is still launched again, with growing delays, since
 /// somebody may have brought back the right volume.
 pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let seat = draft.seat(index);
-    let end = seat.last_end()?;
-    let (why, failures) = (end.why.clone(), seat.failures.in_a_row);
+    let slot = draft.slot(index);
+    let end = slot.last_end()?;
+    let (why, failures) = (end.why.clone(), slot.failures.in_a_row);
     let has_quorum = draft.count_without(index).serving > 0;
     match end.kind {
         EndKind::DataMissing => Some(waits!(
@@ -154,7 +156,7 @@ pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<Waitin
         )),
         EndKind::DataBehind => Some(WaitingReason::DataBehind { why, failures }),
         EndKind::DataDamaged => Some(WaitingReason::DataDamaged { why, failures }),
-        EndKind::TooLittleMemory { .. } => lent_memory::condition(seat).map(Into::into),
+        EndKind::TooLittleMemory { .. } => lent_memory::condition(slot).map(Into::into),
         EndKind::Asked
         | EndKind::Failed
         | EndKind::Gone
@@ -173,7 +175,7 @@ fn own_resources(
     if let Some(accept) = draft.accepts.get(&index) {
         return Some((accept.offer_id.clone(), draft.now()));
     }
-    let placement = draft.seat(index).placement.as_ref()?;
+    let placement = draft.slot(index).placement.as_ref()?;
     let amounts = needs(placement).beside_volume(placement.takes_ports());
     draft
         .untaken_offers()
@@ -195,9 +197,9 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     };
-    recipe::choose_recipe(draft, index);
-    let recipe = draft.seat(index).wish.recipe.as_ref();
-    let Some(programs) = recipe.map(|it| it.program.clone()) else {
+    launch_config::choose_launch_config(draft, index);
+    let launch_config = draft.slot(index).wish.launch_config.as_ref();
+    let Some(programs) = launch_config.map(|it| it.program.clone()) else {
         return;
     };
     if let Some(why) = draft.model.observed.why_not_at_hand(&programs) {
@@ -214,11 +216,11 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
         return;
     };
     amounts::take_up(draft, index);
-    let last = draft.seat(index).launch.as_ref();
+    let last = draft.slot(index).launch.as_ref();
     if last.is_some_and(|last| last.lent_mem > lent_mem) {
         surplus::set_over(draft, index, Some(draft.now()));
     }
-    let Some(mut placement) = draft.seat(index).placement.clone() else {
+    let Some(mut placement) = draft.slot(index).placement.clone() else {
         return;
     };
     placement.needs.mem.0 += lent_mem.0;
@@ -228,33 +230,33 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
     let task_id = TaskId(format!("{service}__{task}__{name}"));
     let executor_id = ExecutorId(format!("{service}__etcd__{}", draft.names.next()));
     let (now, target) = (draft.now(), draft.model.target_id.clone());
-    let seat = draft.seat_mut(index);
-    seat.generation = seat.generation.next();
+    let slot = draft.slot_mut(index);
+    slot.generation = slot.generation.next();
     let Some(spec) = launch_spec(draft, index, &placement, peers) else {
         return;
     };
-    let seat = draft.seat_mut(index);
-    let follows_stop = seat
+    let slot = draft.slot_mut(index);
+    let follows_stop = slot
         .last_end()
         .is_some_and(|end| end.kind == EndKind::Asked)
-        || seat.launch.as_ref().is_some_and(|last| last.follows_stop);
+        || slot.launch.as_ref().is_some_and(|last| last.follows_stop);
     let member_id = spec.identity.member_id;
     debug_assert!(
-        !seat.superseded.iter().any(|it| it.member_id == member_id),
+        !slot.superseded.iter().any(|it| it.member_id == member_id),
         "{index} starts as a member that was removed"
     );
-    if let Some(enrolled) = seat.membership.enrolled_mut() {
+    if let Some(enrolled) = slot.membership.enrolled_mut() {
         enrolled.launched = true;
     }
-    seat.launch = Some(Launch {
+    slot.launch = Some(Launch {
         task_id: task_id.clone(),
         executor_id: executor_id.clone(),
         agent_id: placement.agent_id.clone(),
-        generation: seat.generation,
+        generation: slot.generation,
         issued: now,
         target,
         member_id: Some(member_id),
-        paused: seat.wish.paused.is_some(),
+        paused: slot.wish.paused.is_some(),
         follows_stop,
         seen: false,
         lent_mem,
@@ -282,29 +284,29 @@ fn launch_spec(
     draft: &Draft<'_>,
     index: PodIndex,
     placement: &Placement,
-    peers: Vec<Founder>,
+    peers: Vec<InitialMember>,
 ) -> Option<LaunchSpec> {
-    let seat = draft.seat(index);
-    let recipe = seat.wish.recipe.clone()?;
-    let start = match draft.record.cluster {
+    let slot = draft.slot(index);
+    let launch_config = slot.wish.launch_config.clone()?;
+    let start = match draft.state.cluster {
         Cluster::Forming(_) => ClusterStart::New,
         // Once the cluster has formed, `new` would start another cluster.
         _ => ClusterStart::Existing,
     };
-    let was_started = seat.membership.enrolled()?.started;
-    // A founder may have been called started when it had only begun to restore. It restores nothing
+    let was_started = slot.membership.enrolled()?.started;
+    // An initial member may have been called started when it had only begun to restore. It restores nothing
     // if it has a log.
     let is_new = start == ClusterStart::New;
-    let deletes_old = (draft.record.restore.as_ref()).is_some_and(|it| it.deletes_old);
+    let deletes_old = (draft.state.restore.as_ref()).is_some_and(|it| it.deletes_old);
     let new_revisions = draft
-        .record
+        .state
         .restore
         .as_ref()
         .map_or(0, Restore::new_revisions);
     let mut restored_bytes = 0;
-    let (restore_from, reseed_from) = match draft.record.restore_source() {
+    let (restore_from, reseed_from) = match draft.state.restore_source() {
         _ if !is_new => (None, None),
-        // The option may have come while several founders start. They must not differ.
+        // The option may have come while several initial members start. They must not differ.
         None if peers.len() > 1 => (None, None),
         None => (draft.model.target.snapshot_to_fetch().cloned(), None),
         Some(RestoreSource::Backup { path, bytes, .. }) => {
@@ -315,14 +317,14 @@ fn launch_spec(
     };
     let deletes_old = deletes_old && restored_bytes > 0;
     let is_restored = restore_from.is_some() || reseed_from.is_some();
-    let cluster = draft.record.cluster.incarnation().filter(|_| is_restored);
+    let cluster = draft.state.cluster.incarnation().filter(|_| is_restored);
     let first_raft_index = cluster.and_then(|it| it.first_raft_index);
     Some(LaunchSpec {
         format: FORMAT,
         pod: index,
-        generation: seat.generation,
-        etcd: recipe.program.etcd(),
-        identity: draft.record.identity_of(index)?,
+        generation: slot.generation,
+        etcd: launch_config.program.etcd(),
+        identity: draft.state.identity_of(index)?,
         start,
         restore_from,
         snapshot_url: None,
@@ -333,15 +335,15 @@ fn launch_spec(
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.
             was_started: was_started && reseed_from.is_none(),
-            superseded: seat.superseded.iter().copied().collect(),
+            superseded: slot.superseded.iter().copied().collect(),
             superseded_can_go: others_have_all(draft, index) || deletes_old,
             volume_bytes: placement.volume_size().0 << 20,
-            reached: seat.reached(),
+            reached: slot.reached(),
         },
         peers,
-        tls: recipe.tls,
+        tls: launch_config.tls,
         service: draft.model.target.service.clone(),
-        certificate_directory: (recipe.tls.has_certificates()
+        certificate_directory: (launch_config.tls.has_certificates()
             && !draft.model.target.members_sign)
             .then(|| CERTIFICATE_DIRECTORY.to_owned()),
         advertise_host: placement.address.clone(),
@@ -349,9 +351,9 @@ fn launch_spec(
         client_port: placement.needs.client_port,
         peer_port: placement.needs.peer_port,
         metrics_port: placement.needs.metrics_port,
-        tuning: recipe.tuning,
-        stop_grace_ms: recipe.stop_grace_ms,
-        paused: seat.wish.paused.is_some(),
+        tuning: launch_config.tuning,
+        stop_grace_ms: launch_config.stop_grace_ms,
+        paused: slot.wish.paused.is_some(),
     })
 }
 
@@ -359,25 +361,25 @@ fn launch_spec(
 ///
 /// etcd uses the list only for a member without data. A learner that has never started
 /// must get exactly its cluster's member list, or etcd refuses to start. All others get
-/// the list from the record. They cannot wait for etcd's list: a member may have been
+/// the list from the state. They cannot wait for etcd's list: a member may have been
 /// promoted without the scheduler seeing it, and the quorum that confirms the list may
 /// need it.
-fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<Founder>> {
+fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<InitialMember>> {
     // A voter that was added by hand needs the exact list, too.
     let is_new = matches!(
-        &draft.seat(index).membership,
+        &draft.slot(index).membership,
         Membership::Learner(enrolled) | Membership::Voter(enrolled) if !enrolled.started
     );
     if !is_new {
         return Some(
             draft
-                .record
-                .seats
+                .state
+                .slots
                 .iter()
-                .filter_map(|(other, seat)| {
-                    let peer_url = seat.membership.enrolled()?.peer_url.clone();
+                .filter_map(|(other, slot)| {
+                    let peer_url = slot.membership.enrolled()?.peer_url.clone();
                     let name = name_among_peers(other, index);
-                    Some(Founder { name, peer_url })
+                    Some(InitialMember { name, peer_url })
                 })
                 .collect(),
         );
@@ -386,15 +388,15 @@ fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<Founder>> {
     let mut peers = Vec::new();
     for member in member_list::members_now(draft.model)? {
         let recorded = draft
-            .record
-            .seats
+            .state
+            .slots
             .iter()
-            .find(|(_, seat)| seat.membership.member_id() == Some(member.member_id))
+            .find(|(_, slot)| slot.membership.member_id() == Some(member.member_id))
             .map(|(other, _)| name_among_peers(other, index));
-        // etcd's list has no name for a member that has not started. The record has one.
+        // etcd's list has no name for a member that has not started. The state has one.
         let name = recorded.unwrap_or_else(|| member.name.clone());
         for peer_url in &member.peer_urls {
-            peers.push(Founder {
+            peers.push(InitialMember {
                 name: name.clone(),
                 peer_url: peer_url.clone(),
             });
@@ -407,8 +409,8 @@ fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<Founder>> {
 /// Whether a member that does not vote yet may delete the data of a former member on its
 /// volume. All voters must be healthy, and at least two.
 fn others_have_all(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let is_learner = draft.seat(index).membership.is_learner();
-    let voters = quorum::voters(&draft.record);
+    let is_learner = draft.slot(index).membership.is_learner();
+    let voters = quorum::voters(&draft.state);
     let is_healthy = |voter: &PodIndex| draft.status(*voter).is_serving();
     is_learner && voters.len() >= 2 && voters.iter().all(is_healthy)
 }

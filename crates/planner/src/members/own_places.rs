@@ -7,7 +7,9 @@ use etcd_launch::PodIndex;
 use crate::members::giving_up;
 use crate::model::observed::{OfferStream, VolumeSeen};
 use crate::model::offer::Offer;
-use crate::model::record::{Membership, PlacementStage, Record, RestoreSource, Seat};
+use crate::model::state::{
+    Membership, PersistedState, PlacementStage, RestoreSource, Slot,
+};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -30,11 +32,11 @@ const SILENT_AGENT_IS_LEFT_AFTER: Duration = Duration::from_secs(60);
 /// Compares offers with the recorded places. Confirms what offers show, and finally gives
 /// up what they never show.
 pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
-    let names = draft.seat_names();
+    let names = draft.slot_names();
     for offer in draft.untaken_offers() {
         note_unknown_reservations(draft, offer);
         for index in &names {
-            let placement = draft.seat(*index).placement.as_ref();
+            let placement = draft.slot(*index).placement.as_ref();
             if placement.is_some_and(|placement| placement.would_be_in(offer)) {
                 look_for_volume(draft, offer, *index);
             }
@@ -49,10 +51,10 @@ pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
 
 /// Why the pod has lost its place, if it has.
 fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
-    let seat = draft.seat(index);
-    let placement = seat.placement.as_ref()?;
+    let slot = draft.slot(index);
+    let placement = slot.placement.as_ref()?;
     let now = draft.now();
-    let idle = !draft.accept_in_flight(index) && !seat.runs();
+    let idle = !draft.accept_in_flight(index) && !slot.runs();
     let (patience, why) = match placement.stage {
         PlacementStage::Requested(_) => {
             if let Some(why) = &draft.model.seen(index).failed_operation
@@ -80,9 +82,9 @@ fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
     if gone {
         return Some(why.into());
     }
-    let never_used = seat.launch.is_none()
-        && (seat.membership == Membership::Absent && may_be_left(&draft.record)
-            || restores_backup(&draft.record, seat));
+    let never_used = slot.launch.is_none()
+        && (slot.membership == Membership::Absent && may_be_left(&draft.state)
+            || restores_backup(&draft.state, slot));
     let OfferStream::Flowing { begun, .. } = draft.model.session()?.offers else {
         return None;
     };
@@ -99,33 +101,34 @@ fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
 }
 
 /// Whether places of pods without a member have no data that a restore may need.
-fn may_be_left(record: &Record) -> bool {
-    record.cluster.is_formed() || record.restore.is_none()
+fn may_be_left(state: &PersistedState) -> bool {
+    state.cluster.is_formed() || state.restore.is_none()
 }
 
 /// Whether the pod is to begin with a backup, which it can do on any agent.
-fn restores_backup(record: &Record, seat: &Seat) -> bool {
-    let source = record.restore_source();
-    let is_new = matches!(&seat.membership, Membership::Founder(it) if !it.launched);
+fn restores_backup(state: &PersistedState, slot: &Slot) -> bool {
+    let source = state.restore_source();
+    let is_new =
+        matches!(&slot.membership, Membership::InitialMember(it) if !it.launched);
     is_new && matches!(source, Some(RestoreSource::Backup { .. }))
 }
 
 fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: PodIndex) {
     // A running task uses the volume, so offers say nothing about it.
-    let volume = draft.record.reservation_of(index);
+    let volume = draft.state.reservation_of(index);
     let reader = volume.and_then(|volume| draft.model.inventory.readers.get(volume));
     let in_use = draft.accept_in_flight(index)
-        || draft.seat(index).runs()
+        || draft.slot(index).runs()
         || reader.is_some_and(|reader| reader.task.is_some());
     let now = draft.now();
-    let Some(placement) = draft.seat_mut(index).placement.as_mut() else {
+    let Some(placement) = draft.slot_mut(index).placement.as_mut() else {
         return;
     };
     let present = placement.is_in(offer);
     if present {
         let agent_id = placement.agent_id.clone();
         placement.stage = PlacementStage::Confirmed;
-        draft.record.avoided.remove(&agent_id);
+        draft.state.avoided.remove(&agent_id);
     } else if in_use {
         return;
     }
@@ -148,11 +151,11 @@ fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: PodIndex) {
     draft.see_volume(index, Some(seen));
 }
 
-/// Reports reservations that have the service's labels and are missing in the record.
+/// Reports reservations that have the service's labels and are missing in the state.
 /// They may hold the only copy of data, so the scheduler does not touch them.
 fn note_unknown_reservations(draft: &mut Draft<'_>, offer: &Offer) {
     for (id, reserved) in &offer.reserved {
-        if !draft.record.has_reservation(id) {
+        if !draft.state.has_reservation(id) {
             let whose = reserved
                 .pod
                 .map_or("no pod".to_owned(), |pod| pod.to_string());

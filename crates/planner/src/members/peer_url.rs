@@ -11,21 +11,21 @@
 use etcd_launch::PodIndex;
 
 use crate::health::{member_list, quorum};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::effect::Effect;
 use crate::model::finding::ProbeResult;
-use crate::model::record::Enrolled;
+use crate::model::state::Enrolled;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
 impl Draft<'_> {
     /// The peer URL of a pod at its present place.
     pub(crate) fn peer_url(&self, index: PodIndex) -> Option<String> {
-        let seat = self.seat(index);
-        let placement = seat.placement.as_ref()?;
-        let own = seat.wish.recipe.as_ref().filter(|_| seat.votes());
+        let slot = self.slot(index);
+        let placement = slot.placement.as_ref()?;
+        let own = slot.wish.launch_config.as_ref().filter(|_| slot.votes());
         let tls = own.map_or_else(
-            || recipe::tls_of_new_members(self.model, &self.record),
+            || launch_config::tls_of_new_members(self.model, &self.state),
             |own| own.tls,
         );
         let scheme = tls.peer_scheme();
@@ -41,11 +41,11 @@ pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
 
 /// The new peer URL of a member, if etcd's member list must be changed for it.
 fn outdated<'d>(draft: &'d Draft<'_>, index: PodIndex) -> Option<(&'d Enrolled, String)> {
-    let seat = draft.seat(index);
-    let enrolled = seat.membership.enrolled()?;
+    let slot = draft.slot(index);
+    let enrolled = slot.membership.enrolled()?;
     let wanted = draft.peer_url(index)?;
-    let differs = wanted != enrolled.peer_url && (seat.votes() || seat.has_moved());
-    let is_formed = draft.record.cluster.is_formed();
+    let differs = wanted != enrolled.peer_url && (slot.votes() || slot.has_moved());
+    let is_formed = draft.state.cluster.is_formed();
     (is_formed && differs).then_some((enrolled, wanted))
 }
 
@@ -53,8 +53,8 @@ fn outdated<'d>(draft: &'d Draft<'_>, index: PodIndex) -> Option<(&'d Enrolled, 
 /// no peers, and without it there is no quorum, so its URL changes after its restart. Nobody finds a
 /// member that has moved, whether it runs or not.
 pub(crate) fn is_due(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let is_alone = quorum::voters(&draft.record).len() == 1;
-    let has_moved = draft.seat(index).has_moved();
+    let is_alone = quorum::voters(&draft.state).len() == 1;
+    let has_moved = draft.slot(index).has_moved();
     outdated(draft, index).is_some() && (has_moved || draft.model.runs(index) == is_alone)
 }
 
@@ -80,7 +80,7 @@ fn changing(peer_url: &str) -> WaitingReason {
 
 /// The peer URL of a pod's member, as the others have it.
 fn known_to_others(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
-    let member_id = draft.seat(index).membership.member_id()?;
+    let member_id = draft.slot(index).membership.member_id()?;
     let mut members = member_list::unconfirmed(draft)?.iter();
     let member = members.find(|it| it.member_id == member_id)?;
     member.peer_urls.first().cloned()
@@ -91,17 +91,18 @@ fn known_to_others(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
 /// the new one, if the quorum was lost right after the change.
 pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     let goal = draft.model.target.tls;
-    let is_switching = recipe::with_recipes(&draft.record).any(|(_, it)| it.tls != goal);
+    let is_switching =
+        launch_config::with_launch_configs(&draft.state).any(|(_, it)| it.tls != goal);
     let others = draft.count_without(index);
-    let changes = is_switching || draft.seat(index).has_moved();
-    if !changes || others.voters == 1 || !draft.seat(index).votes() {
+    let changes = is_switching || draft.slot(index).has_moved();
+    if !changes || others.voters == 1 || !draft.slot(index).votes() {
         return false;
     }
     let was_asked = |voter: &PodIndex| {
         let runs = *voter != index && draft.model.runs(*voter);
         !runs || draft.model.finding(*voter).probe != ProbeResult::NotProbed
     };
-    let is_known = quorum::voters(&draft.record).iter().all(was_asked);
+    let is_known = quorum::voters(&draft.state).iter().all(was_asked);
     let has_quorum = others.is_majority();
     let changes = draft.effects.iter().any(Effect::changes_members)
         || member_list::is_changing(draft.model);
@@ -121,22 +122,22 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
         }
         Some((old_url, _)) => {
             let url = known.unwrap_or(old_url);
-            if let Some(recipe) = &mut draft.seat_mut(index).wish.recipe {
-                recipe.tls = recipe.tls.at_peer_url(&url);
+            if let Some(launch_config) = &mut draft.slot_mut(index).wish.launch_config {
+                launch_config.tls = launch_config.tls.at_peer_url(&url);
             }
             false
         }
         // The target has been switched back before the state has recorded the change.
         None if !has_quorum && let Some(url) = known => {
             let was_changed = draft.model.observed.membership_asked.is_some();
-            if let Some(recipe) = draft
-                .seat_mut(index)
+            if let Some(launch_config) = draft
+                .slot_mut(index)
                 .wish
-                .recipe
+                .launch_config
                 .as_mut()
                 .filter(|_| was_changed)
             {
-                recipe.tls = recipe.tls.at_peer_url(&url);
+                launch_config.tls = launch_config.tls.at_peer_url(&url);
             }
             false
         }

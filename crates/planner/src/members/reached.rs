@@ -17,7 +17,7 @@ use etcd_launch::{LogPosition, PodIndex};
 use crate::model::Model;
 use crate::model::evidence::RevisionSeen;
 use crate::model::observed::MemberAnswer;
-use crate::model::record::{Reached, Seat};
+use crate::model::state::{Reached, Slot};
 use crate::model::time::Timestamp;
 
 /// How old the recorded position may become while members write. If the scheduler
@@ -63,7 +63,7 @@ pub(crate) fn note_answer(
     answer: &MemberAnswer,
     now: Timestamp,
 ) {
-    let is_ours = model.record.identity_of(index).is_some_and(|ours| {
+    let is_ours = model.state.identity_of(index).is_some_and(|ours| {
         ours.member_id == answer.member_id && ours.cluster_id == answer.cluster_id
     });
     if !answer.linearizable || !is_ours {
@@ -85,8 +85,8 @@ pub(crate) fn note_answer(
     let mut newest = known.unwrap_or(reached);
     newest.position = newest.position.or_later(position);
     model.see(index, |seen| seen.reached = Some(newest));
-    let recorded = model.record.seats.get(index);
-    let due = match recorded.and_then(|seat| Some((seat.reached()?, seat.reached?.at))) {
+    let recorded = model.state.slots.get(index);
+    let due = match recorded.and_then(|slot| Some((slot.reached()?, slot.reached?.at))) {
         None => true,
         Some((recorded, at)) => {
             let later = recorded.or_later(newest.position);
@@ -99,26 +99,26 @@ pub(crate) fn note_answer(
     }
 }
 
-/// Records the newest positions of all members, in one change of the record.
+/// Records the newest positions of all members, in one change of the state.
 pub(crate) fn write_down(model: &mut Model, now: Timestamp) {
     for (index, reached) in model.seen_of_all(|seen| seen.reached) {
-        if let Some(seat) = model.record.seats.get_mut(index)
-            && seat.membership.member_id() == Some(reached.member_id)
+        if let Some(slot) = model.state.slots.get_mut(index)
+            && slot.membership.member_id() == Some(reached.member_id)
         {
-            raise(seat, reached.position, now);
+            raise(slot, reached.position, now);
         }
     }
 }
 
 /// Records that a pod's member has come at least this far.
-pub(crate) fn raise(seat: &mut Seat, position: LogPosition, now: Timestamp) {
-    let Some(member_id) = seat.membership.member_id() else {
+pub(crate) fn raise(slot: &mut Slot, position: LogPosition, now: Timestamp) {
+    let Some(member_id) = slot.membership.member_id() else {
         return;
     };
-    let before = seat.reached();
+    let before = slot.reached();
     let later = before.unwrap_or_default().or_later(position);
     if before != Some(later) {
-        seat.reached = Some(Reached {
+        slot.reached = Some(Reached {
             member_id,
             position: later,
             at: now,

@@ -49,16 +49,16 @@ pub(crate) fn is_out_of_sight(draft: &Draft<'_>, index: PodIndex) -> bool {
     let asked = draft.model.session().and_then(|session| session.reconciled);
     let is_unanswered =
         asked.is_some_and(|(_, times)| times > 1) && draft.model.task(index).is_none();
-    draft.seat(index).runs() && (is_unanswered || !draft.is_reachable(index))
+    draft.slot(index).runs() && (is_unanswered || !draft.is_reachable(index))
 }
 
 fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {
     draft
-        .record
-        .seats
+        .state
+        .slots
         .iter()
         .filter(|(index, _)| !draft.accept_in_flight(*index))
-        .filter_map(|(index, seat)| match seat.running() {
+        .filter_map(|(index, slot)| match slot.running() {
             Some(launch) => {
                 let doubted = &draft.model.observed.doubted_tasks;
                 let in_doubt = draft.model.task(index).is_none_or(|seen| {
@@ -69,7 +69,7 @@ fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {
             // No task runs there, so only this inquiry shows whether the agent is gone
             // for good.
             None => {
-                let placement = seat.placement.as_ref()?;
+                let placement = slot.placement.as_ref()?;
                 Some((placement.inquiry(), placement.agent_id.clone()))
             }
         })

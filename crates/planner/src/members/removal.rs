@@ -25,8 +25,8 @@ pub(super) fn remove(
     why: &str,
     members: &[MemberSeen],
 ) {
-    let is_lost = draft.seat(pod).membership.is_lost();
-    let overrides = &draft.record.overrides;
+    let is_lost = draft.slot(pod).membership.is_lost();
+    let overrides = &draft.state.overrides;
     let pause = overrides.interruption_over(PlanName::Decommission, pod);
     if let Some(pause) = pause.filter(|_| !is_lost && !draft.model.target.wants(pod)) {
         return draft.wait(pod, pause.into());

@@ -9,7 +9,7 @@ use crate::model::offer::{
     AgentId, Bundle, ExecutorId, FrameworkId, Megabytes, MilliCpus, ReservationId, TaskId,
 };
 use crate::model::programs::EtcdVersion;
-use crate::model::record::Placement;
+use crate::model::state::Placement;
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use super::Model;
-use super::record::Record;
+use super::state::PersistedState;
 use super::time::Timestamp;
 
 /// Two clocks cannot be read at the same instant, so a smaller change of their offset is no step.
@@ -38,16 +38,19 @@ impl Model {
         }
     }
 
-    /// The record as it is stored and shown.
+    /// The state as it is stored and shown.
     #[must_use]
-    pub fn in_calendar_time<'r>(&self, record: &'r Record) -> Cow<'r, Record> {
-        let mut record = Cow::Borrowed(record);
+    pub fn in_calendar_time<'r>(
+        &self,
+        state: &'r PersistedState,
+    ) -> Cow<'r, PersistedState> {
+        let mut state = Cow::Borrowed(state);
         if self.calendar_offset_ms != 0 {
-            record
+            state
                 .to_mut()
                 .for_each_time(&mut |time, _| *time = self.to_calendar(*time));
         }
-        record
+        state
     }
 
     /// The part of a period that this scheduler has measured itself. The clock may have stepped since an earlier

@@ -13,7 +13,7 @@ use crate::model::offer::{
     AgentId, Bundle, ExecutorId, Megabytes, OfferId, OperationId, TaskId,
 };
 use crate::model::programs::{EtcdVersion, Programs};
-use crate::model::record::{Placement, TargetId};
+use crate::model::state::{Placement, TargetId};
 use crate::model::time::Timestamp;
 
 /// The number of an issued effect. Its result has the same number.
@@ -147,7 +147,7 @@ pub enum Effect {
     },
     /// Ask the executor of a running member to check whether another etcd, or other
     /// options, would start.
-    TryRecipe {
+    RunTrial {
         /// The pod.
         pod: PodIndex,
         /// The pod's agent.
@@ -354,7 +354,7 @@ impl Effect {
             Effect::Suppress
             | Effect::Revive
             | Effect::Reconcile { .. }
-            | Effect::TryRecipe { .. }
+            | Effect::RunTrial { .. }
             | Effect::Drain { .. }
             | Effect::RenewCertificates { .. }
             | Effect::AskVolume { .. }
@@ -430,7 +430,7 @@ impl Effect {
             Effect::RenewCertificates { .. } => EffectKind::RenewCertificates,
             Effect::AskVolume { .. } => EffectKind::AskVolume,
             Effect::Disarm { .. } => EffectKind::Disarm,
-            Effect::TryRecipe { .. } => EffectKind::TryRecipe,
+            Effect::RunTrial { .. } => EffectKind::RunTrial,
             Effect::Drain { .. } => EffectKind::Drain,
             Effect::Defragment { .. } => EffectKind::Defragment,
             Effect::Compact { .. } => EffectKind::Compact,
@@ -491,7 +491,7 @@ named! {
         /// An alarm is cleared.
         Disarm = "disarm",
         /// An executor checks new options.
-        TryRecipe = "try-recipe",
+        RunTrial = "try-recipe",
         /// A member leaves load balancers before its stop.
         Drain = "drain",
         /// A database is defragmented.
@@ -583,7 +583,7 @@ impl fmt::Display for Effect {
                     write!(f, "compact the history before revision {revision}")
                 }
             },
-            Effect::TryRecipe { pod, .. } => write!(f, "try options beside {pod}"),
+            Effect::RunTrial { pod, .. } => write!(f, "try options beside {pod}"),
             Effect::TakeSnapshot { .. } => f.write_str("take a snapshot"),
             Effect::PrepareRestore { backup, .. } => {
                 write!(f, "prepare the restore of backup {backup}")

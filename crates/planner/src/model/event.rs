@@ -14,8 +14,9 @@ use crate::model::offer::{
 };
 use crate::model::plan_command::PlanCommand;
 use crate::model::programs::Programs;
-use crate::model::record::{
-    HowToReplace, MaintenanceRequest, Record, RestoreSource, SnapshotTaken, TargetId,
+use crate::model::state::{
+    HowToReplace, MaintenanceRequest, PersistedState, RestoreSource, SnapshotTaken,
+    TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -37,8 +38,8 @@ pub enum Event {
         /// Why.
         why: String,
     },
-    /// A running service was found whose record is lost. This is its new record.
-    Adopted(Box<Record>),
+    /// A running service was found whose record is lost. This is its new state.
+    Adopted(Box<PersistedState>),
     /// Such a service was found, and cannot be taken over yet.
     NotAdopted(NotAdopted),
     /// The master sent offers.
@@ -102,7 +103,7 @@ pub enum Event {
     /// The place of the password of etcd's user `root` has a new text.
     RootPasswordRead,
     /// The CAs come from a copy of a lost state, with these numbers. It counts only before the service has begun.
-    AuthorityRestored(crate::model::record::Authority),
+    AuthorityRestored(crate::model::state::Authority),
     /// An effect has a result.
     EffectDone {
         /// The effect.
@@ -211,7 +212,7 @@ pub enum Event {
         /// What the cluster will begin with.
         from: RestoreSource,
     },
-    /// Agents cannot download the programs of a recipe.
+    /// Agents cannot download the programs of a launch configuration.
     NotAtHand {
         /// The programs.
         programs: Box<Programs>,

@@ -29,7 +29,7 @@ impl Interruptions {
         self.record_within(WINDOW, since, now);
     }
 
-    /// As [`Self::record`], for the times in which Mesos does not reach an agent.
+    /// As [`Self::state`], for the times in which Mesos does not reach an agent.
     pub(crate) fn record_agent_loss(&mut self, is_lost: bool, now: Timestamp) {
         self.record_within(3 * MAX_AGENT_CYCLE, is_lost.then_some(now), now);
     }

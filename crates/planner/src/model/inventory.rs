@@ -1,4 +1,4 @@
-//! What the scheduler has learned about data that no running member has. None of it is in the record.
+//! What the scheduler has learned about data that no running member has. None of it is in the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use etcd_launch::volume_jobs::{KeptData, VolumeReport};
 use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex};
 
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
-use super::record::{Failures, Holds};
 use super::retained::VolumeState;
+use super::state::{Failures, Holds};
 use super::task_list::Labels;
 use super::time::Timestamp;
 
@@ -70,7 +70,7 @@ pub(crate) struct Inventory {
     /// When the reader of the backups has last reported. A wait for it counts from then.
     pub(crate) backups_reported_at: Timestamp,
     /// The backup that the scheduler is checking, and the number of its restore.
-    pub(crate) restore_candidate: Option<(u32, super::record::RestoreSource)>,
+    pub(crate) restore_candidate: Option<(u32, super::state::RestoreSource)>,
     /// The etcd version of the update that the recorded snapshot precedes, if that is known.
     pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
     /// The volumes that are being read, or have been.
@@ -80,12 +80,12 @@ pub(crate) struct Inventory {
     /// Which clusters the service's tasks name.
     pub(crate) labels: Labels,
     /// The target that an operator lets go on where its trial cannot get the new etcd.
-    pub(crate) waived_trials: Option<super::record::TargetId>,
+    pub(crate) waived_trials: Option<super::state::TargetId>,
     /// Whether an operator has restored the CAs of the lost state.
     pub(crate) has_restored_cas: bool,
     /// When a volume last came within reach. A wait for unread volumes counts from then.
     pub(crate) grown_at: Timestamp,
-    /// Whether the master's last list of agents had a volume of this service that the record lacks.
+    /// Whether the master's last list of agents had a volume of this service that the state lacks.
     pub(crate) has_unknown_volumes: bool,
     /// Every reservation that this scheduler has had. An outdated list of agents may still show a released one.
     pub(crate) known_reservations: BTreeSet<ReservationId>,

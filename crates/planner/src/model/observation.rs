@@ -70,7 +70,7 @@ pub enum Observation {
     Backups(StoredBackups),
     /// The reservations of this service's framework that the master lists on its agents.
     Reservations(Vec<PlaceFound>),
-    /// The etcd version of the update that the recorded snapshot precedes. The record has only the ID of that target.
+    /// The etcd version of the update that the recorded snapshot precedes. The state has only the ID of that target.
     SnapshotPrecedes(EtcdVersion),
     /// The upload of a retained volume that had this secret has become a backup, or why not.
     VolumeUploaded(String, Result<VolumeBackup, String>),

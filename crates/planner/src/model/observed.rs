@@ -16,10 +16,10 @@ use crate::model::offer::{
     ReservedBundle, TaskId,
 };
 use crate::model::programs::{EtcdVersion, Programs};
-use crate::model::record::Placement;
 use crate::model::refusal::OfferRefusal;
 use crate::model::revisions::RevisionLog;
 use crate::model::seen::Seen;
+use crate::model::state::Placement;
 use crate::model::time::Timestamp;
 
 /// What was last seen.
@@ -47,15 +47,15 @@ pub struct Observed {
     pub agents: Option<BTreeMap<AgentId, AgentFacts>>,
     /// When the master was last asked for its agents, and those that it only remembers.
     pub(crate) recovered_agents: Option<(Timestamp, BTreeSet<AgentId>)>,
-    /// What was seen of each seat. [`Model::seen`](super::Model::seen) finds it by name.
-    pub seats: BTreeMap<ReservationId, Seen>,
+    /// What was seen of each slot. [`Model::seen`](super::Model::seen) finds it by name.
+    pub slots: BTreeMap<ReservationId, Seen>,
     /// Pods that have not served since a fault. By name, since a successor has another reservation.
     pub(crate) failed_pods: BTreeSet<PodIndex>,
     /// When the first pod last reported that it has lost its link to the member.
     pub(crate) links_lost: BTreeMap<(PodIndex, MemberId), Timestamp>,
     /// Tasks whose agent or executor is no more, and which have not been heard of since.
     pub doubted_tasks: BTreeSet<TaskId>,
-    /// Tasks of ours that no record knows.
+    /// Tasks of ours that no state knows.
     pub stray_tasks: BTreeMap<TaskId, AgentId>,
     /// Since when no member has answered a read that needs a quorum.
     pub without_quorum_since: Option<Timestamp>,
@@ -71,7 +71,7 @@ pub struct Observed {
     pub(crate) members_changed_at: Timestamp,
     /// When a leader was last told to hand over.
     pub(crate) leader_moved_at: Option<Timestamp>,
-    /// Reservations with our labels that no record knows: shown, not touched.
+    /// Reservations with our labels that no state knows: shown, not touched.
     pub unknown_reservations: BTreeSet<String>,
     /// Whether offers show the pods' volumes.
     pub volumes_seen: BTreeMap<ReservationId, VolumeSeen>,
@@ -92,7 +92,7 @@ pub struct Observed {
     pub downgrade_refused: Option<(Timestamp, String)>,
     /// etcd's users.
     pub authentication: AuthenticationSeen,
-    /// Programs of recipes that agents cannot fetch, and why not.
+    /// Programs of launch configurations that agents cannot fetch, and why not.
     pub not_at_hand: Vec<(Programs, String)>,
     /// When each task was last told to stop.
     pub kills: BTreeMap<TaskId, Timestamp>,

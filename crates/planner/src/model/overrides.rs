@@ -17,7 +17,7 @@ use std::fmt;
 use etcd_launch::PodIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::model::record::TargetId;
+use crate::model::state::TargetId;
 use crate::model::time::Timestamp;
 
 named! {

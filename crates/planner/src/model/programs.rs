@@ -1,7 +1,7 @@
 //! The programs that agents download for a member: etcd and the executor.
 //!
-//! They belong to the recipe. So a member that crashes, waits for its update or returns
-//! to its old recipe gets exactly the programs of its recipe, whatever the scheduler was
+//! They belong to the launch configuration. So a member that crashes, waits for its update or returns
+//! to its old launch configuration gets exactly the programs of its launch configuration, whatever the scheduler was
 //! started with since.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 pub use etcd_launch::EtcdVersion;
 use etcd_launch::{EtcdProgram, Sha256};
 
-use crate::model::record::Record;
-use crate::model::target::Recipe;
+use crate::model::state::PersistedState;
+use crate::model::target::LaunchConfig;
 
 /// The programs of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,30 +92,30 @@ impl Programs {
     }
 }
 
-impl Record {
-    /// The recipes of all members.
-    pub fn recipes_in_use(&self) -> impl Iterator<Item = &Recipe> {
-        self.seats
+impl PersistedState {
+    /// The launch configurations of all members.
+    pub fn launch_configs_in_use(&self) -> impl Iterator<Item = &LaunchConfig> {
+        self.slots
             .values()
-            .filter_map(|seat| seat.wish.recipe.as_ref())
+            .filter_map(|slot| slot.wish.launch_config.as_ref())
     }
 
-    /// The recipes of all members, and those that a failed update would return to.
-    pub fn recipes(&self) -> impl Iterator<Item = &Recipe> {
+    /// The launch configurations of all members, and those that a failed update would return to.
+    pub fn launch_configs(&self) -> impl Iterator<Item = &LaunchConfig> {
         let updating = self
-            .seats
+            .slots
             .values()
-            .filter_map(|seat| seat.wish.updating.as_ref());
+            .filter_map(|slot| slot.wish.updating.as_ref());
         let before = updating.filter_map(|updating| updating.from.as_ref());
-        self.recipes_in_use().chain(before)
+        self.launch_configs_in_use().chain(before)
     }
 
     /// The same, mutable.
-    pub fn recipes_mut(&mut self) -> impl Iterator<Item = &mut Recipe> {
-        self.seats.values_mut().flat_map(|seat| {
-            let updating = seat.wish.updating.as_mut();
+    pub fn launch_configs_mut(&mut self) -> impl Iterator<Item = &mut LaunchConfig> {
+        self.slots.values_mut().flat_map(|slot| {
+            let updating = slot.wish.updating.as_mut();
             let before = updating.and_then(|updating| updating.from.as_mut());
-            seat.wish.recipe.as_mut().into_iter().chain(before)
+            slot.wish.launch_config.as_mut().into_iter().chain(before)
         })
     }
 }

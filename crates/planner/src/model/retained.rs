@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use etcd_launch::volume_jobs::{Export, KeptData};
 use serde::{Deserialize, Serialize};
 
-use super::record::Failures;
+use super::state::Failures;
 use super::time::Timestamp;
 
 /// A save fails after so many failed exports in a row.

@@ -1,4 +1,4 @@
-//! What was last seen of one seat. It is kept by reservation, whatever the seat is called.
+//! What was last seen of one slot. It is kept by reservation, whatever the slot is called.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -12,17 +12,17 @@ use crate::model::Model;
 use crate::model::observed::{
     CertificatesSeen, DiskRoom, LearnerProgress, TaskSeen, Trial,
 };
-use crate::model::record::Reached;
+use crate::model::state::Reached;
 use crate::model::time::Timestamp;
 
-/// The observations of one seat.
+/// The observations of one slot.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     /// The newest status of its task.
     pub task: Option<TaskSeen>,
     /// The answers of its etcd.
     pub(crate) probes: ProbeHistory,
-    /// How far the log has come. The record is not written anew for every entry.
+    /// How far the log has come. The state is not written anew for every entry.
     pub reached: Option<Reached>,
     /// How many bytes of the database file are in use, and since when.
     pub in_use: Option<(u64, Timestamp)>,
@@ -30,7 +30,7 @@ pub struct Seen {
     pub learner: Option<LearnerProgress>,
     /// Why Mesos did not make the reservation or the volume.
     pub failed_operation: Option<String>,
-    /// The trial of the target's recipe.
+    /// The trial of the target's launch configuration.
     pub trial: Option<Trial>,
     /// What the executor last told of the disk.
     pub disk_room: Option<DiskRoom>,
@@ -55,31 +55,31 @@ pub struct Seen {
 }
 
 impl Model {
-    /// What was seen of the seat with this name.
+    /// What was seen of the slot with this name.
     pub fn seen(&self, name: PodIndex) -> &Seen {
         static NOTHING: LazyLock<Seen> = LazyLock::new(Seen::default);
-        let id = self.record.reservation_of(name);
-        id.and_then(|id| self.observed.seats.get(id))
+        let id = self.state.reservation_of(name);
+        id.and_then(|id| self.observed.slots.get(id))
             .unwrap_or(&NOTHING)
     }
 
-    /// The same, mutable. Nothing can be seen of a seat without a reservation.
+    /// The same, mutable. Nothing can be seen of a slot without a reservation.
     pub fn seen_mut(&mut self, name: PodIndex) -> Option<&mut Seen> {
-        let id = self.record.reservation_of(name)?;
-        Some(self.observed.seats.entry(id.clone()).or_default())
+        let id = self.state.reservation_of(name)?;
+        Some(self.observed.slots.entry(id.clone()).or_default())
     }
 
-    /// Notes something of a seat.
+    /// Notes something of a slot.
     pub fn see(&mut self, name: PodIndex, note: impl FnOnce(&mut Seen)) {
         self.seen_mut(name).map(note);
     }
 
-    /// One observation of all seats, by their names.
+    /// One observation of all slots, by their names.
     pub fn seen_of_all<T>(
         &self,
         of: impl Fn(&Seen) -> Option<T>,
     ) -> BTreeMap<PodIndex, T> {
-        let names = self.record.seats.names();
+        let names = self.state.slots.names();
         names
             .filter_map(|name| Some((name, of(self.seen(name))?)))
             .collect()

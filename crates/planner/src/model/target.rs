@@ -12,9 +12,9 @@ use crate::model::offer::{
     Bundle, DiskKind, DiskSource, Megabytes, MilliCpus, PortRange,
 };
 use crate::model::programs::Programs;
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 
-/// The wanted state of the service. A stored target never changes. The record refers to
+/// The wanted state of the service. A stored target never changes. The state refers to
 /// it by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
@@ -31,7 +31,7 @@ pub struct Target {
     pub needs: Needs,
     /// The kind of disk for volumes.
     #[serde(default)]
-    pub disk: DiskWish,
+    pub disk: DiskRequirement,
     /// How long offers are collected, from the first one on, before places are chosen. In
     /// milliseconds.
     #[serde(default)]
@@ -85,7 +85,7 @@ pub struct Target {
     #[serde(default = "ten_minutes")]
     pub update_timeout_ms: u64,
     /// Whether a member that does not become healthy after its update returns to its old
-    /// recipe.
+    /// launch configuration.
     #[serde(default = "yes")]
     pub update_rollback: bool,
     /// Whether a member moves to another agent if its own lacks the resources that are
@@ -149,7 +149,7 @@ fn yes() -> bool {
 
 /// What a member is launched with: everything in a target that needs a restart to change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recipe {
+pub struct LaunchConfig {
     /// etcd's options.
     pub tuning: Tuning,
     /// etcd and the executor.
@@ -162,9 +162,9 @@ pub struct Recipe {
 }
 
 impl Target {
-    /// The recipe for members in this stage of TLS.
-    pub fn recipe(&self, tls: TlsStage) -> Recipe {
-        Recipe {
+    /// The launch configuration for members in this stage of TLS.
+    pub fn launch_config(&self, tls: TlsStage) -> LaunchConfig {
+        LaunchConfig {
             tuning: self.tuning.clone(),
             program: self.program.clone(),
             tls,
@@ -172,15 +172,20 @@ impl Target {
         }
     }
 
-    /// The recipe for a pod. TLS stays as it is: `changes/switch_tls.rs` switches it in stages.
-    pub fn recipe_for(&self, seat: &Seat) -> Recipe {
-        self.recipe(seat.wish.recipe.as_ref().map_or(self.tls, |own| own.tls))
+    /// The launch configuration for a pod. TLS stays as it is: `changes/switch_tls.rs` switches it in stages.
+    pub fn launch_config_for(&self, slot: &Slot) -> LaunchConfig {
+        self.launch_config(
+            slot.wish
+                .launch_config
+                .as_ref()
+                .map_or(self.tls, |own| own.tls),
+        )
     }
 
-    /// Whether a seat has that recipe already.
-    pub fn is_recipe_of(&self, seat: &Seat) -> bool {
-        seat.wish.recipe.as_ref().is_some_and(|own| {
-            let Recipe {
+    /// Whether a slot has that launch configuration already.
+    pub fn is_launch_config_of(&self, slot: &Slot) -> bool {
+        slot.wish.launch_config.as_ref().is_some_and(|own| {
+            let LaunchConfig {
                 tuning,
                 program,
                 tls: _,
@@ -262,7 +267,7 @@ pub struct VirtualNetwork {
 
 /// The kind of disk for a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DiskWish {
+pub enum DiskRequirement {
     /// The agent's own disk, which all its sandboxes use.
     #[default]
     Root,
@@ -275,40 +280,42 @@ pub enum DiskWish {
     },
 }
 
-impl DiskWish {
+impl DiskRequirement {
     /// The kind of separate disk. `None` for the agent's ROOT disk.
     pub fn kind(&self) -> Option<DiskKind> {
         match self {
-            DiskWish::Root => None,
-            DiskWish::Path => Some(DiskKind::Path),
-            DiskWish::Mount { .. } => Some(DiskKind::Mount),
+            DiskRequirement::Root => None,
+            DiskRequirement::Path => Some(DiskKind::Path),
+            DiskRequirement::Mount { .. } => Some(DiskKind::Mount),
         }
     }
 
     /// Whether a disk is suitable. `None` stands for the agent's ROOT disk.
     pub fn is_met_by(&self, source: Option<&DiskSource>) -> bool {
         match (self, source) {
-            (DiskWish::Root, None) => true,
-            (DiskWish::Path, Some(source)) => source.kind == DiskKind::Path,
-            (DiskWish::Mount { profiles }, Some(source)) => {
+            (DiskRequirement::Root, None) => true,
+            (DiskRequirement::Path, Some(source)) => source.kind == DiskKind::Path,
+            (DiskRequirement::Mount { profiles }, Some(source)) => {
                 source.kind == DiskKind::Mount
                     && match &source.profile {
                         None => profiles.is_empty(),
                         Some(profile) => profiles.contains(profile),
                     }
             }
-            (DiskWish::Root, Some(_)) | (_, None) => false,
+            (DiskRequirement::Root, Some(_)) | (_, None) => false,
         }
     }
 }
 
-impl fmt::Display for DiskWish {
+impl fmt::Display for DiskRequirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DiskWish::Root => f.write_str("ROOT"),
-            DiskWish::Path => f.write_str("PATH"),
-            DiskWish::Mount { profiles } if profiles.is_empty() => f.write_str("MOUNT"),
-            DiskWish::Mount { profiles } => {
+            DiskRequirement::Root => f.write_str("ROOT"),
+            DiskRequirement::Path => f.write_str("PATH"),
+            DiskRequirement::Mount { profiles } if profiles.is_empty() => {
+                f.write_str("MOUNT")
+            }
+            DiskRequirement::Mount { profiles } => {
                 write!(f, "MOUNT with profile {}", profiles.join(" or "))
             }
         }

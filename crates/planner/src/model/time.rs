@@ -82,19 +82,19 @@ pub struct Turn {
     /// Random bits, new in every turn. Every unique name (task ids, reservations, cluster
     /// tokens) is made from them and a counter.
     pub entropy: u128,
-    /// Computes the ids that etcd will give to the founders of a cluster. This is an
+    /// Computes the ids that etcd will give to the initial members of a cluster. This is an
     /// argument because it needs a hash function, which the simulation replaces by a
     /// faster one.
-    pub identify_founders: IdentifyFounders,
+    pub identify_initial_members: IdentifyInitialMembers,
 }
 
 /// Computes the cluster id and the member ids as etcd does, from the cluster token and
-/// the founders' names and peer URLs. The member ids are in the founders' order. Fails if
-/// etcd would refuse the founders.
-pub type IdentifyFounders =
+/// the initial members' names and peer URLs. The member ids are in the initial members' order. Fails if
+/// etcd would refuse the initial members.
+pub type IdentifyInitialMembers =
     fn(
         &etcd_launch::ClusterToken,
-        &[etcd_launch::Founder],
+        &[etcd_launch::InitialMember],
     ) -> Result<(etcd_launch::ClusterId, Vec<etcd_launch::MemberId>), String>;
 
 /// Makes unique names from the random bits of one turn.

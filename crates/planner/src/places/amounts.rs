@@ -6,7 +6,7 @@ use etcd_launch::PodIndex;
 
 use crate::model::Model;
 use crate::model::offer::{Bundle, Megabytes};
-use crate::model::record::{Placement, Resize, ResizeStage, Seat};
+use crate::model::state::{Placement, Resize, ResizeStage, Slot};
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -20,13 +20,13 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// The amounts that a member should have in its place, if they differ from what it has or
 /// gets at its next launch. The volume's kind of disk and the peer port stay as they are.
-pub(crate) fn wanted(model: &Model, seat: &Seat) -> Option<Needs> {
-    let is_leaving = seat.duty.has_successor();
-    let is_formed = model.record.cluster.is_formed();
-    if !is_formed || is_leaving || !seat.votes() {
+pub(crate) fn wanted(model: &Model, slot: &Slot) -> Option<Needs> {
+    let is_leaving = slot.duty.has_successor();
+    let is_formed = model.state.cluster.is_formed();
+    if !is_formed || is_leaving || !slot.votes() {
         return None;
     }
-    let placement = seat.placement.as_ref()?;
+    let placement = slot.placement.as_ref()?;
     let wants = model.target.needs.volume;
     let volume = match model.resizes_volume(placement) {
         true => wants,
@@ -51,10 +51,10 @@ pub(crate) fn lacking(placement: &Placement, to: &Needs) -> Bundle {
 /// What an offer shows of a place beyond the resources for its next launch. While the
 /// task runs, that is everything in the offer. After the task has ended, it is unknown
 /// until the executor has released the volume.
-pub(crate) fn extra(seat: &Seat, reserved: &Bundle, has_volume: bool) -> Bundle {
-    match &seat.placement {
+pub(crate) fn extra(slot: &Slot, reserved: &Bundle, has_volume: bool) -> Bundle {
+    match &slot.placement {
         Some(placement) if has_volume => reserved.without(&placement.amounts()),
-        Some(placement) if seat.runs() && !has_ended(placement, reserved) => {
+        Some(placement) if slot.runs() && !has_ended(placement, reserved) => {
             reserved.clone()
         }
         _ => Bundle::default(),
@@ -73,7 +73,7 @@ pub(super) fn has_ended(placement: &Placement, reserved: &Bundle) -> bool {
 
 pub(crate) fn set_resize(draft: &mut Draft<'_>, index: PodIndex, resize: Option<Resize>) {
     let now = draft.now();
-    let Some(placement) = &mut draft.seat_mut(index).placement else {
+    let Some(placement) = &mut draft.slot_mut(index).placement else {
         return;
     };
     let to = |resize: &Option<Resize>| resize.as_ref().map(|resize| resize.to);
@@ -87,9 +87,9 @@ pub(crate) fn set_resize(draft: &mut Draft<'_>, index: PodIndex, resize: Option<
 /// Lets the next launch use the new amounts, if they are reserved. Returns the amounts
 /// before, for a rollback.
 pub(crate) fn begin(draft: &mut Draft<'_>, index: PodIndex) -> Option<Needs> {
-    let seat = draft.seat(index);
-    let to = wanted(draft.model, seat)?;
-    let placement = seat.placement.as_ref()?;
+    let slot = draft.slot(index);
+    let to = wanted(draft.model, slot)?;
+    let placement = slot.placement.as_ref()?;
     let is_reserved = placement
         .resize
         .as_ref()
@@ -110,8 +110,8 @@ pub(crate) fn begin(draft: &mut Draft<'_>, index: PodIndex) -> Option<Needs> {
 
 /// The member did not become healthy, so its next launch has the old amounts. The surplus
 /// is given back only once the member is healthy.
-pub(crate) fn go_back(seat: &mut Seat, needs: Option<Needs>) {
-    if let (Some(to), Some(placement)) = (needs, &mut seat.placement)
+pub(crate) fn go_back(slot: &mut Slot, needs: Option<Needs>) {
+    if let (Some(to), Some(placement)) = (needs, &mut slot.placement)
         && to != placement.needs
     {
         placement.resize = Some(Resize {
@@ -125,7 +125,7 @@ pub(crate) fn go_back(seat: &mut Seat, needs: Option<Needs>) {
 /// Records that the member is launched with its new amounts.
 pub(crate) fn take_up(draft: &mut Draft<'_>, index: PodIndex) {
     let now = draft.now();
-    let Some(placement) = &mut draft.seat_mut(index).placement else {
+    let Some(placement) = &mut draft.slot_mut(index).placement else {
         return;
     };
     let (before, volume) = (placement.amounts(), placement.needs.volume);
@@ -142,8 +142,8 @@ pub(crate) fn take_up(draft: &mut Draft<'_>, index: PodIndex) {
 /// An offer has the pod's other resources but lacks the additional ones. After some time
 /// the member is launched with its old amounts.
 pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Timestamp) {
-    let seat = draft.seat_mut(index);
-    let Some(resize) = seat.placement.as_mut().and_then(|at| at.resize.as_mut()) else {
+    let slot = draft.slot_mut(index);
+    let Some(resize) = slot.placement.as_mut().and_then(|at| at.resize.as_mut()) else {
         return;
     };
     let since = *resize.missing_since.get_or_insert(offered);
@@ -159,7 +159,7 @@ pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Time
 /// Records a failed change of amounts, which is tried again later.
 pub(super) fn refuse(draft: &mut Draft<'_>, index: PodIndex, why: Cause) {
     let now = draft.now();
-    if let Some(placement) = &mut draft.seat_mut(index).placement {
+    if let Some(placement) = &mut draft.slot_mut(index).placement {
         note_refused(placement, why.into(), now);
     }
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_config::placement::{Constraint, Field, Rule};
 
 use crate::model::offer::{AgentFacts, Attributes, Domain, Hostname, Offer};
-use crate::model::record::Placement;
+use crate::model::state::Placement;
 
 /// The facts about an agent that constraints use.
 #[derive(Clone, Copy, Debug)]

@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 
 use crate::model::Model;
 use crate::model::offer::ReservationId;
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 
-/// Which agents have reservations of this service that its record does not know, if
-/// nothing was ever begun under this record.
-pub(crate) fn found(model: &Model, record: &Record) -> Option<Condition> {
-    let seats = record.seats.values();
-    if record.has_begun() || model.target.new_cluster {
+/// Which agents have reservations of this service that its state does not know, if
+/// nothing was ever begun under this state.
+pub(crate) fn found(model: &Model, state: &PersistedState) -> Option<Condition> {
+    let slots = state.slots.values();
+    if state.has_begun() || model.target.new_cluster {
         return None;
     }
-    let known: BTreeSet<&ReservationId> = seats
-        .filter_map(|seat| Some(&seat.placement.as_ref()?.reservation_id))
+    let known: BTreeSet<&ReservationId> = slots
+        .filter_map(|slot| Some(&slot.placement.as_ref()?.reservation_id))
         .collect();
     let agents = model.observed.agents.iter().flatten();
     let strange = agents.filter(|(_, agent)| {

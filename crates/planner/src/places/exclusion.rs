@@ -5,22 +5,22 @@ use etcd_launch::PodIndex;
 
 use super::constraints::{self, Spot};
 use crate::model::Model;
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 
 /// The first constraint that would refuse the agent of this member for a new one. `None` if Mesos does not list that
 /// agent.
 pub(crate) fn excluding_constraint<'m>(
     model: &'m Model,
-    record: &Record,
+    state: &PersistedState,
     pod: PodIndex,
 ) -> Option<&'m Constraint> {
-    let placement = record.seats.get(pod)?.placement.as_ref()?;
+    let placement = state.slots.get(pod)?.placement.as_ref()?;
     let agent = model.observed.agents.as_ref()?.get(&placement.agent_id)?;
     // While another pod has no agent, an even spread would look uneven. Only rules about the agent itself count then.
     let others: Option<Vec<Spot<'_>>> = (0..model.target.members)
         .map(PodIndex)
         .filter(|other| *other != pod.successor())
-        .map(|other| record.seats.get(other)?.placement.as_ref().map(Spot::from))
+        .map(|other| state.slots.get(other)?.placement.as_ref().map(Spot::from))
         .collect();
     let others = others.unwrap_or_default();
     let mut rules = model.target.placement.constraints().iter();

@@ -17,8 +17,8 @@ use crate::health::{member_list, quorum};
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{OfferId, OperationId, ReservationId};
-use crate::model::record::{AbandonedPlacement, Fate, Membership, Record};
 use crate::model::retries::{Call, OperationKind};
+use crate::model::state::{AbandonedPlacement, Fate, Membership, PersistedState};
 use crate::turn::draft::Draft;
 use crate::words::Cause;
 
@@ -43,23 +43,23 @@ const REFUSE_FOR: Duration = Duration::from_secs(60);
 /// Gives back places that are no longer needed if an offer shows them. Forgets places
 /// that are gone.
 pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
-    draft.record.forget_released_volumes();
+    draft.state.forget_released_volumes();
     let is_undecided = |place: &AbandonedPlacement| place.fate == Fate::Keep;
-    if draft.record.abandoned.iter().any(is_undecided) {
+    if draft.state.abandoned.iter().any(is_undecided) {
         let voters_have_all = voters_have_all(draft);
         // While a place was kept, its offers were declined, so they are requested again.
         draft.wants_declined_offers |= release_guard::mark_unneeded(
-            &mut draft.record,
+            &mut draft.state,
             &draft.model.target,
             voters_have_all,
         );
     }
     let has_quorum = has_proved_quorum(draft);
-    let abandoned = std::mem::take(&mut draft.record.abandoned);
+    let abandoned = std::mem::take(&mut draft.state.abandoned);
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
         let reservation_id = &place.placement.reservation_id;
-        if release_guard::is_needed(&draft.record, &place)
+        if release_guard::is_needed(&draft.state, &place)
             || is_being_given_back(draft, reservation_id)
             || draft.model.inventory.is_being_saved(reservation_id)
             || draft.model.inventory.has_reader_task(reservation_id)
@@ -92,7 +92,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
                 .is_some_and(|since| seen.at.since(since) >= REST_AFTER);
             let call = Call::Operation(place.pod, OperationKind::Release);
             match release_guard::request_permit(
-                &draft.record,
+                &draft.state,
                 &place,
                 seen.has_volume,
                 has_quorum,
@@ -120,13 +120,13 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         }
         kept.push(place);
     }
-    draft.record.abandoned = kept;
+    draft.state.abandoned = kept;
 }
 
 /// Forgets a place after its agent has unreserved everything. If a disk provider is
 /// involved, only offers show that both are done.
-pub(crate) fn forget_what_was_given_back(record: &mut Record, done: &OperationId) {
-    record.abandoned.retain(|place| {
+pub(crate) fn forget_what_was_given_back(state: &mut PersistedState, done: &OperationId) {
+    state.abandoned.retain(|place| {
         let disk = place.placement.disk.as_ref();
         let has_provider = disk.is_some_and(|disk| disk.source.provider_id.is_some());
         let is_done = place.placement.unreserve_operation() == *done;
@@ -140,7 +140,7 @@ pub(crate) fn forget_what_was_given_back(record: &mut Record, done: &OperationId
 /// exist, since lost agents may return at any time.
 pub(crate) fn are_looked_for(draft: &Draft<'_>) -> bool {
     draft
-        .record
+        .state
         .abandoned
         .iter()
         .any(|place| place.fate.is_due())
@@ -152,12 +152,12 @@ pub(crate) fn look_again_after(draft: &Draft<'_>) -> Duration {
     let has_quorum = has_proved_quorum(draft);
     let awaits_voters = |place: &AbandonedPlacement| {
         place.fate == Fate::Superseded
-            && !release_guard::is_covered(&draft.record, place, has_quorum)
+            && !release_guard::is_covered(&draft.state, place, has_quorum)
     };
-    if draft.record.abandoned.iter().any(awaits_voters) {
+    if draft.state.abandoned.iter().any(awaits_voters) {
         return PROVED_AFTER;
     }
-    let mut places = draft.record.abandoned.iter();
+    let mut places = draft.state.abandoned.iter();
     match places.any(|place| place.partial_since.is_some()) {
         true => REST_AFTER,
         false => REFUSE_FOR,
@@ -168,7 +168,7 @@ pub(crate) fn look_again_after(draft: &Draft<'_>) -> Duration {
 pub(crate) fn unproved(draft: &Draft<'_>) -> Option<Cause> {
     let why = member_list::unsettled(draft).or_else(|| member_list::lagging(draft.model));
     why.or_else(|| {
-        let mut voters = quorum::voters(&draft.record).into_iter();
+        let mut voters = quorum::voters(&draft.state).into_iter();
         let unproved = voters.find(|voter| !has_proved_itself(draft, *voter))?;
         Some(Cause::Unproved(unproved))
     })
@@ -183,9 +183,9 @@ pub(crate) fn has_proved_itself(draft: &Draft<'_>, index: PodIndex) -> bool {
 
 /// Whether a majority of the voters has served for some time without a break.
 fn has_proved_quorum(draft: &Draft<'_>) -> bool {
-    let voters = quorum::voters(&draft.record).into_iter();
+    let voters = quorum::voters(&draft.state).into_iter();
     let proved = voters.filter(|voter| has_proved_itself(draft, *voter));
-    proved.count() >= quorum::majority(quorum::voter_count(&draft.record))
+    proved.count() >= quorum::majority(quorum::voter_count(&draft.state))
 }
 
 /// Whether the voters have every acknowledged write: all have proved themselves, and no member is joining.
@@ -193,11 +193,11 @@ fn voters_have_all(draft: &Draft<'_>) -> bool {
     // A pod without a member may be waiting for resources. It needs no old place of
     // another pod.
     let nobody_is_joining = draft
-        .record
-        .seats
+        .state
+        .slots
         .values()
-        .all(|seat| seat.votes() || seat.membership == Membership::Absent);
-    draft.record.cluster.is_formed() && nobody_is_joining && unproved(draft).is_none()
+        .all(|slot| slot.votes() || slot.membership == Membership::Absent);
+    draft.state.cluster.is_formed() && nobody_is_joining && unproved(draft).is_none()
 }
 
 fn is_being_given_back(draft: &Draft<'_>, reservation_id: &ReservationId) -> bool {
@@ -215,7 +215,7 @@ mod tests {
     use crate::model::offer::{
         AgentId, Disk, DiskKind, DiskSource, Hostname, Megabytes, MilliCpus, VolumeId,
     };
-    use crate::model::record::{Placement, PlacementStage, TargetId};
+    use crate::model::state::{Placement, PlacementStage, TargetId};
     use crate::model::target::Needs;
     use crate::model::time::Timestamp;
 
@@ -279,14 +279,14 @@ mod tests {
     #[test]
     fn what_the_agent_has_taken_back_is_forgotten() {
         let check = |done: &str, expected: &[&str]| {
-            let mut record = Record::new(TargetId("t".into()));
-            record.abandoned = vec![
+            let mut state = PersistedState::new(TargetId("t".into()));
+            state.abandoned = vec![
                 place("given-back", Fate::GiveBack, None),
                 place("kept", Fate::Keep, None),
                 place("in-part", Fate::GiveBack, Some("provider")),
             ];
-            forget_what_was_given_back(&mut record, &OperationId(done.into()));
-            let left: Vec<&str> = record
+            forget_what_was_given_back(&mut state, &OperationId(done.into()));
+            let left: Vec<&str> = state
                 .abandoned
                 .iter()
                 .map(|place| place.placement.reservation_id.0.as_str())

@@ -11,8 +11,8 @@ use etcd_launch::PodIndex;
 
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{Bundle, Megabytes, OfferId};
-use crate::model::record::{EndKind, Seat};
 use crate::model::retries::OperationKind;
+use crate::model::state::{EndKind, Slot};
 use crate::places::{reserving, surplus};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -27,12 +27,12 @@ pub(crate) fn lend(
     index: PodIndex,
     offer_id: &OfferId,
 ) -> Option<Megabytes> {
-    let seat = draft.seat(index);
-    let end = seat.last_end().map(|end| end.kind);
+    let slot = draft.slot(index);
+    let end = slot.last_end().map(|end| end.kind);
     let Some(EndKind::TooLittleMemory { needed }) = end else {
         return Some(Megabytes(0));
     };
-    let placement = seat.placement.clone()?;
+    let placement = slot.placement.clone()?;
     let usual = placement.needs_of_next_launch();
     // A larger node.mem counts at once. An update goes on only beside healthy members.
     let wanted = needed.unwrap_or_default().max(draft.model.target.needs.mem);
@@ -59,16 +59,16 @@ pub(crate) fn lend(
     let now = draft.now();
     surplus::set_over(draft, index, Some(now));
     // Mesos may drop the reservation, and offer the same again at once.
-    draft.seat_mut(index).failures.retry_at = Some(now.plus(ASK_AGAIN_AFTER));
+    draft.slot_mut(index).failures.retry_at = Some(now.plus(ASK_AGAIN_AFTER));
     None
 }
 
 /// Why a pod does not run, if its last launch had too little memory.
-pub(crate) fn condition(seat: &Seat) -> Option<Condition> {
-    let EndKind::TooLittleMemory { needed } = seat.last_end()?.kind else {
+pub(crate) fn condition(slot: &Slot) -> Option<Condition> {
+    let EndKind::TooLittleMemory { needed } = slot.last_end()?.kind else {
         return None;
     };
-    let (placement, lent) = (seat.placement.as_ref()?, seat.launch.as_ref()?.lent_mem.0);
+    let (placement, lent) = (slot.placement.as_ref()?, slot.launch.as_ref()?.lent_mem.0);
     let limit = Megabytes(placement.needs.total_mem().0 + lent);
     let why = match needed {
         Some(needed) => {
@@ -79,7 +79,7 @@ pub(crate) fn condition(seat: &Seat) -> Option<Condition> {
     let enough = needed.map_or(2 * (placement.needs.mem.0 + lent), |it| it.0);
     let raise = Action::set(&[("node.mem", &enough.to_string())]);
     Some(
-        Condition::new(Code::TooLittleMemory, seat.name(), why)
+        Condition::new(Code::TooLittleMemory, slot.name(), why)
             .with([Remedy::command("Run", raise)]),
     )
 }

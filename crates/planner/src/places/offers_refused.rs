@@ -1,11 +1,11 @@
-//! Why agents were refused, as far as the record and the master's list of agents tell.
+//! Why agents were refused, as far as the state and the master's list of agents tell.
 
 use std::collections::BTreeMap;
 
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId, PortRange, ReservationId, ReservedFor};
-use crate::model::record::{Cluster, Record};
 use crate::model::refusal::{self, OfferRefusal};
+use crate::model::state::{Cluster, PersistedState};
 use crate::turn::draft::Draft;
 use crate::words::{OffersRefused, PortCause};
 
@@ -20,10 +20,10 @@ pub(crate) fn explained(
     let mut others = BTreeMap::new();
     for (agent_id, refusal) in refusals {
         let agent = known.and_then(|agents| agents.get(agent_id));
-        let avoided = draft.record.avoided.get(agent_id);
+        let avoided = draft.state.avoided.get(agent_id);
         match (refusal, agent, avoided) {
             (OfferRefusal::Port { port }, Some(agent), _)
-                if let Some(cause) = port_cause(&draft.record, agent, *port) =>
+                if let Some(cause) = port_cause(&draft.state, agent, *port) =>
             {
                 let hosts = explained.ports.entry((*port, cause)).or_default();
                 hosts.push(agent.hostname.clone());
@@ -42,7 +42,7 @@ pub(crate) fn explained(
     explained.needed = [needs.client_port, needs.peer_port];
     explained.refusals = refusal::count(&others);
     // Later, other ports mean another member for each pod.
-    if draft.record.cluster == Cluster::Unborn {
+    if draft.state.cluster == Cluster::Unborn {
         explained.instead = offered_by_all(&without_port);
     }
     explained
@@ -51,22 +51,26 @@ pub(crate) fn explained(
 /// Why an agent does not offer a port. `None` if that is not known.
 pub(crate) fn why_no_port(
     model: &Model,
-    record: &Record,
+    state: &PersistedState,
     agent_id: &AgentId,
     port: u16,
 ) -> Option<PortCause> {
     let agent = model.observed.agents.as_ref()?.get(agent_id)?;
-    port_cause(record, agent, port)
+    port_cause(state, agent, port)
 }
 
-fn port_cause(record: &Record, agent: &AgentFacts, port: u16) -> Option<PortCause> {
+fn port_cause(
+    state: &PersistedState,
+    agent: &AgentFacts,
+    port: u16,
+) -> Option<PortCause> {
     let has = |ranges: &[PortRange]| ranges.iter().any(|range| range.has(port));
     let mut reservations = agent.reservations.iter();
     let Some((of, ports)) = reservations.find(|(_, ports)| has(&ports.all)) else {
         // Nothing is known of an agent that has not returned since the master's election.
         return (!agent.reservations.is_empty()).then_some(PortCause::NotThere);
     };
-    if let Some(own) = of.id.as_ref().and_then(|id| own_place(record, id)) {
+    if let Some(own) = of.id.as_ref().and_then(|id| own_place(state, id)) {
         return Some(own);
     }
     if of.id.is_some() {
@@ -84,22 +88,22 @@ fn port_cause(record: &Record, agent: &AgentFacts, port: u16) -> Option<PortCaus
     }
 }
 
-fn own_place(record: &Record, id: &ReservationId) -> Option<PortCause> {
-    let mut seats = record.seats.iter();
-    let member = seats.find(|(_, seat)| {
-        let placement = seat.placement.as_ref();
+fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
+    let mut slots = state.slots.iter();
+    let member = slots.find(|(_, slot)| {
+        let placement = slot.placement.as_ref();
         placement.is_some_and(|placement| placement.reservation_id == *id)
     });
-    if let Some((seat, _)) = member {
-        return Some(PortCause::OfPod(seat));
+    if let Some((slot, _)) = member {
+        return Some(PortCause::OfPod(slot));
     }
-    let mut abandoned = record.abandoned.iter();
+    let mut abandoned = state.abandoned.iter();
     let old = abandoned.find(|old| old.placement.reservation_id == *id)?;
     Some(PortCause::Kept {
         pod: old.pod,
-        awaits_approval: (record.kept_for_operator().any(|it| it == old)
-            || record.is_held_by_restore(old))
-            && !record.retains_unwritable_volume(old.pod),
+        awaits_approval: (state.kept_for_operator().any(|it| it == old)
+            || state.is_held_by_restore(old))
+            && !state.retains_unwritable_volume(old.pod),
     })
 }
 

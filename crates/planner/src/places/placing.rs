@@ -22,9 +22,9 @@ use crate::floor::priority::Priority;
 use crate::health::quorum_loss;
 use crate::model::effect::Operation;
 use crate::model::offer::{AgentFacts, Disk, Offer, ReservationId, VolumeId};
-use crate::model::record::{Cluster, Membership, NewPlace, Placement, PlacementStage};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
+use crate::model::state::{Cluster, Membership, NewPlace, Placement, PlacementStage};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::model::{Model, refusal};
@@ -65,7 +65,7 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
         }
     }
     if let Some(reason) =
-        earlier_service::found(draft.model, &draft.record).map(WaitingReason::from)
+        earlier_service::found(draft.model, &draft.state).map(WaitingReason::from)
     {
         for index in wanting {
             draft.wait(index, reason.clone());
@@ -110,36 +110,36 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
 
 /// A pod that is being repaired, and needs another agent for that.
 pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<PodIndex> {
-    if !draft.record.cluster.is_formed() {
+    if !draft.state.cluster.is_formed() {
         return None;
     }
     draft.wanted_pods().find(|pod| {
-        let seat = draft.seat(*pod);
-        let may_move = seat
+        let slot = draft.slot(*pod);
+        let may_move = slot
             .duty
             .request()
             .is_some_and(|request| request.how.place != NewPlace::InPlace);
-        let needs_agent = seat.placement.is_none()
+        let needs_agent = slot.placement.is_none()
             || (may_move && quorum_loss::is_host_away(draft.model, *pod));
         needs_agent
             && Priority::of(draft, *pod) == Priority::Repair
-            && plan_order::obstacle_to_repair(&draft.record, *pod).is_none()
+            && plan_order::obstacle_to_repair(&draft.state, *pod).is_none()
     })
 }
 
 /// Whether the pod needs a place now. While the cluster is forming or starts over, places
 /// are fixed.
 pub(crate) fn wants_place(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let seat = draft.seat(index);
-    let stage_allows = match draft.record.cluster {
+    let slot = draft.slot(index);
+    let stage_allows = match draft.state.cluster {
         Cluster::Unborn => true,
         Cluster::Forming(_) | Cluster::Abandoning { .. } => false,
-        Cluster::Formed(_) => seat.membership == Membership::Absent,
+        Cluster::Formed(_) => slot.membership == Membership::Absent,
     };
     stage_allows
-        && seat.placement.is_none()
+        && slot.placement.is_none()
         && !draft.accept_in_flight(index)
-        && plan_order::obstacle(&draft.record, &draft.model.target, index).is_none()
+        && plan_order::obstacle(&draft.state, &draft.model.target, index).is_none()
 }
 
 /// Until when offers are collected before places are chosen. `None` if there are no
@@ -167,7 +167,7 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     let offers: Vec<&Offer> = offers.collect();
     let others = places_of_others(draft, index);
     let spots: Vec<Spot<'_>> = others.values().map(Spot::from).collect();
-    let candidates = fallback::candidates(draft.model, &draft.record, index);
+    let candidates = fallback::candidates(draft.model, &draft.state, index);
     let fitting = candidates.iter().find(|target| {
         let rules = Rules::of(draft, target, index, &spots);
         candidates.len() == 1
@@ -240,11 +240,11 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
 /// not removed yet.
 fn places_of_others(draft: &Draft<'_>, index: PodIndex) -> BTreeMap<PodIndex, Placement> {
     draft
-        .record
-        .seats
+        .state
+        .slots
         .iter()
         .filter(|(other, _)| *other != index)
-        .filter_map(|(other, seat)| Some((other, seat.placement.clone()?)))
+        .filter_map(|(other, slot)| Some((other, slot.placement.clone()?)))
         .collect()
 }
 
@@ -342,7 +342,7 @@ fn describe_room(target: &Target, room: usize, agents: usize) -> String {
 
 fn next_agent_to_be_tried(draft: &Draft<'_>) -> Option<Timestamp> {
     let now = draft.now();
-    let avoided = draft.record.avoided.values();
+    let avoided = draft.state.avoided.values();
     avoided
         .map(|avoided| avoided.until)
         .filter(|until| *until > now)
@@ -350,7 +350,7 @@ fn next_agent_to_be_tried(draft: &Draft<'_>) -> Option<Timestamp> {
 }
 
 /// Reserves the place. The place is recorded before the ACCEPT is sent, so that every
-/// reservation of the service is in the record.
+/// reservation of the service is in the state.
 fn take(
     draft: &mut Draft<'_>,
     offer: &Offer,
@@ -380,9 +380,9 @@ fn take(
         notes: Default::default(),
     };
     draft.refusals.remove(&index);
-    let seat = draft.seat_mut(index);
-    seat.generation = seat.generation.next();
-    seat.placement = Some(placement.clone());
+    let slot = draft.slot_mut(index);
+    slot.generation = slot.generation.next();
+    slot.placement = Some(placement.clone());
     let reserve = Operation::Reserve(placement.clone());
     draft.accept(
         index,

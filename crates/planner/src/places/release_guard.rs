@@ -18,8 +18,8 @@ use std::fmt;
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{OfferId, ReservationId};
-use crate::model::record::{
-    AbandonedPlacement, Clearance, Fate, Lifecycle, Protection, Record, Seat,
+use crate::model::state::{
+    AbandonedPlacement, Clearance, Fate, Lifecycle, PersistedState, Protection, Slot,
 };
 use crate::model::target::Target;
 
@@ -58,22 +58,22 @@ pub(crate) fn fate_on_leaving(has_had_voter: bool) -> Fate {
 
 /// Makes the release of each kept volume due that its pod no longer needs. Returns whether there was one.
 pub(super) fn mark_unneeded(
-    record: &mut Record,
+    state: &mut PersistedState,
     target: &Target,
     voters_have_all: bool,
 ) -> bool {
     let mut kept_for = BTreeSet::new();
     let mut changes = Vec::new();
     // The newest volume of a pod is last.
-    for (position, former) in record.abandoned.iter().enumerate().rev() {
-        let protection = record.protection(&former.placement.reservation_id);
+    for (position, former) in state.abandoned.iter().enumerate().rev() {
+        let protection = state.protection(&former.placement.reservation_id);
         if former.fate != Fate::Keep || protection == Some(Protection::Unsaved) {
             continue;
         }
-        let is_unneeded = record.seats.get(former.pod).is_some_and(Seat::votes)
+        let is_unneeded = state.slots.get(former.pod).is_some_and(Slot::votes)
             || !target.wants(former.pod)
             || kept_for.contains(&former.pod);
-        if record.lifecycle() == Lifecycle::Absent {
+        if state.lifecycle() == Lifecycle::Absent {
             // No cluster has formed, and no restore has replaced one, so no client has written anything.
             changes.push((position, Fate::GiveBack));
         } else if voters_have_all && is_unneeded {
@@ -83,7 +83,7 @@ pub(super) fn mark_unneeded(
         }
     }
     for &(position, fate) in &changes {
-        record.abandoned[position].fate = fate;
+        state.abandoned[position].fate = fate;
     }
     !changes.is_empty()
 }
@@ -91,24 +91,24 @@ pub(super) fn mark_unneeded(
 /// Whether the voters have every acknowledged write that a former voter's volume has. A quorum does, unless a restore has
 /// replaced the volume's cluster: then only the safety backup will.
 pub(crate) fn is_covered(
-    record: &Record,
+    state: &PersistedState,
     former: &AbandonedPlacement,
     has_quorum: bool,
 ) -> bool {
-    record.lifecycle() == Lifecycle::Absent
+    state.lifecycle() == Lifecycle::Absent
         || has_quorum
-            && record.known_cluster().is_some()
-            && !record.awaits_safety_backup(former)
+            && state.known_cluster().is_some()
+            && !state.awaits_safety_backup(former)
 }
 
 /// Takes in an operator's release of a retained volume. `GiveBack` needs a backup or the order to discard it.
 pub(crate) fn release_for_operator(
-    record: &mut Record,
+    state: &mut PersistedState,
     volume: &ReservationId,
     fate: Fate,
 ) {
-    record.clear_unread(volume, Clearance::Released);
-    for former in &mut record.abandoned {
+    state.clear_unread(volume, Clearance::Released);
+    for former in &mut state.abandoned {
         if former.placement.reservation_id == *volume {
             former.fate = fate;
         }
@@ -116,12 +116,12 @@ pub(crate) fn release_for_operator(
 }
 
 /// Protects a volume whose save has failed. A release that was approved in the meantime counted on the backup.
-pub(crate) fn withdraw_approval(record: &mut Record, volume: &ReservationId) {
-    if record.uninstall.is_some() {
+pub(crate) fn withdraw_approval(state: &mut PersistedState, volume: &ReservationId) {
+    if state.uninstall.is_some() {
         return;
     }
-    record.mark_unread(volume);
-    for former in &mut record.abandoned {
+    state.mark_unread(volume);
+    for former in &mut state.abandoned {
         if former.placement.reservation_id == *volume && former.fate.is_due() {
             former.fate = Fate::KeepForOperator;
         }
@@ -129,10 +129,10 @@ pub(crate) fn withdraw_approval(record: &mut Record, volume: &ReservationId) {
 }
 
 /// Approves the release of all former volumes of a service that is being uninstalled. Returns whether one was kept.
-pub(crate) fn release_for_uninstall(record: &mut Record) -> bool {
+pub(crate) fn release_for_uninstall(state: &mut PersistedState) -> bool {
     let mut was_kept = false;
-    if record.uninstall.is_some() {
-        for former in &mut record.abandoned {
+    if state.uninstall.is_some() {
+        for former in &mut state.abandoned {
             was_kept |= former.fate != Fate::GiveBack;
             former.fate = Fate::GiveBack;
         }
@@ -170,26 +170,26 @@ impl ReleasePermit<'_> {
 }
 
 pub(super) fn request_permit<'a>(
-    record: &Record,
+    state: &PersistedState,
     former: &'a AbandonedPlacement,
     has_volume: bool,
     has_quorum: bool,
 ) -> Result<ReleasePermit<'a>, Retention> {
-    if is_needed(record, former) {
+    if is_needed(state, former) {
         return Err(Retention::Needed);
     }
     let volume = &former.placement.reservation_id;
     let needs_operator =
-        record.protection(volume).is_some() || record.is_unwritable(&former.placement);
+        state.protection(volume).is_some() || state.is_unwritable(&former.placement);
     let ground = match former.fate {
         Fate::Keep | Fate::KeepForOperator => return Err(Retention::Needed),
         _ if !has_volume => ReleaseGround::NoVolume,
         _ if needs_operator => return Err(Retention::NeedsOperator),
-        Fate::Superseded if is_covered(record, former, has_quorum) => {
+        Fate::Superseded if is_covered(state, former, has_quorum) => {
             ReleaseGround::Superseded
         }
         Fate::Superseded => return Err(Retention::Needed),
-        Fate::GiveBack if record.uninstall.is_some() => ReleaseGround::Uninstall,
+        Fate::GiveBack if state.uninstall.is_some() => ReleaseGround::Uninstall,
         Fate::GiveBack if former.superseded.is_empty() => ReleaseGround::NeverUsed,
         Fate::GiveBack => ReleaseGround::Superseded,
     };
@@ -197,24 +197,26 @@ pub(super) fn request_permit<'a>(
 }
 
 /// Whether a reservation stays, whatever the offers show.
-pub(super) fn is_needed(record: &Record, former: &AbandonedPlacement) -> bool {
+pub(super) fn is_needed(state: &PersistedState, former: &AbandonedPlacement) -> bool {
     // The cluster counts on a lost member until it is removed. It may even become a voter at this moment.
     let is_still_member = [former.pod, former.pod.leaving()]
         .into_iter()
-        .filter_map(|pod| record.seats.get(pod))
-        .any(|seat| seat.membership.is_lost());
+        .filter_map(|pod| state.slots.get(pod))
+        .any(|slot| slot.membership.is_lost());
     !former.fate.is_due()
         || is_still_member
-        || record.protection(&former.placement.reservation_id)
-            == Some(Protection::Unsaved)
+        || state.protection(&former.placement.reservation_id) == Some(Protection::Unsaved)
 }
 
 /// The ground of a release that the planner has just issued, for the event that reports it.
 #[must_use]
-pub fn release_ground(record: &Record, id: &ReservationId) -> Option<ReleaseGround> {
-    let former = record
+pub fn release_ground(
+    state: &PersistedState,
+    id: &ReservationId,
+) -> Option<ReleaseGround> {
+    let former = state
         .abandoned
         .iter()
         .find(|former| former.placement.reservation_id == *id)?;
-    Some(request_permit(record, former, true, true).ok()?.ground)
+    Some(request_permit(state, former, true, true).ok()?.ground)
 }

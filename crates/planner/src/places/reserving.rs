@@ -7,8 +7,8 @@ use etcd_launch::PodIndex;
 use crate::model::effect::Operation;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{Bundle, Offer};
-use crate::model::record::{Placement, Resize, ResizeStage, Seat};
 use crate::model::retries::OperationKind;
+use crate::model::state::{Placement, Resize, ResizeStage, Slot};
 use crate::model::time::Timestamp;
 use crate::places::amounts::{
     NOT_RESERVED_AFTER, extra, lacking, refuse, set_resize, wanted,
@@ -42,7 +42,7 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: PodIndex) {
     let lasts = draft.volume_seen(index).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
     });
-    let Some(placement) = draft.seat(index).placement.clone().filter(|_| lasts) else {
+    let Some(placement) = draft.slot(index).placement.clone().filter(|_| lasts) else {
         return;
     };
     if draft.waits_to_retry(index, OperationKind::Grow) {
@@ -63,18 +63,18 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: PodIndex) {
 }
 
 /// Whether a launch has to wait for the result of a reservation.
-pub(crate) fn is_asked(seat: &Seat) -> bool {
-    let resize = seat.placement.as_ref().and_then(|at| at.resize.as_ref());
+pub(crate) fn is_asked(slot: &Slot) -> bool {
+    let resize = slot.placement.as_ref().and_then(|at| at.resize.as_ref());
     resize.is_some_and(|resize| matches!(resize.stage, ResizeStage::Asked(_)))
 }
 
 /// Notes in offers whether requested amounts were reserved. Drops requests that are no
 /// longer wanted.
 pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let seat = draft.seat(index);
-        let wanted = wanted(draft.model, seat);
-        let Some(resize) = seat.placement.as_ref().and_then(|at| at.resize.clone())
+    for index in draft.slot_names() {
+        let slot = draft.slot(index);
+        let wanted = wanted(draft.model, slot);
+        let Some(resize) = slot.placement.as_ref().and_then(|at| at.resize.clone())
         else {
             continue;
         };
@@ -101,8 +101,8 @@ fn look_for_one(
     resize: &Resize,
     asked: Timestamp,
 ) {
-    let seat = draft.seat(index);
-    let Some(placement) = &seat.placement else {
+    let slot = draft.slot(index);
+    let Some(placement) = &slot.placement else {
         return;
     };
     let lacking = lacking(placement, &resize.to);
@@ -111,7 +111,7 @@ fn look_for_one(
         let Some(seen) = RoomSeen::of(offer, placement) else {
             continue;
         };
-        if extra(seat, &seen.reserved, seen.has_volume).covers(&lacking) {
+        if extra(slot, &seen.reserved, seen.has_volume).covers(&lacking) {
             let resize = Resize {
                 stage: ResizeStage::Reserved,
                 missing_since: None,
@@ -121,7 +121,7 @@ fn look_for_one(
             return;
         }
         // While a task is ending, offers show only a part of its place.
-        let says_all = seat.runs() || seen.has_volume;
+        let says_all = slot.runs() || seen.has_volume;
         if says_all && offer.received > asked {
             newest = newest.max(Some(offer.received));
         }
@@ -177,9 +177,9 @@ pub(crate) fn looks_for_room(draft: &Draft<'_>, index: PodIndex) -> bool {
                 | WaitingReason::Growing { .. }
         )
     );
-    let failure = draft.seat(index).wish.kept_back.as_ref();
+    let failure = draft.slot(index).wish.kept_back.as_ref();
     let lacks_agent = failure.is_some_and(|failure| {
         failure.target == draft.model.target_id && failure.lacks_agent()
     });
-    says_so || lacks_agent || is_asked(draft.seat(index))
+    says_so || lacks_agent || is_asked(draft.slot(index))
 }

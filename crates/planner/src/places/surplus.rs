@@ -7,8 +7,8 @@ use etcd_launch::PodIndex;
 use crate::model::effect::Operation;
 use crate::model::observed::TaskState;
 use crate::model::offer::Offer;
-use crate::model::record::ResizeStage;
 use crate::model::retries::{Call, OperationKind};
+use crate::model::state::ResizeStage;
 use crate::model::time::Timestamp;
 use crate::places::amounts::has_ended;
 use crate::turn::draft::Draft;
@@ -19,7 +19,7 @@ const LOOK_FOR_SURPLUS: Duration = Duration::from_secs(300);
 /// Gives back resources that are reserved for members but not used. While a task runs,
 /// offers show exactly those.
 pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
+    for index in draft.slot_names() {
         let Some(since) = runs_as_recorded_since(draft, index) else {
             continue;
         };
@@ -29,7 +29,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
         {
             continue;
         }
-        let Some(placement) = &draft.seat(index).placement else {
+        let Some(placement) = &draft.slot(index).placement else {
             continue;
         };
         let offers = draft.untaken_offers();
@@ -71,7 +71,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
 }
 
 pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Timestamp>) {
-    if let Some(placement) = &mut draft.seat_mut(index).placement {
+    if let Some(placement) = &mut draft.slot_mut(index).placement {
         placement.over_since = since;
     }
 }
@@ -79,15 +79,15 @@ pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Tim
 /// Since when a member's task is known to run with the recorded amounts, while nothing
 /// else changes its place.
 fn runs_as_recorded_since(draft: &Draft<'_>, index: PodIndex) -> Option<Timestamp> {
-    let seat = draft.seat(index);
-    let launch = seat.running()?;
+    let slot = draft.slot(index);
+    let launch = slot.running()?;
     let seen = draft.model.task(index)?;
     let at_work = draft.accept_in_flight(index)
         || draft.accepts.contains_key(&index)
-        || seat.wish.updating.is_some()
+        || slot.wish.updating.is_some()
         || launch.stop_asked.is_some();
     let is_up = matches!(seen.state, TaskState::Starting | TaskState::Running);
-    let resize = seat.placement.as_ref()?.resize.as_ref();
+    let resize = slot.placement.as_ref()?.resize.as_ref();
     let is_resized =
         resize.is_some_and(|resize| !matches!(resize.stage, ResizeStage::Refused { .. }));
     (is_up && !at_work && !is_resized).then(|| seen.at.max(launch.issued))
@@ -95,7 +95,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: PodIndex) -> Option<Timestam
 
 /// Whether offers are needed to give back a surplus.
 pub(crate) fn looks_for_surplus(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let placement = draft.seat(index).placement.as_ref();
+    let placement = draft.slot(index).placement.as_ref();
     placement.is_some_and(|placement| placement.over_since.is_some())
         && runs_as_recorded_since(draft, index).is_some()
 }

@@ -8,8 +8,8 @@ use etcd_launch::PodIndex;
 use crate::model::effect::Effect;
 use crate::model::observed::VolumeSeen;
 use crate::model::offer::{AgentId, Hostname, ReservationId};
-use crate::model::record::Record;
 use crate::model::refusal::OfferRefusal;
+use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
 use crate::words::WaitingReason;
 
@@ -17,8 +17,8 @@ use crate::words::WaitingReason;
 #[must_use = "a decision that nobody carries out or shows is lost"]
 #[derive(Clone, Debug)]
 pub struct Decision {
-    /// The new record. It must be stored BEFORE any of the effects is issued.
-    pub record: Record,
+    /// The new state. It must be stored BEFORE any of the effects is issued.
+    pub state: PersistedState,
     /// The effects, in order.
     pub effects: Vec<Effect>,
     /// Why pods wait.
@@ -29,7 +29,7 @@ pub struct Decision {
     pub refusals: BTreeMap<PodIndex, BTreeMap<AgentId, OfferRefusal>>,
     /// What this turn's offers show of the pods' volumes.
     pub volumes_seen: BTreeMap<ReservationId, VolumeSeen>,
-    /// Reservations with the service's labels that the record does not know.
+    /// Reservations with the service's labels that the state does not know.
     pub unknown_reservations: BTreeSet<String>,
     /// The results for offers that were considered for a place.
     pub judged: Judged,

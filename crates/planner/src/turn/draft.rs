@@ -10,19 +10,19 @@ use crate::model::effect::{Effect, Operation};
 use crate::model::member_status::MemberStatus;
 use crate::model::observed::VolumeSeen;
 use crate::model::offer::{AgentId, Offer, OfferId, ReservationId};
-use crate::model::record::{Placement, Record, Seat};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::{Call, OperationKind};
+use crate::model::state::{PersistedState, Placement, Slot};
 use crate::model::time::{FreshNames, Timestamp, Turn};
 use crate::turn::decision::{Decision, Judged};
 use crate::words::{Cause, WaitingReason};
 
-/// The unchanged model, and the record, effects and reasons as they develop.
+/// The unchanged model, and the state, effects and reasons as they develop.
 pub(crate) struct Draft<'m> {
     pub(crate) model: &'m Assessment<'m>,
     pub(crate) turn: &'m Turn,
     pub(crate) names: FreshNames,
-    pub(crate) record: Record,
+    pub(crate) state: PersistedState,
     pub(crate) effects: Vec<Effect>,
     /// The offers that are used in this turn, by pod.
     pub(crate) accepts: BTreeMap<PodIndex, DraftAccept>,
@@ -54,7 +54,7 @@ impl<'m> Draft<'m> {
             model,
             turn,
             names: FreshNames::new(turn.entropy),
-            record: model.record.clone(),
+            state: model.state.clone(),
             effects: Vec::new(),
             accepts: BTreeMap::new(),
             waiting: BTreeMap::new(),
@@ -89,33 +89,33 @@ impl<'m> Draft<'m> {
         (0..self.model.target.members).map(PodIndex)
     }
 
-    /// The names of all seats, in order.
-    pub(crate) fn seat_names(&self) -> Vec<PodIndex> {
-        self.record.seats.names().collect()
+    /// The names of all slots, in order.
+    pub(crate) fn slot_names(&self) -> Vec<PodIndex> {
+        self.state.slots.names().collect()
     }
 
-    pub(crate) fn seat(&self, index: PodIndex) -> &Seat {
-        &self.record.seats[index]
+    pub(crate) fn slot(&self, index: PodIndex) -> &Slot {
+        &self.state.slots[index]
     }
 
-    /// The seat, mutable. A pod without one gets one.
-    pub(crate) fn seat_mut(&mut self, index: PodIndex) -> &mut Seat {
-        if !self.record.seats.has(index) && !index.is_leaving() {
-            self.record.seats.insert(index, Seat::default());
+    /// The slot, mutable. A pod without one gets one.
+    pub(crate) fn slot_mut(&mut self, index: PodIndex) -> &mut Slot {
+        if !self.state.slots.has(index) && !index.is_leaving() {
+            self.state.slots.insert(index, Slot::default());
         }
-        let seat = self.record.seats.get_mut(index);
-        seat.unwrap_or_else(|| panic!("no member slot is called {index}"))
+        let slot = self.state.slots.get_mut(index);
+        slot.unwrap_or_else(|| panic!("no member slot is called {index}"))
     }
 
-    /// What offers show of a seat's volume.
+    /// What offers show of a slot's volume.
     pub(crate) fn volume_seen(&self, index: PodIndex) -> Option<VolumeSeen> {
         self.volumes_seen
-            .get(self.record.reservation_of(index)?)
+            .get(self.state.reservation_of(index)?)
             .copied()
     }
 
     pub(crate) fn see_volume(&mut self, index: PodIndex, seen: Option<VolumeSeen>) {
-        match (self.record.reservation_of(index), seen) {
+        match (self.state.reservation_of(index), seen) {
             (Some(id), Some(seen)) => self.volumes_seen.insert(id.clone(), seen),
             (Some(id), None) => self.volumes_seen.remove(id),
             (None, _) => None,
@@ -130,7 +130,7 @@ impl<'m> Draft<'m> {
     /// Whether a pod's task runs where it can be stopped. A lost agent may never return. If
     /// it does, its tasks are killed.
     pub(crate) fn has_task_to_stop(&self, index: PodIndex) -> bool {
-        self.seat(index).runs() && self.is_reachable(index)
+        self.slot(index).runs() && self.is_reachable(index)
     }
 
     /// Sets the reason why a pod waits. The first reason in a turn stays, since it must
@@ -251,21 +251,21 @@ impl<'m> Draft<'m> {
             "members change one at a time"
         );
         debug_assert!(
-            self.record.cluster.is_formed()
-                || !self.model.record.cluster.is_formed()
-                || self.record.restore.is_some(),
+            self.state.cluster.is_formed()
+                || !self.model.state.cluster.is_formed()
+                || self.state.restore.is_some(),
             "a formed cluster is given up only for other data"
         );
         debug_assert!(
-            self.record
-                .seats
+            self.state
+                .slots
                 .names()
                 .is_sorted_by(|one, next| one < next),
             "a pod has one seat, and at most one more that hands over"
         );
         let is_in_use = |placement: &Placement| {
-            let seats = self.record.seats.values();
-            let mut places = seats.filter_map(|seat| seat.placement.as_ref());
+            let slots = self.state.slots.values();
+            let mut places = slots.filter_map(|slot| slot.placement.as_ref());
             places.any(|place| place.volume_id == placement.volume_id)
         };
         debug_assert!(
@@ -284,10 +284,10 @@ impl<'m> Draft<'m> {
             .map(|(pod, accept)| Effect::Accept {
                 pod,
                 generation: self
-                    .record
-                    .seats
+                    .state
+                    .slots
                     .get(pod)
-                    .map_or(PodGeneration::default(), |seat| seat.generation),
+                    .map_or(PodGeneration::default(), |slot| slot.generation),
                 offer_id: accept.offer_id,
                 agent_id: accept.agent_id,
                 operations: accept.operations,
@@ -297,7 +297,7 @@ impl<'m> Draft<'m> {
         self.effects.splice(0..0, accepts);
         self.check();
         Decision {
-            record: self.record,
+            state: self.state,
             effects: self.effects,
             waiting: self.waiting,
             service_waiting: self.service_waiting,

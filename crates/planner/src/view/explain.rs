@@ -9,12 +9,12 @@ use crate::changes::pause;
 use crate::floor::plan_order;
 use crate::health::readings::Readings;
 use crate::health::{member_list, planned, serving};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::finding::{ProbeResult, Reason};
 use crate::model::member_status::{MemberStatus, Operation, Symptom};
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
-use crate::model::record::{Membership, PlacementStage, Seat};
+use crate::model::state::{Membership, PlacementStage, Slot};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::view::{other_clusters, risks};
@@ -45,9 +45,9 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
                     .map(Into::into)
             });
     }
-    if let Some((pod, _)) = recipe::failed(draft.model, &draft.record)
+    if let Some((pod, _)) = launch_config::failed(draft.model, &draft.state)
         && draft.status(pod).is_serving()
-        && let Some(failure) = draft.seat(pod).wish.kept_back.clone()
+        && let Some(failure) = draft.slot(pod).wish.kept_back.clone()
     {
         draft.wait(
             pod,
@@ -57,7 +57,7 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
             },
         );
     }
-    for index in draft.seat_names() {
+    for index in draft.slot_names() {
         if draft.waiting.contains_key(&index) || draft.status(index).is_serving() {
             continue;
         }
@@ -68,16 +68,16 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
 }
 
 fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let seat = draft.seat(index);
-    let hostname = seat.hostname();
+    let slot = draft.slot(index);
+    let hostname = slot.hostname();
     if let Some(reason) = held_back(draft, index) {
         return Some(reason);
     }
     if let Some(paused) = pause::reason(draft, index) {
         return Some(paused);
     }
-    if !seat.runs() {
-        let stage = seat.placement.as_ref()?.stage;
+    if !slot.runs() {
+        let stage = slot.placement.as_ref()?.stage;
         return hostname.map(|hostname| match stage {
             PlacementStage::Requested(_) => {
                 waits!(
@@ -96,8 +96,8 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
     }
     // A launch's failure stays the cause until a launch works.
     if draft.model.is_retrying_launch(index)
-        && draft.record.volume_fault(index).is_none()
-        && let Some(why) = &seat.failures.last
+        && draft.state.volume_fault(index).is_none()
+        && let Some(why) = &slot.failures.last
     {
         return Some(waits!(BackOff, "launching again after a failure: {why}"));
     }
@@ -114,17 +114,17 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
 
 /// Why the pod's next step may not begin.
 fn held_back(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let (record, target) = (&draft.record, &draft.model.target);
-    match &draft.seat(index).membership {
+    let (state, target) = (&draft.state, &draft.model.target);
+    match &draft.slot(index).membership {
         Membership::Absent => {
-            let reason = plan_order::obstacle(record, target, index)?;
+            let reason = plan_order::obstacle(state, target, index)?;
             Some(or_cannot_be_placed(draft, index, reason))
         }
-        Membership::Lost { .. } => plan_order::obstacle_to_repair(record, index),
-        Membership::Founder(_)
+        Membership::Lost { .. } => plan_order::obstacle_to_repair(state, index),
+        Membership::InitialMember(_)
         | Membership::Adding { .. }
         | Membership::Learner(_)
-        | Membership::Voter(_) => plan_order::obstacle_to_launch(record, index),
+        | Membership::Voter(_) => plan_order::obstacle_to_launch(state, index),
     }
 }
 
@@ -136,7 +136,7 @@ fn or_cannot_be_placed(
     reason: WaitingReason,
 ) -> WaitingReason {
     let comes_later = matches!(reason, WaitingReason::EarlierStep { .. });
-    if !comes_later || draft.seat(index).placement.is_some() {
+    if !comes_later || draft.slot(index).placement.is_some() {
         return reason;
     }
     match placing::impossible(draft.model) {
@@ -167,7 +167,7 @@ fn reason_of_task(
  if planned::is_being_removed(draft.model, index) && draft.model.observed.without_quorum_since.is_none() =>
         {
             // Until its removal is requested, the member may go on for long, as when another host has failed.
-            if draft.seat(index).votes() && !member_list::is_changing(draft.model) {
+            if draft.slot(index).votes() && !member_list::is_changing(draft.model) {
                 let why = Cause::NoMemberList;
                 WaitingReason::RemovalBlocked { why }
             } else {
@@ -192,7 +192,7 @@ fn reason_of_task(
                 // Mesos repeats no reports to a scheduler that has restarted.
                 None | Some(Phase::Answering { .. }) => return not_healthy(draft, index),
                 Some(phase @ Phase::EtcdStarted) => {
-                    wait_for_founders(draft).unwrap_or_else(|| phase.to_string())
+                    wait_for_initial_members(draft).unwrap_or_else(|| phase.to_string())
                 }
                 Some(phase) => phase.to_string(),
             };
@@ -202,20 +202,20 @@ fn reason_of_task(
 }
 
 /// What a started member of a new cluster waits for, if so many others have failed that they cannot elect a leader.
-fn wait_for_founders(draft: &Draft<'_>) -> Option<String> {
-    let seats = draft.record.seats.values();
-    let founders: Vec<&Seat> = seats
-        .filter(|seat| matches!(seat.membership, Membership::Founder(_)))
+fn wait_for_initial_members(draft: &Draft<'_>) -> Option<String> {
+    let slots = draft.state.slots.values();
+    let initial_members: Vec<&Slot> = slots
+        .filter(|slot| matches!(slot.membership, Membership::InitialMember(_)))
         .collect();
-    let is_failing = |seat: &&&Seat| match draft.model.phase(seat.name()) {
+    let is_failing = |slot: &&&Slot| match draft.model.phase(slot.name()) {
         Some(Phase::EtcdStarted | Phase::Answering { .. }) => false,
         Some(Phase::Crashed { .. }) => true,
-        _ => seat.failures.in_a_row > 0,
+        _ => slot.failures.in_a_row > 0,
     };
-    let failing = founders.iter().filter(is_failing);
-    let failing: Vec<String> = failing.map(|seat| seat.name().to_string()).collect();
-    let is_blocked =
-        !failing.is_empty() && founders.len() - failing.len() <= founders.len() / 2;
+    let failing = initial_members.iter().filter(is_failing);
+    let failing: Vec<String> = failing.map(|slot| slot.name().to_string()).collect();
+    let is_blocked = !failing.is_empty()
+        && initial_members.len() - failing.len() <= initial_members.len() / 2;
     is_blocked.then(|| {
         format!(
             "etcd waits for {}, since a new cluster needs a majority",

@@ -6,17 +6,17 @@ use etcd_launch::PodIndex;
 use crate::changes::restore::retained;
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::record::{AbandonedPlacement, Record};
 use crate::model::retained::{VolumeBackup, VolumeState};
+use crate::model::state::{AbandonedPlacement, PersistedState};
 
 pub(crate) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
-    let kept = model.record.kept_for_operator();
+    let kept = model.state.kept_for_operator();
     kept.map(|place| of_save(model, place).unwrap_or_else(|| condition(model, place)))
 }
 
 /// The progress or the failure of `backup create --retained`, if it has named this volume.
 pub(crate) fn of_save(model: &Model, place: &AbandonedPlacement) -> Option<Condition> {
-    let (record, pod, host) = (&model.record, place.pod, &place.placement.hostname);
+    let (persisted, pod, host) = (&model.state, place.pod, &place.placement.hostname);
     let VolumeState::Failed(failure) = retained::state(model, place) else {
         let progress = retained::progress(model, place)?;
         let cause =
@@ -27,7 +27,7 @@ pub(crate) fn of_save(model: &Model, place: &AbandonedPlacement) -> Option<Condi
         "the former volume of {pod} on agent {host} is not saved: {}",
         failure.cause
     );
-    let is_releasable = record.releasable().any(|other| other == place);
+    let is_releasable = persisted.releasable().any(|other| other == place);
     let release = is_releasable.then(|| release_remedy(model, pod));
     let remedies = save_remedy(model, place).into_iter().chain(release);
     Some(Condition::new(Code::VolumeUnread, pod, cause).with(remedies))
@@ -54,15 +54,15 @@ pub(crate) fn describe_success(state: &VolumeState) -> Option<String> {
 }
 
 fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
-    let (record, pod, host) = (&model.record, place.pod, &place.placement.hostname);
-    if record.is_unwritable(&place.placement) {
+    let (persisted, pod, host) = (&model.state, place.pod, &place.placement.hostname);
+    if persisted.is_unwritable(&place.placement) {
         let cause = format!(
             "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent exit"
         );
         return Condition::new(Code::VolumeUnwritable, pod, cause)
             .with([release_remedy(model, pod)]);
     }
-    if is_unread(record, place) {
+    if is_unread(persisted, place) {
         let cause = format!(
             "a former volume of {pod} on agent {host} may have data that is in no backup"
         );
@@ -78,7 +78,7 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
         }
         None => {
             let release = Action::plan(PlanCommand::Resume, PlanName::Decommission);
-            let who = if record.seats.has(pod) {
+            let who = if persisted.slots.has(pod) {
                 "its former member "
             } else {
                 ""
@@ -117,12 +117,12 @@ fn save_remedy(model: &Model, place: &AbandonedPlacement) -> Option<Remedy> {
 
 /// The command releases all retained volumes of the pod, so its advice depends on all of them.
 pub(crate) fn release_remedy(model: &Model, pod: PodIndex) -> Remedy {
-    let record = &model.record;
+    let persisted = &model.state;
     let plan = PlanName::Decommission;
     let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
-    let volumes_of_pod = || record.releasable().filter(|place| place.pod == pod);
+    let volumes_of_pod = || persisted.releasable().filter(|place| place.pod == pod);
     let unwritable =
-        volumes_of_pod().filter(|place| record.is_unwritable(&place.placement));
+        volumes_of_pod().filter(|place| persisted.is_unwritable(&place.placement));
     let hosts: Vec<String> = unwritable
         .map(|place| place.placement.hostname.0.clone())
         .collect();
@@ -163,6 +163,6 @@ pub(crate) fn release_remedy(model: &Model, pod: PodIndex) -> Remedy {
     }
 }
 
-fn is_unread(record: &Record, place: &AbandonedPlacement) -> bool {
-    record.is_unread(&place.placement.reservation_id)
+fn is_unread(state: &PersistedState, place: &AbandonedPlacement) -> bool {
+    state.is_unread(&place.placement.reservation_id)
 }

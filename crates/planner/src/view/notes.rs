@@ -5,12 +5,12 @@ use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 use crate::changes::restore::notices;
 use crate::health::quorum;
 use crate::model::Model;
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 use crate::places::placing;
 
 /// A sentence each, for `status`.
 pub fn notes(model: &Model) -> Vec<String> {
-    let newer = notices::newer_data(&model.record, model.clock, "ID");
+    let newer = notices::newer_data(&model.state, model.clock, "ID");
     conditions(model)
         .iter()
         .chain(&newer)
@@ -20,7 +20,7 @@ pub fn notes(model: &Model) -> Vec<String> {
 
 pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
     let mut notes: Vec<Condition> = notices::notes(model).collect();
-    notes.extend(model.record.unmanaged.iter().map(|member| {
+    notes.extend(model.state.unmanaged.iter().map(|member| {
         let cause =
             format!("The cluster has {member}, which the scheduler does not manage");
         Condition::new(
@@ -29,12 +29,12 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
             cause,
         )
     }));
-    for (name, seat) in model.record.seats.iter() {
-        notes.extend(lost_zone(model, seat));
-        let Some(placement) = &seat.placement else {
+    for (name, slot) in model.state.slots.iter() {
+        notes.extend(lost_zone(model, slot));
+        let Some(placement) = &slot.placement else {
             continue;
         };
-        if let Some(launch) = seat.running().filter(|it| it.lent_mem.0 > 0) {
+        if let Some(launch) = slot.running().filter(|it| it.lent_mem.0 > 0) {
             let (lent, host) = (launch.lent_mem, &placement.hostname);
             let cause =
                 format!("{name} got {lent} more memory from agent {host} for this start");
@@ -44,7 +44,7 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
             );
             notes.push(Condition::new(Code::MemberNote, name, cause).with([restart]));
         }
-        if let Some(member) = seat.membership.enrolled().filter(|_| seat.has_moved()) {
+        if let Some(member) = slot.membership.enrolled().filter(|_| slot.has_moved()) {
             let (address, url) = (&placement.address, &member.peer_url);
             let cause = format!(
                 "The host of {name} has moved to {address}. Other members still call it at {url}"
@@ -56,10 +56,10 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
 }
 
 /// A pod that is down with its whole zone, and what keeps it from going elsewhere.
-fn lost_zone(model: &Model, seat: &Seat) -> Option<Condition> {
-    let (name, record, target) = (seat.name(), &model.record, &model.target);
-    let last = record.abandoned.iter().rfind(|old| old.pod == name);
-    let domain = seat
+fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
+    let (name, state, target) = (slot.name(), &model.state, &model.target);
+    let last = state.abandoned.iter().rfind(|old| old.pod == name);
+    let domain = slot
         .placement
         .as_ref()
         .or(last.map(|old| &old.placement))?
@@ -69,12 +69,12 @@ fn lost_zone(model: &Model, seat: &Seat) -> Option<Condition> {
     if model.responds(name) || agents.any(|agent| agent.domain.as_ref() == Some(domain)) {
         return None;
     }
-    let (held, remedy) = if quorum::may_stop(model, record, name).is_err() {
+    let (held, remedy) = if quorum::may_stop(model, state, name).is_err() {
         (
             format!("{name} cannot move without a quorum"),
             Some(Remedy::manual("Bring back the zone")),
         )
-    } else if !placing::may_be_elsewhere(model, record, name, true) {
+    } else if !placing::may_be_elsewhere(model, state, name, true) {
         (
             format!(
                 "node.placement_constraint {} allows {name} on no other agent",
@@ -85,7 +85,7 @@ fn lost_zone(model: &Model, seat: &Seat) -> Option<Condition> {
                 [Action::AddAgent],
             )),
         )
-    } else if seat.placement.is_some() && target.replace_after_ms.is_none() {
+    } else if slot.placement.is_some() && target.replace_after_ms.is_none() {
         let replace = Action::replace(name);
         (
             format!("{name} waits for it, since service.replace_after is not set"),

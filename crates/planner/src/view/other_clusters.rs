@@ -86,8 +86,8 @@ fn tasks_of<'m>(model: &'m Assessment<'_>, cluster: ClusterId) -> Vec<&'m Labell
 }
 
 fn recorded(model: &Model) -> String {
-    match model.record.cluster.incarnation() {
-        Some(cluster) if !model.record.is_cluster_unknown() => {
+    match model.state.cluster.incarnation() {
+        Some(cluster) if !model.state.is_cluster_unknown() => {
             format!("cluster {}", cluster.cluster_id)
         }
         _ => "another cluster".to_owned(),

@@ -17,7 +17,7 @@ use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::record::RestoreStage;
+use crate::model::state::RestoreStage;
 use crate::words::WaitingReason;
 
 pub(crate) mod left_undone;
@@ -180,7 +180,7 @@ pub fn plans(
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PlanView> {
     let model = &assess(model);
-    if let Some(uninstall) = &model.record.uninstall {
+    if let Some(uninstall) = &model.state.uninstall {
         return vec![uninstalling::plan(model, uninstall, waiting)];
     }
     PlanName::ALL
@@ -244,19 +244,19 @@ pub(crate) fn plan(
 }
 
 fn has_failed_restore(model: &Model) -> bool {
-    let restore = model.record.restore.as_ref();
+    let restore = model.state.restore.as_ref();
     restore.is_some_and(|restore| matches!(restore.stage, RestoreStage::Failed { .. }))
 }
 
 /// Why this part waits for an operator. Wider or narrower parts do not count.
 fn interruption(model: &Model, part: &PlanPart) -> Option<WaitingReason> {
-    let found = model.record.overrides.interruption(part)?;
+    let found = model.state.overrides.interruption(part)?;
     Some(found.into())
 }
 
 /// Whether the plan needs an operator to start it, and none has.
 fn not_started(model: &Model, plan: PlanName) -> Option<WaitingReason> {
-    let is_idle = changes::of(plan).is_idle(&model.record);
+    let is_idle = changes::of(plan).is_idle(&model.state);
     is_idle.then_some(WaitingReason::NotStarted { plan })
 }
 
@@ -266,7 +266,7 @@ fn agents(model: &Assessment<'_>, plan: PlanName, steps: Vec<StepView>) -> Phase
     let procedure = changes::of(plan);
     let held = interruption(model, &PlanPart::phase(plan, name.clone()))
         .or_else(|| not_started(model, plan))
-        .or_else(|| procedure.awaits(model, &model.record));
+        .or_else(|| procedure.awaits(model, &model.state));
     phase(name, procedure.strategy(&model.target), steps, held)
 }
 
@@ -277,12 +277,12 @@ fn recovering(
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PhaseView> {
     // A leaving member belongs to the step of its successor.
-    let seats = model.record.seats.names();
-    seats
+    let slots = model.state.slots.names();
+    slots
         .filter(|index| !index.is_leaving() && needs_recovery(model, *index))
         .map(|index| {
             let mut step = step(model, waiting, PlanName::Recovery, index);
-            if model.record.overrides.is_forced(PlanName::Recovery, index) {
+            if model.state.overrides.is_forced(PlanName::Recovery, index) {
                 step.status = Status::Complete;
             }
             let name = PhaseName::of(PlanName::Recovery, index);
@@ -302,8 +302,7 @@ fn deploy_step(
 ) -> StepView {
     let step = step(model, waiting, PlanName::Deploy, index);
     // A cluster that was adopted from its volumes has yet to serve.
-    if plan_order::is_deployed(&model.record, index) && !model.record.is_cluster_unknown()
-    {
+    if plan_order::is_deployed(&model.state, index) && !model.state.is_cluster_unknown() {
         StepView {
             status: Status::Complete,
             waiting: None,
@@ -333,7 +332,7 @@ fn phase(
 
 /// Whether the pod is deployed, and not healthy now.
 fn needs_recovery(model: &Assessment<'_>, index: PodIndex) -> bool {
-    plan_order::plan_of(&model.record, index) == PlanName::Recovery
+    plan_order::plan_of(&model.state, index) == PlanName::Recovery
         && step_status(model, index) != Status::Complete
 }
 
@@ -368,17 +367,17 @@ fn step(
 
 /// How close a pod is to a healthy voter.
 fn step_status(model: &Assessment<'_>, index: PodIndex) -> Status {
-    let Some(seat) = model.record.seats.get(index) else {
+    let Some(slot) = model.state.slots.get(index) else {
         return Status::Pending;
     };
     // A cancellation does not undo the stop.
-    let is_replaced = seat.is_to_be_replaced() || replacement::has_begun(seat);
-    if is_replaced || seat.wish.restart_asked || !seat.runs() {
+    let is_replaced = slot.is_to_be_replaced() || replacement::has_begun(slot);
+    if is_replaced || slot.wish.restart_asked || !slot.runs() {
         return Status::Pending;
     }
     if model.status(index).is_serving() {
         // A replacement is complete once the old member has left.
-        return match model.record.seats.has(index.leaving()) {
+        return match model.state.slots.has(index.leaving()) {
             true => Status::Started,
             false => Status::Complete,
         };

@@ -7,21 +7,21 @@ use crate::changes::replacement;
 use crate::health::{links, quorum, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::{
+use crate::model::state::{
     Cluster, HowToReplace, NewPlace, ReplaceCause, UnmanagedMember,
 };
 
 /// All that hold, the most urgent first.
 pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
-    let record = &model.record;
-    if !matches!(record.cluster, Cluster::Forming(_) | Cluster::Formed(_)) {
+    let state = &model.state;
+    if !matches!(state.cluster, Cluster::Forming(_) | Cluster::Formed(_)) {
         return Vec::new();
     }
-    let unmanaged = record.unmanaged.iter().filter(|member| {
+    let unmanaged = state.unmanaged.iter().filter(|member| {
         !tolerance::is_linked(model, member) && !is_for_paused_pod(model, member)
     });
-    let deleted = record
-        .seats
+    let deleted = state
+        .slots
         .names()
         .filter(|pod| links::is_data_deleted(model, *pod));
     unmanaged
@@ -34,11 +34,11 @@ pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 /// A learner of the manual repair. It becomes the pod's member with the next member list.
 fn is_for_paused_pod(model: &Model, member: &UnmanagedMember) -> bool {
     let paused = model
-        .record
-        .seats
+        .state
+        .slots
         .values()
-        .filter(|seat| seat.wish.paused.is_some());
-    let mut places = paused.filter_map(|seat| seat.placement.as_ref());
+        .filter(|slot| slot.wish.paused.is_some());
+    let mut places = paused.filter_map(|slot| slot.placement.as_ref());
     !member.is_voter
         && places.any(|place| {
             let authority = format!("//{}:{}", place.address, place.needs.peer_port);
@@ -71,7 +71,7 @@ fn deleted_data(model: &Assessment<'_>, pod: PodIndex) -> Condition {
     let condition = Condition::new(Code::DataDeleted, pod, cause);
     // The data has gone with a process that has ended.
     let answers = model.responds(pod);
-    if !answers || pod.is_leaving() || model.record.seats[pod].is_to_be_replaced() {
+    if !answers || pod.is_leaving() || model.state.slots[pod].is_to_be_replaced() {
         return condition;
     }
     let validate = |place| {
@@ -96,7 +96,7 @@ fn deleted_data(model: &Assessment<'_>, pod: PodIndex) -> Condition {
         (_, Ok(_)) => copy(Action::replace(pod)),
         (_, Err(refusal)) => {
             let (backup, is_alone) =
-                (Action::CreateBackup, quorum::voters(&model.record) == [pod]);
+                (Action::CreateBackup, quorum::voters(&model.state) == [pod]);
             Remedy::new(
                 format!("Run {backup} now. {pod} cannot be replaced yet: {refusal}"),
                 [backup]

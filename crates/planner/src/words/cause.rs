@@ -40,7 +40,7 @@ pub enum Cause {
     #[error("waiting for the current member list")]
     NoMemberList,
     #[error("waiting for the other members to form the cluster")]
-    FoundersForm,
+    ClusterIsForming,
 
     // Another etcd.
     #[error("taking a snapshot of all data")]

@@ -8,9 +8,11 @@ use etcd_planner::model::offer::{
     AgentFacts, AgentId, Attributes, Bundle, Disk, DiskKind, DiskSource, Domain,
     FrameworkId, Hostname, Megabytes, MilliCpus, Offer, OfferId, PortRange,
 };
-use etcd_planner::model::record::TargetId;
-use etcd_planner::model::target::{DiskWish, Needs, Network};
-use etcd_planner::{Decision, Event, Model, Record, Target, Timestamp, Turn, plan};
+use etcd_planner::model::state::TargetId;
+use etcd_planner::model::target::{DiskRequirement, Needs, Network};
+use etcd_planner::{
+    Decision, Event, Model, PersistedState, Target, Timestamp, Turn, plan,
+};
 
 /// The moment at which offers come.
 pub(crate) const T0: Timestamp = Timestamp(1_000_000);
@@ -33,7 +35,7 @@ pub(crate) fn target(constraints: &str) -> Target {
             peer_port: 2380,
             metrics_port: None,
         },
-        disk: DiskWish::Root,
+        disk: DiskRequirement::Root,
         offer_collection_ms: 0,
         network: Network::Host,
         user: "root".into(),
@@ -167,7 +169,7 @@ pub(crate) fn facts(offer: &Offer) -> AgentFacts {
 /// A scheduler that has just subscribed at masters in the region `north`.
 pub(crate) fn subscribed(target: Target) -> Model {
     let id = TargetId("t".into());
-    let mut model = Model::new(id.clone(), target, Record::new(id));
+    let mut model = Model::new(id.clone(), target, PersistedState::new(id));
     let subscribed = Event::Subscribed {
         epoch: 1,
         framework_id: FrameworkId("f".into()),
@@ -179,9 +181,12 @@ pub(crate) fn subscribed(target: Target) -> Model {
 
 fn identify<const FIRST: u64>(
     _: &etcd_launch::ClusterToken,
-    founders: &[etcd_launch::Founder],
+    initial_members: &[etcd_launch::InitialMember],
 ) -> Result<(ClusterId, Vec<MemberId>), String> {
-    let ids = (FIRST..).map(MemberId).take(founders.len()).collect();
+    let ids = (FIRST..)
+        .map(MemberId)
+        .take(initial_members.len())
+        .collect();
     Ok((ClusterId(FIRST), ids))
 }
 
@@ -190,7 +195,7 @@ pub(crate) fn decide(model: &Model, now: Timestamp) -> Decision {
         now,
         // New names in every turn, and new ids for a cluster that is founded again.
         entropy: u128::from(now.0) << 64,
-        identify_founders: if now == T0 {
+        identify_initial_members: if now == T0 {
             identify::<1>
         } else {
             identify::<101>
@@ -202,7 +207,7 @@ pub(crate) fn decide(model: &Model, now: Timestamp) -> Decision {
 /// Where pods are placed, and why others are not: `0@a 1@b 2: no offer ...`.
 pub(crate) fn places(decision: &Decision) -> String {
     let mut words = Vec::new();
-    for (index, pod) in decision.record.seats.iter() {
+    for (index, pod) in decision.state.slots.iter() {
         match &pod.placement {
             Some(placement) => words.push(format!("{}@{}", index.0, placement.agent_id)),
             None => words.push(format!("{}: {}", index.0, decision.waiting[&index])),

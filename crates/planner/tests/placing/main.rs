@@ -15,8 +15,8 @@ use etcd_planner::model::event::{
 };
 use etcd_planner::model::observed::{TaskEnd, TaskState};
 use etcd_planner::model::offer::{ReservationId, ReservedBundle, ReservedFor};
-use etcd_planner::model::record::PlacementStage;
-use etcd_planner::model::target::DiskWish;
+use etcd_planner::model::state::PlacementStage;
+use etcd_planner::model::target::DiskRequirement;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
 
 use agents::{T0, decide, facts, offer, places, subscribed, target};
@@ -157,7 +157,7 @@ fn resources_that_lack_are_named() {
 }
 
 #[track_caller]
-fn check_disks(wish: DiskWish, agents: &[&str], expected: &str) {
+fn check_disks(wish: DiskRequirement, agents: &[&str], expected: &str) {
     let target = Target {
         disk: wish,
         members: 1,
@@ -169,7 +169,7 @@ fn check_disks(wish: DiskWish, agents: &[&str], expected: &str) {
         T0,
     );
     let decision = decide(&model, T0);
-    let pod = &decision.record.seats[PodIndex(0)];
+    let pod = &decision.state.slots[PodIndex(0)];
     let text = match &pod.placement {
         Some(placement) => match &placement.disk {
             Some(disk) => format!(
@@ -191,12 +191,12 @@ fn check_disks(wish: DiskWish, agents: &[&str], expected: &str) {
 
 #[test]
 fn volumes_are_made_on_the_wanted_kind_of_disk() {
-    let mount = DiskWish::Mount { profiles: vec![] };
-    let fast = DiskWish::Mount {
+    let mount = DiskRequirement::Mount { profiles: vec![] };
+    let fast = DiskRequirement::Mount {
         profiles: vec!["fast".into()],
     };
     check_disks(
-        DiskWish::Root,
+        DiskRequirement::Root,
         &["a disk:mount=9000"],
         "a 5120 MB of its own",
     );
@@ -226,7 +226,7 @@ fn volumes_are_made_on_the_wanted_kind_of_disk() {
     );
     // Of a shared disk no more than is wanted.
     check_disks(
-        DiskWish::Path,
+        DiskRequirement::Path,
         &["a disk:path=6000 disk:path=9000"],
         "a 5120 MB of /disks/9000",
     );
@@ -374,7 +374,7 @@ fn decide_on_offers_again(model: &mut Model, at: Timestamp) -> Decision {
 #[test]
 fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
     let mut model = placed_on_a(2);
-    let placement = model.record.seats[PodIndex(0)].placement.clone().unwrap();
+    let placement = model.state.slots[PodIndex(0)].placement.clone().unwrap();
     model.apply(
         Event::OperationStatus(OperationStatus {
             id: placement.create_operation(),
@@ -390,12 +390,12 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
         "0@b 1: no offer is suitable: a reservation failed there recently (1 agent \
          refused); just taken for another pod (1 agent refused)"
     );
-    let abandoned = &decision.record.abandoned[0];
+    let abandoned = &decision.state.abandoned[0];
     assert_eq!(
         abandoned.why,
         "the agent could not create the volume: OPERATION_FAILED: read-only file system"
     );
-    let avoided = &decision.record.avoided[&placement.agent_id];
+    let avoided = &decision.state.avoided[&placement.agent_id];
     assert_eq!(
         (avoided.failures, avoided.until),
         (1, soon.plus(Duration::from_secs(16)))
@@ -416,7 +416,7 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
 #[track_caller]
 fn check_refused(refusal: Refusal, etcd_was_started: bool, expected: &str) {
     let mut model = placed_on_a(1);
-    let launch = model.record.seats[PodIndex(0)].launch.clone().unwrap();
+    let launch = model.state.slots[PodIndex(0)].launch.clone().unwrap();
     let status = |verdict, phase| {
         Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),
@@ -476,11 +476,11 @@ fn an_empty_place_on_a_silent_agent_is_left() {
     let decision = decide(&model, seconds(60));
     assert!(places(&decision).starts_with("0: "), "{decision}");
     assert_eq!(
-        decision.record.abandoned[0].why,
+        decision.state.abandoned[0].why,
         "the agent is silent, and nothing was started there yet"
     );
     assert!(matches!(
-        decision.record.abandoned[0].placement.stage,
+        decision.state.abandoned[0].placement.stage,
         PlacementStage::Requested(_)
     ));
 }
@@ -493,7 +493,7 @@ fn an_old_place_is_given_back_even_if_it_does_not_show_at_first() {
     let seconds = |seconds| T0.plus(Duration::from_secs(seconds));
     // The empty place on the silent agent is left, and its agent comes back late.
     let decision = decide(&model, seconds(60));
-    let old = decision.record.abandoned[0].placement.clone();
+    let old = decision.state.abandoned[0].placement.clone();
     let _ = model.absorb(decision, seconds(60));
     let mut offered = |at: u64, shows: bool| {
         let mut offer = offer("a");
@@ -513,7 +513,7 @@ fn an_old_place_is_given_back_even_if_it_does_not_show_at_first() {
         let decision = decide(&model, seconds(at));
         let released = |effect: &Effect| matches!(effect, Effect::Release { .. });
         let (kept, gives_back) = (
-            !decision.record.abandoned.is_empty(),
+            !decision.state.abandoned.is_empty(),
             decision.effects.iter().any(released),
         );
         let _ = model.absorb(decision, seconds(at));
@@ -540,7 +540,7 @@ fn an_old_place_that_never_shows_is_forgotten() {
         offer.received = seconds(at);
         model.apply(Event::Offers(vec![offer]), seconds(at));
         let decision = decide(&model, seconds(at));
-        assert_eq!(!decision.record.abandoned.is_empty(), is_kept, "{at}");
+        assert_eq!(!decision.state.abandoned.is_empty(), is_kept, "{at}");
         let _ = model.absorb(decision, seconds(at));
     }
 }

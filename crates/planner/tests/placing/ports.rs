@@ -1,7 +1,7 @@
 //! Agents without the ports that members need: what is said of them, and what helps.
 
 use etcd_planner::model::offer::{PortRange, ReservedPorts};
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 
 use super::*;
 
@@ -154,7 +154,7 @@ fn agents_that_failed_are_named() {
     let mut model = placed_on_a(2);
     let known = ["a", "b"].map(|line| facts(&offer(line)));
     model.apply(Event::Agents(known.into()), T0);
-    let placement = model.record.seats[PodIndex(0)].placement.clone().unwrap();
+    let placement = model.state.slots[PodIndex(0)].placement.clone().unwrap();
     let failed = OperationStatus {
         id: placement.create_operation(),
         verdict: OperationVerdict::Failed,

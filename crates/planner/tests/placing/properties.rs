@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::offer::{AgentId, Offer};
-use etcd_planner::model::record::Placement;
-use etcd_planner::model::target::DiskWish;
+use etcd_planner::model::state::Placement;
+use etcd_planner::model::target::DiskRequirement;
 use etcd_planner::{Effect, Event, Target};
 use proptest::prelude::*;
 
@@ -123,17 +123,18 @@ fn value<'a>(field: &str, placement: &'a Placement) -> Option<&'a str> {
 }
 
 /// What an ACCEPT reserves is in the offer that it accepts.
-fn fits(placement: &Placement, offer: &Offer, wish: &DiskWish) -> bool {
+fn fits(placement: &Placement, offer: &Offer, wish: &DiskRequirement) -> bool {
     let needs = &placement.needs;
     let on_root = match wish {
-        DiskWish::Root => needs.total_disk(),
+        DiskRequirement::Root => needs.total_disk(),
         _ => needs.executor_disk,
     };
     let disk = placement.disk.as_ref().is_none_or(|disk| {
         offer.disks.iter().any(|offered| {
             offered.source == disk.source
                 && offered.size >= disk.size
-                && (!matches!(wish, DiskWish::Mount { .. }) || offered.size == disk.size)
+                && (!matches!(wish, DiskRequirement::Mount { .. })
+                    || offered.size == disk.size)
         })
     });
     placement.volume_size() >= needs.volume
@@ -153,9 +154,9 @@ proptest! {
         lines in prop::collection::vec(agent(), 0..8),
         constraints in prop::collection::vec(constraint(), 0..3),
         wish in prop::sample::select(vec![
-            DiskWish::Root,
-            DiskWish::Path,
-            DiskWish::Mount { profiles: vec![] },
+            DiskRequirement::Root,
+            DiskRequirement::Path,
+            DiskRequirement::Mount { profiles: vec![] },
         ]),
         members in prop::sample::select(vec![1_u16, 3, 5]),
     ) {
@@ -189,8 +190,8 @@ proptest! {
             }
         }
         let placed: Vec<&Placement> = decision
-            .record
-            .seats
+            .state
+            .slots
             .values()
             .filter_map(|pod| pod.placement.as_ref())
             .collect();
@@ -204,7 +205,7 @@ proptest! {
                 }
             }
         }
-        for (index, pod) in decision.record.seats.iter() {
+        for (index, pod) in decision.state.slots.iter() {
             let explained = pod.placement.is_some() || decision.waiting.contains_key(&index);
             prop_assert!(explained, "{index} waits in silence");
         }

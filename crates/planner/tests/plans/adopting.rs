@@ -1,4 +1,4 @@
-//! A running service is taken over without its record, whatever was under way.
+//! A running service is taken over without its state, whatever was under way.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -13,8 +13,8 @@ use etcd_planner::model::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
 use etcd_planner::model::programs::{EtcdVersion, ExecutorProgram};
-use etcd_planner::model::record::ReplaceCause;
-use etcd_planner::model::record::{HowToReplace, Membership, Record, TargetId};
+use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::{HowToReplace, Membership, PersistedState, TargetId};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 
 use super::hosts::{Host, Hosts};
@@ -75,7 +75,7 @@ fn remove_member(found: &mut Found, agent: u16) {
     }
 }
 
-fn adopted(found: &Found, target: &Target) -> Result<Record, String> {
+fn adopted(found: &Found, target: &Target) -> Result<PersistedState, String> {
     let id = TargetId("t".into());
     adopt(found, (&id, target), NOW).map_err(|why| why.to_string())
 }
@@ -85,16 +85,16 @@ fn check(change: impl FnOnce(&mut Found), expected: &str) {
     let mut found = found();
     change(&mut found);
     let text = match adopted(&found, &target(Parallel)) {
-        Ok(record) => in_words(&record),
+        Ok(state) => in_words(&state),
         Err(why) => why,
     };
     let expected: Vec<&str> = expected.lines().map(str::trim).collect();
     assert_eq!(text.trim(), expected.join("\n").trim());
 }
 
-fn in_words(record: &Record) -> String {
+fn in_words(state: &PersistedState) -> String {
     let mut text = String::new();
-    for (index, pod) in record.seats.iter() {
+    for (index, pod) in state.slots.iter() {
         let what = match &pod.membership {
             Membership::Voter(_) => "voter",
             Membership::Learner(_) => "learner",
@@ -111,7 +111,7 @@ fn in_words(record: &Record) -> String {
         };
         writeln!(text, "{index}: {what} {id} at {place} {runs}").unwrap();
     }
-    for old in &record.abandoned {
+    for old in &state.abandoned {
         let (pod, address) = (old.pod, &old.placement.address);
         writeln!(text, "{pod} has left {address}").unwrap();
     }
@@ -206,7 +206,7 @@ fn model_that_compares() -> Model {
     let mut found = found();
     found.answers.clear();
     found.tasks[2].has_answered = false;
-    model.record = adopted(&found, &model.target).unwrap();
+    model.state = adopted(&found, &model.target).unwrap();
     model
 }
 
@@ -225,12 +225,16 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
 #[test]
 fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let mut model = model_that_compares();
-    let two = model.record.seats.get_mut(PodIndex(2)).unwrap();
+    let two = model.state.slots.get_mut(PodIndex(2)).unwrap();
     two.launch.as_mut().unwrap().paused = true;
     let kill = "kill etcd-2";
     let decision = plan(&model, &turn_at(NOW));
     assert!(!decision.to_string().contains(kill), "{decision}");
-    let own = model.record.seats[PodIndex(2)].wish.recipe.clone().unwrap();
+    let own = model.state.slots[PodIndex(2)]
+        .wish
+        .launch_config
+        .clone()
+        .unwrap();
     let mut target = Box::new(model.target.clone());
     target.tuning.heartbeat_interval_ms += 1;
     let uri = Some("http://10.0.0.9/etcd-executor".to_owned());
@@ -240,14 +244,17 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     model.apply(Event::TargetChanged { id, target }, NOW);
     let decision = plan(&model, &turn_at(NOW));
     assert!(decision.to_string().contains(kill), "{decision}");
-    let recipe = decision.record.seats[PodIndex(2)]
+    let launch_config = decision.state.slots[PodIndex(2)]
         .wish
-        .recipe
+        .launch_config
         .as_ref()
         .unwrap();
-    assert_eq!(recipe.program.executor, model.target.program.executor);
     assert_eq!(
-        recipe.tuning, own.tuning,
+        launch_config.program.executor,
+        model.target.program.executor
+    );
+    assert_eq!(
+        launch_config.tuning, own.tuning,
         "new options are not tried on all members"
     );
 }
@@ -271,13 +278,10 @@ fn compare(volumes: &[Volume]) -> Vec<u16> {
         )
     };
     let hosts = Hosts::adopted(&volumes.iter().map(host).collect::<Vec<_>>());
-    let record = &hosts.run.model.record;
-    let in_slots = record
-        .seats
-        .values()
-        .filter(|seat| seat.placement.is_some());
+    let state = &hosts.run.model.state;
+    let in_slots = state.slots.values().filter(|slot| slot.placement.is_some());
     assert_eq!(
-        in_slots.count() + record.abandoned.len(),
+        in_slots.count() + state.abandoned.len(),
         volumes.iter().filter(|volume| **volume != SILENT).count(),
         "no volume is forgotten"
     );
@@ -285,7 +289,7 @@ fn compare(volumes: &[Volume]) -> Vec<u16> {
 }
 
 #[test]
-fn a_pod_with_more_volumes_than_seats_has_all_of_them_compared() {
+fn a_pod_with_more_volumes_than_slots_has_all_of_them_compared() {
     let others = [(1, 1, 10, 3), (2, 1, 10, 3)];
     let check = |of_pod_0: &[Volume], expected: &[u16]| {
         assert_eq!(
@@ -302,7 +306,7 @@ fn a_pod_with_more_volumes_than_seats_has_all_of_them_compared() {
     check(&[old, older, older, restored], &[5]);
     // Two earlier members of the pod have been removed.
     check(&[older, (0, 1, 4, 3), old], &[0, 1, 2, 4]);
-    // Newer clusters have not formed, so the old one gets its seat back.
+    // Newer clusters have not formed, so the old one gets its slot back.
     check(&[old, (0, 2, 20, 3), (0, 3, 30, 3)], &[0, 1, 2]);
     // Both members of the pod may be needed for a quorum.
     check(&[old, older, SILENT], &[0, 1, 2, 3]);
@@ -378,15 +382,15 @@ fn what_is_not_taken_over() {
 #[test]
 fn a_service_that_was_taken_over_goes_on() {
     let mut model = service(Parallel, 3);
-    let mut before = model.record.seats.clone();
+    let mut before = model.state.slots.clone();
     before
         .values_mut()
-        .for_each(|seat| seat.note(|it| it.was_used = true));
-    model.record = Record::new(TargetId("t".into()));
-    let record = adopted(&found(), &model.target).unwrap();
-    model.apply(Event::Adopted(Box::new(record)), NOW);
+        .for_each(|slot| slot.note(|it| it.was_used = true));
+    model.state = PersistedState::new(TargetId("t".into()));
+    let state = adopted(&found(), &model.target).unwrap();
+    model.apply(Event::Adopted(Box::new(state)), NOW);
     for (index, pod) in before.iter() {
-        let now = &model.record.seats[index];
+        let now = &model.state.slots[index];
         assert_eq!(now.placement, pod.placement);
         assert_eq!(now.membership, pod.membership);
     }
@@ -401,10 +405,10 @@ fn a_service_that_was_taken_over_goes_on() {
     );
     assert!(replaced.is_ok(), "{replaced:?}");
     // A record that has begun is never exchanged.
-    let begun = model.record.clone();
-    let other = Record::new(TargetId("t".into()));
+    let begun = model.state.clone();
+    let other = PersistedState::new(TargetId("t".into()));
     model.apply(Event::Adopted(Box::new(other)), NOW);
-    assert_eq!(model.record, begun);
+    assert_eq!(model.state, begun);
     learns_the_volume_of_a_lost_agent(model);
 }
 
@@ -412,17 +416,17 @@ fn a_service_that_was_taken_over_goes_on() {
 #[test]
 fn members_start_again_on_their_volumes() {
     let mut model = service(Parallel, 3);
-    let mut before = model.record.seats.clone();
+    let mut before = model.state.slots.clone();
     before
         .values_mut()
-        .for_each(|seat| seat.note(|it| it.was_used = true));
+        .for_each(|slot| slot.note(|it| it.was_used = true));
     let mut found = found();
     found.tasks.clear();
     found.reserved_as = Some(FrameworkId("old".into()));
     let answer = found.answers.remove(0);
     found.answers.clear();
-    model.record = adopted(&found, &model.target).unwrap();
-    for pod in model.record.seats.values_mut() {
+    model.state = adopted(&found, &model.target).unwrap();
+    for pod in model.state.slots.values_mut() {
         let index = pod.name();
         assert_eq!(pod.membership.member_id().unwrap().0, 0);
         pod.launch.clone_from(&before[index].launch);
@@ -430,14 +434,14 @@ fn members_start_again_on_their_volumes() {
     let pod = PodIndex(0);
     model.observe_at(Observation::Probe(pod, Ok(answer)), NOW);
     for (index, pod) in before.iter() {
-        let now = &model.record.seats[index];
+        let now = &model.state.slots[index];
         assert_eq!(now.membership, pod.membership);
         assert_eq!(now.placement, pod.placement);
         let launch = now.launch.as_ref().unwrap();
         assert_eq!(launch.task_id, pod.launch.as_ref().unwrap().task_id);
         assert_eq!(launch.member_id, pod.membership.member_id());
     }
-    let cluster = model.record.cluster.incarnation().unwrap();
+    let cluster = model.state.cluster.incarnation().unwrap();
     assert_eq!(cluster.cluster_id.0, 1);
     let decision = plan(&model, &turn_at(NOW)).to_string();
     assert!(!decision.contains("kill"), "{decision}");
@@ -446,11 +450,11 @@ fn members_start_again_on_their_volumes() {
 /// Mesos tells nothing of the volume as long as it does not reach the agent.
 fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     let place = |model: &mut Model| {
-        let pod = model.record.seats.get_mut(PodIndex(2)).unwrap();
+        let pod = model.state.slots.get_mut(PodIndex(2)).unwrap();
         pod.placement.clone().unwrap()
     };
     let known = place(&mut model);
-    let pod = model.record.seats.get_mut(PodIndex(2)).unwrap();
+    let pod = model.state.slots.get_mut(PodIndex(2)).unwrap();
     pod.placement.as_mut().unwrap().volume_id.0.clear();
     let shown = ReservedBundle {
         pod: Some(PodIndex(2)),
@@ -481,7 +485,7 @@ fn learns_the_volume_of_a_lost_agent(mut model: Model) {
 #[test]
 fn what_is_left_is_listed_before_it_is_told() {
     let (id, target) = (TargetId("one".into()), target(Parallel));
-    let mut model = Model::new(id.clone(), target, Record::new(id));
+    let mut model = Model::new(id.clone(), target, PersistedState::new(id));
     let why = || {
         Event::NotAdopted(NotAdopted::VolumesMissing {
             volumes: "etcd-1, etcd-2".into(),
@@ -494,5 +498,5 @@ fn what_is_left_is_listed_before_it_is_told() {
     model.apply(why(), NOW);
     assert!(model.observed.not_adopted.is_some());
     let left = pod(0).placement.unwrap().reservation_id;
-    assert_eq!(model.record.shown_as_left, BTreeSet::from([left]));
+    assert_eq!(model.state.shown_as_left, BTreeSet::from([left]));
 }

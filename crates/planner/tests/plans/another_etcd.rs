@@ -3,7 +3,7 @@
 use etcd_launch::{Phase, PodGeneration, Report};
 use etcd_planner::model::effect::{Effect, EffectId, InFlight, Outcome};
 use etcd_planner::model::programs::{EtcdVersion, Programs};
-use etcd_planner::model::record::{SnapshotTaken, Updating};
+use etcd_planner::model::state::{SnapshotTaken, Updating};
 
 use super::changes::{settle, taken_by_all};
 use super::*;
@@ -23,8 +23,8 @@ fn etcd(version: &str) -> Programs {
 fn wanting(version: &str, running: [&str; 3]) -> Model {
     let mut model = service(Parallel, 3);
     for (index, version) in (0..).map(PodIndex).zip(running) {
-        let pod = model.record.seats.get_mut(index).unwrap();
-        pod.wish.recipe.as_mut().unwrap().program = etcd(version);
+        let pod = model.state.slots.get_mut(index).unwrap();
+        pod.wish.launch_config.as_mut().unwrap().program = etcd(version);
         says(&mut model, index, |answer| answer.version = version.into());
     }
     let mut target = Box::new(model.target.clone());
@@ -126,7 +126,7 @@ fn a_snapshot_comes_first() {
     snapshot_at(&mut model, Timestamp(NOW.0 - 600_000));
     check_turn(&model, BEGUN);
     // One that was taken before another change.
-    model.record.snapshot.as_mut().unwrap().target = TargetId("t1".into());
+    model.state.snapshot.as_mut().unwrap().target = TargetId("t1".into());
     check_turn(&model, wanted);
 }
 
@@ -246,7 +246,7 @@ fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
 fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
     let mut model = wanting("3.5.36", ["3.5.36", "3.4.23", "3.4.23"]);
     crash_again_and_again(&mut model, &[1, 2]);
-    let first = model.record.seats.get_mut(PodIndex(0)).unwrap();
+    let first = model.state.slots.get_mut(PodIndex(0)).unwrap();
     first.wish.updating = Some(Updating {
         since: NOW,
         generation: PodGeneration::default(),
@@ -322,10 +322,10 @@ fn a_member_that_is_not_well_is_not_kept_from_the_rest() {
     loses_leader_for_long(&mut model, PodIndex(2));
     model.target.tuning.heartbeat_interval_ms = 150;
     let turn = turn_at(NOW);
-    let record = plan(&model, &turn).record;
-    let recipe = record.seats[PodIndex(2)].wish.recipe.clone().unwrap();
-    assert_eq!(recipe.tuning, model.target.tuning);
-    assert_eq!(recipe.program, etcd("3.4.23"));
+    let state = plan(&model, &turn).state;
+    let launch_config = state.slots[PodIndex(2)].wish.launch_config.clone().unwrap();
+    assert_eq!(launch_config.tuning, model.target.tuning);
+    assert_eq!(launch_config.program, etcd("3.4.23"));
 }
 
 /// The member that failed goes back to its own program, unless that is gone, or the
@@ -340,13 +340,13 @@ fn going_back_takes_a_program() {
         }
         // This scheduler has only just started to measure.
         model.target.update_timeout_ms = 0;
-        let recipe = Some(model.target.recipe(model.target.tls));
-        let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
-        let from = std::mem::replace(&mut pod.wish.recipe, recipe);
+        let launch_config = Some(model.target.launch_config(model.target.tls));
+        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+        let from = std::mem::replace(&mut pod.wish.launch_config, launch_config);
         pod.generation = pod.generation.next();
         pod.launch.as_mut().unwrap().generation = pod.generation;
         pod.failures.in_a_row = 3;
-        pod.wish.updating = Some(etcd_planner::model::record::Updating {
+        pod.wish.updating = Some(etcd_planner::model::state::Updating {
             since: Timestamp(1),
             generation: etcd_launch::PodGeneration::default(),
             from,
@@ -355,9 +355,16 @@ fn going_back_takes_a_program() {
         });
         let turn = turn_at(NOW);
         says(&mut model, PodIndex(1), |answer| answer.leader = None);
-        let record = plan(&model, &turn).record;
-        let pod = &record.seats[PodIndex(1)];
-        let version = pod.wish.recipe.as_ref().unwrap().program.version.unwrap();
+        let state = plan(&model, &turn).state;
+        let pod = &state.slots[PodIndex(1)];
+        let version = pod
+            .wish
+            .launch_config
+            .as_ref()
+            .unwrap()
+            .program
+            .version
+            .unwrap();
         let went_back = pod.wish.kept_back.as_ref().unwrap().went_back;
         (version.to_string(), went_back)
     };
@@ -391,7 +398,7 @@ fn etcd_makes_its_data_ready_before_members_go_back() {
     let before = "before the upgrade:";
     let mut model = going_back();
     // The copy of all data comes before any change of it.
-    model.record.snapshot = None;
+    model.state.snapshot = None;
     check_turn(
         &model,
         &format!("take a snapshot\netcd-1: {before} taking a snapshot of all data"),

@@ -3,7 +3,7 @@
 use etcd_launch::TrialVerdict;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::Trial;
-use etcd_planner::model::record::{Duty, HowToReplace, Replace, ReplaceCause};
+use etcd_planner::model::state::{Duty, HowToReplace, Replace, ReplaceCause};
 
 use super::*;
 use crate::observing::ObserveAt;
@@ -17,7 +17,7 @@ pub(super) fn changed(model: Model, update_strategy: DeployStrategy) -> Model {
 
 /// What is wanted was tried beside every member, whose etcds would take it.
 pub(super) fn taken_by_all(model: &mut Model) {
-    for index in model.record.seats.clone().names() {
+    for index in model.state.slots.clone().names() {
         let trial = Trial {
             id: "t2/0".into(),
             first_asked: NOW,
@@ -48,10 +48,10 @@ pub(super) fn drained(model: &mut Model, pod: PodIndex) {
 /// All have answered for a minute.
 pub(super) fn settle(model: &mut Model) {
     let since = Timestamp(NOW.0 - 60_000);
-    for index in model.record.seats.clone().names() {
+    for index in model.state.slots.clone().names() {
         model.see(index, |it| it.set_answering_since(Some(since)));
         model.see(index, |it| it.set_healthy_since(Some(since)));
-        let pod = &model.record.seats[index];
+        let pod = &model.state.slots[index];
         let launch = pod.launch.as_ref().unwrap();
         let seen = TaskSeen {
             task_id: launch.task_id.clone(),
@@ -177,8 +177,14 @@ fn an_update_waits_for_whoever_is_not_well() {
 fn the_canary_of_an_update() {
     let after_the_first = || {
         let mut model = changed(service(Parallel, 3), SerialCanary);
-        let recipe = Some(model.target.recipe(model.target.tls));
-        model.record.seats.get_mut(PodIndex(1)).unwrap().wish.recipe = recipe;
+        let launch_config = Some(model.target.launch_config(model.target.tls));
+        model
+            .state
+            .slots
+            .get_mut(PodIndex(1))
+            .unwrap()
+            .wish
+            .launch_config = launch_config;
         model
     };
     check(
@@ -209,8 +215,8 @@ fn an_update_that_fails() {
         let mut model = changed(service(Parallel, 3), Serial);
         let target = model.target_id.clone();
         model
-            .record
-            .seats
+            .state
+            .slots
             .get_mut(PodIndex(1))
             .unwrap()
             .wish
@@ -245,16 +251,16 @@ fn an_update_that_fails() {
     );
 }
 
-/// Gives etcd-1 a second seat.
+/// Gives etcd-1 a second slot.
 fn hand_over(model: &mut Model) {
     let asked = Replace {
         since: NOW,
         how: HowToReplace::default(),
         cause: ReplaceCause::Operator,
     };
-    let old = model.record.seats.get_mut(PodIndex(1)).unwrap();
+    let old = model.state.slots.get_mut(PodIndex(1)).unwrap();
     old.duty = Duty::HandOver(asked, NOW);
-    model.record.seats.insert(PodIndex(1), Seat::default());
+    model.state.slots.insert(PodIndex(1), Slot::default());
 }
 
 /// As long as the failure counts, its successor would not get the wanted options.
@@ -262,7 +268,7 @@ fn hand_over(model: &mut Model) {
 fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
     let mut model = changed(service(Parallel, 3), Serial);
     hand_over(&mut model);
-    let old = model.record.seats.get_mut(PodIndex(1).leaving()).unwrap();
+    let old = model.state.slots.get_mut(PodIndex(1).leaving()).unwrap();
     old.wish.kept_back = Some(KeptBack {
         target: model.target_id.clone(),
         why: "3 launches failed in a row".into(),
@@ -292,8 +298,8 @@ fn a_paused_step_of_an_update_also_holds_the_member_that_leaves() {
     fail(&mut model, 1);
     hand_over(&mut model);
     let is_updated = |model: &Model| {
-        let record = plan(model, &turn_at(NOW)).record;
-        record.seats[PodIndex(1).leaving()].wish.updating.is_some()
+        let state = plan(model, &turn_at(NOW)).state;
+        state.slots[PodIndex(1).leaving()].wish.updating.is_some()
     };
     assert!(is_updated(&model));
     let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_conditions::{Code, Verdict};
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::model::record::{AvoidedAgent, RollingRestart};
+use etcd_planner::model::state::{AvoidedAgent, RollingRestart};
 
 use super::ticking::*;
 use super::*;
@@ -22,14 +22,14 @@ fn half_way_to_a_replacement() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(60_000);
     service.pass(30, only(ONE, down));
-    assert!(service.seat(ONE).down_since.is_some());
+    assert!(service.slot(ONE).down_since.is_some());
     service
 }
 
-/// A new scheduler on the stored record, whose calendar shows `now`.
+/// A new scheduler on the stored state, whose calendar shows `now`.
 fn restart(service: &mut Service, now: Timestamp) {
     let old = &service.model;
-    let stored = old.in_calendar_time(&old.record).into_owned();
+    let stored = old.in_calendar_time(&old.state).into_owned();
     service.model = Model::new(old.target_id.clone(), old.target.clone(), stored);
     (service.now, service.clock_step_ms) = (now, 0);
     service.apply(Event::Subscribed {
@@ -48,9 +48,9 @@ fn a_step_neither_hastens_nor_delays_a_replacement() {
         let mut service = half_way_to_a_replacement();
         service.clock_step_ms = step;
         service.pass(20, only(ONE, down));
-        assert!(!service.seat(ONE).is_to_be_replaced(), "{step}");
+        assert!(!service.slot(ONE).is_to_be_replaced(), "{step}");
         service.pass(30, only(ONE, down));
-        assert!(service.seat(ONE).is_to_be_replaced(), "{step}");
+        assert!(service.slot(ONE).is_to_be_replaced(), "{step}");
     }
 }
 
@@ -60,9 +60,9 @@ fn downtime_that_this_scheduler_has_not_measured_does_not_count() {
     let tomorrow = service.now.plus(DAY);
     restart(&mut service, tomorrow);
     service.pass(55, only(ONE, down));
-    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert!(!service.slot(ONE).is_to_be_replaced());
     service.pass(10, only(ONE, down));
-    assert!(service.seat(ONE).is_to_be_replaced());
+    assert!(service.slot(ONE).is_to_be_replaced());
 }
 
 #[test]
@@ -72,14 +72,14 @@ fn the_skew_check_and_stored_times_follow_the_calendar() {
     service.pass(1, only(ONE, down));
     assert!(service.faults().contains(&Code::ClockSkew));
     let model = &service.model;
-    let stored = model.in_calendar_time(&model.record);
-    let (seat, stored) = (&model.record.seats[ONE], &stored.seats[ONE]);
+    let stored = model.in_calendar_time(&model.state);
+    let (slot, stored) = (&model.state.slots[ONE], &stored.slots[ONE]);
     assert_eq!(
         stored.down_since,
-        seat.down_since.map(|since| since.plus(DAY))
+        slot.down_since.map(|since| since.plus(DAY))
     );
     // An earlier scheduler has stored it by the calendar.
-    assert_eq!(stored.launch, seat.launch);
+    assert_eq!(stored.launch, slot.launch);
 
     service.clock_step_ms = 0;
     assert_eq!(service.pass(2, |_, _| {}), Verdict::Healthy);
@@ -95,16 +95,16 @@ fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
         until: ahead,
         why: "its learner did not start".into(),
     };
-    service.model.record.avoided.insert(agent.clone(), avoided);
-    service.seat(ONE).launch.as_mut().unwrap().issued = ahead;
-    service.model.record.rolling_restart = Some(RollingRestart {
+    service.model.state.avoided.insert(agent.clone(), avoided);
+    service.slot(ONE).launch.as_mut().unwrap().issued = ahead;
+    service.model.state.rolling_restart = Some(RollingRestart {
         since: ahead.plus(DAY),
         by: "alice".into(),
         is_complete: false,
     });
     restart(&mut service, now);
-    let record = &service.model.record;
-    assert!(record.avoided[&agent].until <= now.plus(Duration::from_secs(300)));
-    let asked = record.rolling_restart.as_ref().unwrap().since;
-    assert!(record.seats[ONE].launch.as_ref().unwrap().issued < asked && asked < now);
+    let state = &service.model.state;
+    assert!(state.avoided[&agent].until <= now.plus(Duration::from_secs(300)));
+    let asked = state.rolling_restart.as_ref().unwrap().since;
+    assert!(state.slots[ONE].launch.as_ref().unwrap().issued < asked && asked < now);
 }

@@ -9,7 +9,7 @@ use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::NoAnswer;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::record::{AbandonedPlacement, Fate, VolumeFault};
+use etcd_planner::model::state::{AbandonedPlacement, Fate, VolumeFault};
 
 use super::lost_hosts::{facts, offer_of};
 use super::resizing::{Run, whole};
@@ -65,7 +65,7 @@ fn a_former_volume_needs_an_operator() {
     let mut run = Run::new(|_| {});
     let placement = pod(7).placement.unwrap();
     let id = placement.reservation_id.clone();
-    run.model.record.abandoned.push(AbandonedPlacement {
+    run.model.state.abandoned.push(AbandonedPlacement {
         pod: PodIndex(1),
         placement,
         since: run.now,
@@ -75,10 +75,10 @@ fn a_former_volume_needs_an_operator() {
         partial_since: None,
         absent_since: None,
     });
-    run.model.record.unread_volumes.insert(id.clone());
+    run.model.state.unread_volumes.insert(id.clone());
     assert_holds(&mut run, Code::VolumeUnread);
     run.model
-        .record
+        .state
         .volume_faults
         .insert(id, VolumeFault::Unwritable);
     assert_holds(&mut run, Code::VolumeUnwritable);
@@ -89,7 +89,7 @@ fn no_advice_releases_an_unwritable_volume_before_its_repair() {
     let (mut run, former) = (Run::new(|target| target.members = 5), PodIndex(3));
     for agent in [3, 4] {
         let placement = pod(agent).placement.unwrap();
-        run.model.record.abandoned.push(AbandonedPlacement::new(
+        run.model.state.abandoned.push(AbandonedPlacement::new(
             former,
             placement,
             NOW,
@@ -97,11 +97,11 @@ fn no_advice_releases_an_unwritable_volume_before_its_repair() {
             Fate::KeepForOperator,
         ));
     }
-    let record = &mut run.model.record;
-    record
+    let state = &mut run.model.state;
+    state
         .volume_faults
         .insert(ReservationId("r-3".into()), VolumeFault::Unwritable);
-    record.unread_volumes.insert(ReservationId("r-4".into()));
+    state.unread_volumes.insert(ReservationId("r-4".into()));
     let agents = (0..5).map(facts).map(|agent| (agent.id.clone(), agent));
     run.model.observed.agents = Some(agents.collect());
     let mut offer = offer_of(4, NOW);
@@ -184,7 +184,7 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
         seen.offers = offers;
         seen.newest = seen.since.plus(Duration::from_secs(seconds));
         run.model
-            .record
+            .state
             .volume_faults
             .insert(id, VolumeFault::Missing);
         let said = format!("{:?}", conditions(&mut run));
@@ -196,7 +196,7 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
 fn no_disk_is_to_be_mounted_during_a_restore() {
     let mut run = Run::new(|_| {});
     run.ends(1);
-    let faults = &mut run.model.record.volume_faults;
+    let faults = &mut run.model.state.volume_faults;
     faults.insert(ReservationId("r-1".into()), VolumeFault::Missing);
     let said = format!("{:?}", conditions(&mut run));
     assert!(said.to_lowercase().contains("mount"), "{said}");
@@ -211,7 +211,7 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
     let mut run = Run::new(|_| {});
     for index in 0..3 {
         run.ends(index);
-        let faults = &mut run.model.record.volume_faults;
+        let faults = &mut run.model.state.volume_faults;
         faults.insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
     }
     let newest = StoredBackups::Unreadable("timeout".into());
@@ -222,7 +222,7 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
 }
 
 fn report_phase(run: &mut Run, pod: PodIndex, phase: Phase) {
-    let launch = run.model.record.seats[pod].launch.as_ref().unwrap();
+    let launch = run.model.state.slots[pod].launch.as_ref().unwrap();
     let status = TaskStatus {
         task_id: launch.task_id.clone(),
         agent_id: None,
@@ -237,14 +237,14 @@ fn report_phase(run: &mut Run, pod: PodIndex, phase: Phase) {
 #[test]
 fn a_slow_bootstrap_is_no_fault() {
     let mut run = Run::new(|_| {});
-    let mut incarnation = run.model.record.cluster.incarnation().unwrap().clone();
+    let mut incarnation = run.model.state.cluster.incarnation().unwrap().clone();
     incarnation.since = run.now;
     let cluster_id = incarnation.cluster_id;
-    run.model.record.cluster = Cluster::Forming(incarnation);
+    run.model.state.cluster = Cluster::Forming(incarnation);
     for pod in (0..3).map(PodIndex) {
-        let seat = run.model.record.seats.get_mut(pod).unwrap();
-        seat.deployed = false;
-        seat.launch.as_mut().unwrap().issued = run.now;
+        let slot = run.model.state.slots.get_mut(pod).unwrap();
+        slot.deployed = false;
+        slot.launch.as_mut().unwrap().issued = run.now;
         report_phase(&mut run, pod, Phase::EtcdStarted);
         run.model.observe_at(
             Observation::Probe(pod, Err(NoAnswer::from("connection refused".to_owned()))),

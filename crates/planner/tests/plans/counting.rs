@@ -4,7 +4,7 @@
 use etcd_launch::SupersededIdentity;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
-use etcd_planner::model::record::{Cluster, Duty, PlacementStage, StopCause};
+use etcd_planner::model::state::{Cluster, Duty, PlacementStage, StopCause};
 
 use super::changes::settle;
 use super::*;
@@ -22,7 +22,7 @@ fn effects(model: &mut Model, now: Timestamp) -> Vec<String> {
     let turn = Turn {
         now,
         entropy: 7,
-        identify_founders: |_, _| Err("nobody is to be founded here".into()),
+        identify_initial_members: |_, _| Err("nobody is to be founded here".into()),
     };
     let decision = plan(model, &turn);
     let effects = model.absorb(decision, now);
@@ -51,14 +51,14 @@ fn a_voter_that_has_been_silent_for_ten_seconds_does_not_count() {
 }
 
 #[test]
-fn a_cluster_with_a_quorum_is_not_given_up_for_a_lost_founder() {
+fn a_cluster_with_a_quorum_is_not_given_up_for_a_lost_initial_member() {
     let mut model = healthy();
-    let born = model.record.cluster.incarnation().unwrap().clone();
-    model.record.cluster = Cluster::Forming(born.clone());
-    let lost = model.record.seats.get_mut(ONE).unwrap();
+    let born = model.state.cluster.incarnation().unwrap().clone();
+    model.state.cluster = Cluster::Forming(born.clone());
+    let lost = model.state.slots.get_mut(ONE).unwrap();
     lost.placement.as_mut().unwrap().stage = PlacementStage::GivenUp;
     effects(&mut model, NOW);
-    assert_eq!(model.record.cluster, Cluster::Formed(born));
+    assert_eq!(model.state.cluster, Cluster::Formed(born));
 }
 
 #[test]
@@ -66,10 +66,10 @@ fn a_learner_votes_once_it_is_in_sync() {
     let check = |members: u16, behind: u64, stops: bool, expected: bool| {
         let mut model = service(Parallel, members);
         settle(&mut model);
-        let first = model.record.seats.get_mut(PodIndex(0)).unwrap();
+        let first = model.state.slots.get_mut(PodIndex(0)).unwrap();
         let launch = first.launch.as_mut().unwrap();
         launch.stop_asked = stops.then_some(StopCause::Pause);
-        let pod = model.record.seats.get_mut(ONE).unwrap();
+        let pod = model.state.slots.get_mut(ONE).unwrap();
         let Membership::Voter(enrolled) = pod.membership.clone() else {
             unreachable!()
         };
@@ -99,14 +99,14 @@ fn a_learner_votes_once_it_is_in_sync() {
 #[test]
 fn the_old_of_two_members_with_one_name_is_removed() {
     let mut model = healthy();
-    model.record.seats.get_mut(ONE).unwrap().duty = Duty::handing_over(NOW);
+    model.state.slots.get_mut(ONE).unwrap().duty = Duty::handing_over(NOW);
     let mut new = pod(3);
     new.superseded = [SupersededIdentity {
         cluster_id: ClusterId(1),
         member_id: member_id(9),
     }]
     .into();
-    model.record.seats.insert(ONE, new);
+    model.state.slots.insert(ONE, new);
     let mut members: Vec<MemberSeen> = (0..4).map(member_seen).collect();
     members[3].name = members[1].name.clone();
     for index in [0, 2, 3] {
@@ -138,7 +138,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
 fn failures_are_forgotten_after_a_minute_of_health() {
     let check = |healthy_for_s: u64, expected: u32| {
         let mut model = healthy();
-        let pod = model.record.seats.get_mut(ONE).unwrap();
+        let pod = model.state.slots.get_mut(ONE).unwrap();
         pod.failures.in_a_row = 3;
         let since = Timestamp(NOW.0 - healthy_for_s * 1_000);
         model.see(ONE, |it| it.set_answering_since(Some(since)));
@@ -151,7 +151,7 @@ fn failures_are_forgotten_after_a_minute_of_health() {
             report: None,
         };
         model.apply(Event::TaskStatus(status), NOW);
-        let failures = model.record.seats[ONE].failures.in_a_row;
+        let failures = model.state.slots[ONE].failures.in_a_row;
         assert_eq!(failures, expected, "{healthy_for_s} s");
     };
     check(59, 4);

@@ -8,7 +8,7 @@ use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{AgentFacts, Bundle};
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     AbandonedPlacement, AvoidedAgent, Duty, Exchange, Fate, HowToReplace, Membership,
     NewPlace,
 };
@@ -68,7 +68,7 @@ fn one_host_is_drained_after_the_other() {
     assert!(judge_drain(&run.model, &host(0)).is_ok());
     // The new member votes, and the old data is still needed.
     let mut run = on_six_agents();
-    run.model.record.abandoned.push(old_place(3, ZERO));
+    run.model.state.abandoned.push(old_place(3, ZERO));
     let second = judge_drain(&run.model, &host(1));
     assert_eq!(
         second,
@@ -135,7 +135,7 @@ fn whether_a_host_may_be_deleted() {
         why: why(),
     };
     let stays = |run: &mut Run| {
-        run.model.record.seats.get_mut(ZERO).unwrap().duty = Duty::ServeOn(why());
+        run.model.state.slots.get_mut(ZERO).unwrap().duty = Duty::ServeOn(why());
     };
     check(0, stays, Err(not_moved));
 
@@ -144,7 +144,7 @@ fn whether_a_host_may_be_deleted() {
         move |run: &mut Run| {
             let mut old = old_place(4, ONE);
             old.fate = fate;
-            run.model.record.abandoned.push(old);
+            run.model.state.abandoned.push(old);
         }
     };
     check(4, keep(Fate::Keep), Err(HostNeeded::HasOldVolume(ONE)));
@@ -197,17 +197,17 @@ fn silence_does_not_prove_that_a_host_is_empty() {
 fn with_new_voter() -> Run {
     let mut run = on_six_agents();
     let model = &mut run.model;
-    let mut old = model.record.seats.remove(TWO).unwrap();
+    let mut old = model.state.slots.remove(TWO).unwrap();
     old.duty = Duty::handing_over(NOW);
-    model.record.seats.insert(TWO, old);
-    model.record.seats.insert(TWO, pod(3));
+    model.state.slots.insert(TWO, old);
+    model.state.slots.insert(TWO, pod(3));
     settle(model);
     for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
         answers(&mut run, pod, member, true);
     }
     run.model
         .observed
-        .seats
+        .slots
         .values_mut()
         .for_each(|it| it.set_healthy_since(None));
     run
@@ -270,11 +270,11 @@ fn a_new_member_proves_itself_before_the_old_one_leaves() {
 fn an_old_member_that_stays_down_makes_way() {
     let has_left = |down_for: u64| {
         let mut run = with_new_voter();
-        let seats = &mut run.model.record.seats;
-        let new = seats.get_mut(TWO).unwrap();
+        let slots = &mut run.model.state.slots;
+        let new = slots.get_mut(TWO).unwrap();
         let peer_url = new.membership.enrolled().unwrap().peer_url.clone();
         (new.membership, new.launch) = (Membership::Adding { peer_url }, None);
-        let old = seats.get_mut(TWO.leaving()).unwrap();
+        let old = slots.get_mut(TWO.leaving()).unwrap();
         old.down_since = Some(Timestamp(run.now.0 - 1000 * down_for));
         old.launch = None;
         run.model.see(TWO.leaving(), |it| it.set_probe(None));
@@ -284,13 +284,13 @@ fn an_old_member_that_stays_down_makes_way() {
                 .iter_mut()
                 .for_each(|it| it.members.truncate(3));
         }
-        let record = plan(&run.model, &turn_at(run.now)).record;
+        let state = plan(&run.model, &turn_at(run.now)).state;
         assert!(matches!(
-            record.seats[TWO].membership,
+            state.slots[TWO].membership,
             Membership::Adding { .. }
         ));
         matches!(
-            record.seats[TWO.leaving()].membership,
+            state.slots[TWO.leaving()].membership,
             Membership::Lost { .. }
         )
     };
@@ -327,11 +327,11 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
 fn old_data_is_kept_until_the_new_member_has_proved_itself() {
     for (healthy_for_ms, expected) in [(9_999, false), (10_000, true)] {
         let mut run = on_six_agents();
-        run.model.record.abandoned.push(old_place(3, TWO));
+        run.model.state.abandoned.push(old_place(3, TWO));
         let since = Timestamp(run.now.0 - healthy_for_ms);
         run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
         take_turn(&mut run);
-        let old = &run.model.record.abandoned[0];
+        let old = &run.model.state.abandoned[0];
         assert_eq!(
             old.fate == Fate::Superseded,
             expected,
@@ -345,12 +345,12 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
 fn another_agent_is_preferred_to_one_that_was_drained() {
     let mut run = on_six_agents();
     drain(&mut run, 0);
-    let pod = run.model.record.seats.get_mut(ZERO).unwrap();
+    let pod = run.model.state.slots.get_mut(ZERO).unwrap();
     pod.duty.choose(Exchange::LeaveFirst);
     fail(&mut run.model, 0);
     take_turn(&mut run);
     let agent = AgentId("agent-0".into());
-    assert!(run.model.record.avoided.contains_key(&agent));
+    assert!(run.model.state.avoided.contains_key(&agent));
 }
 
 /// The offers of the others come a moment later. A host that was emptied is taken only if no other is left.
@@ -365,7 +365,7 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
                 why: "an operator drains its agent".into(),
             };
             let agent = AgentId(format!("agent-{agent}"));
-            run.model.record.avoided.insert(agent, left);
+            run.model.state.avoided.insert(agent, left);
         }
         drain(&mut run, 1);
         run.wait(seconds);
@@ -378,7 +378,7 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
         };
         run.model.apply(Event::Offers(vec![offer]), run.now);
         let decision = plan(&run.model, &turn_at(run.now));
-        decision.record.seats[ONE].duty.way().is_some()
+        decision.state.slots[ONE].duty.way().is_some()
     };
     assert!(is_taken_after(1, &[]));
     assert!(!is_taken_after(1, &[3]));
@@ -393,7 +393,7 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
     let mut warned = Vec::new();
     for step in 0..6 {
         let pod = PodIndex(step % 3);
-        let place = model.record.seats[pod].placement.clone().unwrap();
+        let place = model.state.slots[pod].placement.clone().unwrap();
         let drain = Command::DrainAgent {
             host: place.hostname,
             dry_run: false,
@@ -403,9 +403,9 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
         assert!(said.contains(&format!("{}:2379", place.address)), "{said}");
         warned.push(said.contains("WARNING"));
         model.apply(event, NOW);
-        let seat = model.record.seats.get_mut(pod).unwrap();
-        seat.duty = Default::default();
-        seat.placement.as_mut().unwrap().address = format!("10.1.0.{step}");
+        let slot = model.state.slots.get_mut(pod).unwrap();
+        slot.duty = Default::default();
+        slot.placement.as_mut().unwrap().address = format!("10.1.0.{step}");
     }
     assert_eq!(warned, [false, false, true, false, false, true]);
 }

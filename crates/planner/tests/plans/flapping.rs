@@ -85,7 +85,7 @@ fn it_starts_no_replacement_and_blocks_no_restart() {
         flap(&mut service, 12, 4, only(ONE, refused)),
         Verdict::Degraded
     );
-    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert!(!service.slot(ONE).is_to_be_replaced());
     let (event, _) = Command::RestartPod { pod: PodIndex(2) }
         .judge(&service.model, "alice".into())
         .unwrap();

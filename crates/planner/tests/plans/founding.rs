@@ -3,7 +3,7 @@
 use etcd_planner::Effect;
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::record::{Membership, Restore, RestoreSource, RestoreStage};
+use etcd_planner::model::state::{Membership, Restore, RestoreSource, RestoreStage};
 
 use super::resizing::{Run, whole};
 use super::*;
@@ -12,67 +12,67 @@ use super::*;
 /// A backup does not change.
 #[test]
 fn only_one_member_restores_a_snapshot_from_a_url() {
-    let founders = |restore_from: Option<&str>, restore: Option<Restore>| {
+    let initial_members = |restore_from: Option<&str>, restore: Option<Restore>| {
         let mut model = service(DeployStrategy::Parallel, 0);
-        model.record.restore = restore;
+        model.state.restore = restore;
         model.target.restore_from = restore_from.map(str::to_owned);
         for index in 0..3 {
-            let pod = Seat {
+            let pod = Slot {
                 membership: Membership::Absent,
                 launch: None,
                 ..pod(index)
             };
-            model.record.seats.insert(PodIndex(index), pod);
+            model.state.slots.insert(PodIndex(index), pod);
         }
         let turn = Turn {
             now: NOW,
             entropy: 7,
-            identify_founders: |_, founders| {
-                let ids = (0..).map(member_id).take(founders.len());
+            identify_initial_members: |_, initial_members| {
+                let ids = (0..).map(member_id).take(initial_members.len());
                 Ok((ClusterId(1), ids.collect()))
             },
         };
-        let pods = plan(&model, &turn).record.seats;
+        let pods = plan(&model, &turn).state.slots;
         pods.values()
-            .filter(|pod| matches!(pod.membership, Membership::Founder(_)))
+            .filter(|pod| matches!(pod.membership, Membership::InitialMember(_)))
             .count()
     };
-    assert_eq!(founders(None, None), 3);
-    assert_eq!(founders(Some("/backups/etcd.db"), None), 1);
-    assert_eq!(founders(None, Some(restore())), 3);
+    assert_eq!(initial_members(None, None), 3);
+    assert_eq!(initial_members(Some("/backups/etcd.db"), None), 1);
+    assert_eq!(initial_members(None, Some(restore())), 3);
 }
 
-/// The option may come while several founders start. If only some restored the snapshot, they
+/// The option may come while several initial members start. If only some restored the snapshot, they
 /// would differ. All members begin with the same backup, so that a majority has what clients then
 /// write.
 #[test]
-fn founders_begin_with_the_same_data() {
-    let launches = |founders: u16, restore: Option<Restore>| {
+fn initial_members_begin_with_the_same_data() {
+    let launches = |initial_members: u16, restore: Option<Restore>| {
         let mut run = Run::new(|it| it.restore_from = Some("/backups/etcd.db".into()));
-        let record = &mut run.model.record;
-        record.restore = restore;
-        let incarnation = record.cluster.incarnation().unwrap().clone();
-        record.cluster = Cluster::Forming(incarnation);
-        for index in founders..9 {
-            record.seats.remove(PodIndex(index));
+        let state = &mut run.model.state;
+        state.restore = restore;
+        let incarnation = state.cluster.incarnation().unwrap().clone();
+        state.cluster = Cluster::Forming(incarnation);
+        for index in initial_members..9 {
+            state.slots.remove(PodIndex(index));
         }
-        for pod in record.seats.values_mut() {
+        for pod in state.slots.values_mut() {
             let mut enrolled = pod.membership.enrolled().unwrap().clone();
             (enrolled.launched, enrolled.started) = (false, false);
-            pod.membership = Membership::Founder(enrolled);
+            pod.membership = Membership::InitialMember(enrolled);
             pod.launch = None;
         }
         run.model
             .observed
-            .seats
+            .slots
             .values_mut()
             .for_each(|it| it.set_probe(None));
         run.model
             .observed
-            .seats
+            .slots
             .values_mut()
             .for_each(|it| it.task = None);
-        for index in 0..founders {
+        for index in 0..initial_members {
             run.offers(index, Bundle::default(), whole(&needs()), true);
         }
         let effects = plan(&run.model, &turn_at(run.now)).effects.into_iter();

@@ -4,7 +4,7 @@ use etcd_launch::health::{HealthReport, LinkState, PeerLinks};
 use etcd_launch::{FORMAT, PodGeneration};
 use etcd_planner::health::quorum;
 use etcd_planner::health::tolerance::tolerated_failures;
-use etcd_planner::model::record::VolumeFault;
+use etcd_planner::model::state::VolumeFault;
 
 use super::resizing::Run;
 use super::*;
@@ -31,7 +31,7 @@ fn the_member_between_two_that_do_not_meet_is_not_stopped() {
     run.wait(10);
     let may_stop = |run: &Run| {
         [0, 1, 2].map(|pod| {
-            quorum::may_stop(&run.model, &run.model.record, PodIndex(pod)).is_ok()
+            quorum::may_stop(&run.model, &run.model.state, PodIndex(pod)).is_ok()
         })
     };
     report_link(&mut run, 1, 2, LinkState::Down("EOF".into()));
@@ -68,7 +68,7 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
             run.decides().service_waiting.unwrap().code(),
             "unmanaged_member"
         );
-        assert!(quorum::may_stop(&run.model, &run.model.record, PodIndex(0)).is_err());
+        assert!(quorum::may_stop(&run.model, &run.model.state, PodIndex(0)).is_err());
         report_link(&mut run, pod, 7, LinkState::Up);
     }
     assert_eq!(
@@ -84,9 +84,9 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
 fn a_learner_is_promoted_by_its_own_index() {
     for (behind, is_promoted) in [(1_000_000, false), (10, true)] {
         let mut run = Run::new(|_| {});
-        let seat = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
-        seat.membership =
-            Membership::Learner(seat.membership.enrolled().unwrap().clone());
+        let slot = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
+        slot.membership =
+            Membership::Learner(slot.membership.enrolled().unwrap().clone());
         for probe in run.model.observed.probes_mut() {
             let answer = probe.answer.as_mut().unwrap();
             (answer.members[2].is_learner, answer.is_learner) =
@@ -105,12 +105,7 @@ fn a_learner_is_promoted_by_its_own_index() {
 #[test]
 fn an_update_waits_until_a_new_voter_is_healthy() {
     let mut run = Run::new(|_| {});
-    run.model
-        .record
-        .seats
-        .get_mut(PodIndex(2))
-        .unwrap()
-        .deployed = false;
+    run.model.state.slots.get_mut(PodIndex(2)).unwrap().deployed = false;
     let is_active = |run: &Run| {
         plans(&run.model, &BTreeMap::new())
             .iter()
@@ -126,7 +121,7 @@ fn an_uninstall_leaves_an_unwritable_volume() {
     let mut run = Run::new(|_| {});
     run.ends(1);
     run.model
-        .record
+        .state
         .volume_faults
         .insert(ReservationId("r-1".into()), VolumeFault::Unwritable);
     run.model.apply(
@@ -136,7 +131,7 @@ fn an_uninstall_leaves_an_unwritable_volume() {
         },
         run.now,
     );
-    let left = run.decides().record.uninstall.unwrap().left_behind;
+    let left = run.decides().state.uninstall.unwrap().left_behind;
     assert_eq!(Vec::from_iter(left), [Hostname("10.0.0.1".into())]);
 }
 

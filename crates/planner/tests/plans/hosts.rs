@@ -18,8 +18,8 @@ use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{TaskEnd, TaskState};
 use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
-use etcd_planner::model::record::Holds;
 use etcd_planner::model::retained::VolumeBackup;
+use etcd_planner::model::state::Holds;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::view::plans::plans;
 use etcd_planner::{Effect, Event, Outcome, Timestamp, adopt_remaining};
@@ -147,8 +147,8 @@ impl Hosts {
         };
         let mut run = Run::new(|_| {});
         let target = (&run.model.target_id, &run.model.target);
-        run.model.record = adopt_remaining(&found, target, run.now).unwrap();
-        run.model.observed.seats.clear();
+        run.model.state = adopt_remaining(&found, target, run.now).unwrap();
+        run.model.observed.slots.clear();
         let mut adopted = Hosts::beside(run, numbered().collect());
         let labelled = known().filter(|(_, host)| !host.is_up && host.has_label);
         let labelled = labelled.map(|(agent, host)| {

@@ -5,7 +5,7 @@ use etcd_launch::SupersededIdentity;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     AbandonedPlacement, Fate, Restore, RestoreSource, RestoreStage, VolumeFault,
 };
 
@@ -26,7 +26,7 @@ fn beside_volume(fate: Option<Fate>, index: u64) -> Hosts {
             member_id: member_id(OLD_AGENT),
         };
         let placement = pod(OLD_AGENT).placement.unwrap();
-        run.model.record.abandoned.push(AbandonedPlacement {
+        run.model.state.abandoned.push(AbandonedPlacement {
             superseded: [member].into(),
             ..AbandonedPlacement::new(POD, placement, NOW, "replaced", fate)
         });
@@ -47,9 +47,9 @@ fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
     for index in 0..3 {
         let pod = PodIndex(index);
         let answer = if lost.contains(&index) {
-            let volume = model.record.reservation_of(pod).unwrap().clone();
+            let volume = model.state.reservation_of(pod).unwrap().clone();
             model
-                .record
+                .state
                 .volume_faults
                 .insert(volume, VolumeFault::Missing);
             Err("connection refused".into())
@@ -89,7 +89,7 @@ fn release(hosts: &mut Hosts, phase: &[&str]) {
 #[test]
 fn a_former_voters_volume_is_destroyed_beside_a_quorum() {
     let mut hosts = beside_volume(Some(Fate::Keep), 7);
-    assert_eq!(hosts.run.model.record.abandoned[0].fate, Fate::Superseded);
+    assert_eq!(hosts.run.model.state.abandoned[0].fate, Fate::Superseded);
     hosts.power_on(OLD_AGENT);
     assert_eq!(hosts.destroyed, [OLD_AGENT].into());
     assert!(hosts.exported.is_empty());
@@ -144,10 +144,10 @@ fn a_release_that_1_7_0_has_approved_needs_a_quorum() {
 #[test]
 fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_volume() {
     let mut hosts = beside_volume(Some(Fate::Keep), 7);
-    let record = &mut hosts.run.model.record;
-    record.cluster = Cluster::Unborn;
-    for seat in record.seats.values_mut() {
-        (seat.membership, seat.launch) = (Membership::Absent, None);
+    let state = &mut hosts.run.model.state;
+    state.cluster = Cluster::Unborn;
+    for slot in state.slots.values_mut() {
+        (slot.membership, slot.launch) = (Membership::Absent, None);
     }
     let from = RestoreSource::Backup {
         id: "1".into(),
@@ -155,7 +155,7 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
         newer_revisions: 0,
         bytes: 1,
     };
-    record.restore = Some(Restore {
+    state.restore = Some(Restore {
         stage: RestoreStage::Restoring {
             replaces: Some(ClusterId(1)),
             from,
@@ -163,8 +163,8 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
         ..super::founding::restore()
     });
     // No pod has a reservation that fits, so the restore waits.
-    for seat in record.seats.values_mut() {
-        seat.placement = None;
+    for slot in state.slots.values_mut() {
+        slot.placement = None;
     }
     hosts.run.model.target.needs.mem = Megabytes(1 << 30);
     hosts.power_on(OLD_AGENT);
@@ -199,7 +199,7 @@ fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
                 hosts.pass(1);
                 assert_eq!(advised(&hosts), [], "{fate:?}");
             }
-            assert_eq!(hosts.run.model.record.restore, None);
+            assert_eq!(hosts.run.model.state.restore, None);
 
             hosts.run.model.target.reseed_after_ms = None;
             hosts.makes_offers = true;

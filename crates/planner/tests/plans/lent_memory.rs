@@ -98,7 +98,7 @@ fn the_command_helps_all_killed_members_at_once() {
     run.wants(|target| target.needs.mem = Megabytes(1536));
     run.wait(2);
     run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
-    let record = plan(&run.model, &turn_at(run.now)).record;
-    let launch = record.seats[PodIndex(1)].running().unwrap();
+    let state = plan(&run.model, &turn_at(run.now)).state;
+    let launch = state.slots[PodIndex(1)].running().unwrap();
     assert_eq!(launch.lent_mem, Megabytes(512));
 }

@@ -11,8 +11,8 @@ use etcd_planner::model::offer::{
     ReservedPorts,
 };
 use etcd_planner::model::overrides::ForcedStep;
-use etcd_planner::model::record::ReplaceCause;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::{
     AbandonedPlacement, Duty, Fate, HowToReplace, NewPlace,
 };
 
@@ -22,15 +22,15 @@ use crate::observing::ObserveAt;
 
 const TWO: PodIndex = PodIndex(2);
 
-/// Gives etcd-2 a second seat, as in a replacement that joins first.
-fn with_successor(run: &mut Run, new: Seat) {
-    let seats = &mut run.model.record.seats;
-    seats.get_mut(TWO).unwrap().duty = Duty::handing_over(Timestamp(1));
-    seats.insert(TWO, new);
+/// Gives etcd-2 a second slot, as in a replacement that joins first.
+fn with_successor(run: &mut Run, new: Slot) {
+    let slots = &mut run.model.state.slots;
+    slots.get_mut(TWO).unwrap().duty = Duty::handing_over(Timestamp(1));
+    slots.insert(TWO, new);
 }
 
 pub(super) fn lose_agent_of(run: &mut Run, pod: PodIndex) {
-    let launch = run.model.record.seats[pod].launch.as_ref().unwrap();
+    let launch = run.model.state.slots[pod].launch.as_ref().unwrap();
     let seen = TaskSeen {
         task_id: launch.task_id.clone(),
         epoch: 1,
@@ -121,7 +121,7 @@ fn an_agent_returns_with_another_id() {
         if was_told {
             lose_agent_of(&mut run, TWO);
         }
-        let before = run.model.record.seats[TWO].clone();
+        let before = run.model.state.slots[TWO].clone();
         let agent_id = AgentId("another".into());
         let offer = Offer {
             agent_id: agent_id.clone(),
@@ -129,12 +129,12 @@ fn an_agent_returns_with_another_id() {
         };
         run.model.apply(Event::Offers(vec![offer]), run.now);
         take_turn(&mut run);
-        let pod = &run.model.record.seats[TWO];
+        let pod = &run.model.state.slots[TWO];
         assert_eq!(pod.membership, before.membership);
         let launch = pod.launch.as_ref().unwrap();
         assert_eq!((&launch.agent_id, &launch.end), (&agent_id, &None));
         assert_eq!(pod.placement.as_ref().unwrap().agent_id, agent_id);
-        assert_eq!(run.model.record.abandoned, []);
+        assert_eq!(run.model.state.abandoned, []);
     }
 }
 
@@ -142,18 +142,18 @@ fn an_agent_returns_with_another_id() {
 #[test]
 fn the_agent_of_the_old_member_is_lost_in_the_end() {
     let mut run = Run::new(|_| {});
-    let new = run.model.record.seats[TWO].clone();
+    let new = run.model.state.slots[TWO].clone();
     with_successor(&mut run, new);
-    let old = run.model.record.seats.get_mut(TWO.leaving()).unwrap();
+    let old = run.model.state.slots.get_mut(TWO.leaving()).unwrap();
     old.membership = Membership::Absent;
     old.placement = pod(3).placement;
     take_turn(&mut run);
-    assert!(run.model.record.seats.has(TWO.leaving()));
+    assert!(run.model.state.slots.has(TWO.leaving()));
     lose_agent_of(&mut run, TWO.leaving());
     take_turn(&mut run);
-    assert!(!run.model.record.seats.has(TWO.leaving()));
+    assert!(!run.model.state.slots.has(TWO.leaving()));
     // Its volume is known, and is given back if the agent returns.
-    assert_eq!(run.model.record.abandoned.len(), 1);
+    assert_eq!(run.model.state.abandoned.len(), 1);
     assert!(
         replacement::validate(
             &assess(&run.model),
@@ -188,10 +188,10 @@ fn the_agent_of_the_new_member_is_lost_before_it_votes() {
     run.model.apply(Event::Tick, run.now);
     run.wait(59);
     take_turn(&mut run);
-    assert!(run.model.record.seats[TWO].placement.is_some());
+    assert!(run.model.state.slots[TWO].placement.is_some());
     run.wait(1);
     take_turn(&mut run);
-    let pods = &run.model.record.seats;
+    let pods = &run.model.state.slots;
     assert!(matches!(pods[TWO].membership, Membership::Lost { .. }));
     assert_eq!(pods[TWO].placement, None);
     let old = &pods[TWO.leaving()];
@@ -213,7 +213,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
         partial_since: None,
         absent_since: None,
     };
-    run.model.record.abandoned = [3, 4].map(kept).into();
+    run.model.state.abandoned = [3, 4].map(kept).into();
     run.model
         .apply(Event::Agents((0..5).map(facts).collect()), NOW);
     let told = |run: &mut Run| {
@@ -244,18 +244,18 @@ fn kept_volumes_on_all_free_agents_are_named() {
     );
     healthy.wait(60);
     told(&mut healthy);
-    let two = &healthy.model.record.seats[TWO];
+    let two = &healthy.model.state.slots[TWO];
     let why = two.duty.given_up().cloned().unwrap();
     assert!(
         two.duty.request().is_none() && why.contains(remedy),
         "{why}"
     );
     // A member whose host was lost has left.
-    let two = Seat {
+    let two = Slot {
         deployed: true,
-        ..Seat::default()
+        ..Slot::default()
     };
-    run.model.record.seats.insert(TWO, two);
+    run.model.state.slots.insert(TWO, two);
     let why = told(&mut run);
     assert!(
         why.starts_with("no offer is suitable") && why.contains(remedy),
@@ -287,11 +287,11 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     let gone = Event::AgentGone { host: host(TWO) };
     run.model.apply(gone, run.now);
     take_turn(&mut run);
-    assert!(run.model.record.seats[TWO].placement.is_some());
+    assert!(run.model.state.slots[TWO].placement.is_some());
     lose_agent_of(&mut run, TWO);
     run.model.apply(Event::Tick, run.now);
     take_turn(&mut run);
-    let two = &run.model.record.seats[TWO];
+    let two = &run.model.state.slots[TWO];
     assert!(matches!(two.membership, Membership::Lost { .. }), "{two:?}");
     assert_eq!((&two.placement, two.notes().host_gone), (&None, false));
 }
@@ -307,7 +307,7 @@ fn a_place_is_given_up_once_mesos_has_lost_its_agent() {
         let gone = Event::AgentGone { host: host(TWO) };
         run.model.apply(gone, run.now);
         take_turn(&mut run);
-        let place = &run.model.record.seats[TWO].placement;
+        let place = &run.model.state.slots[TWO].placement;
         assert_eq!(place.is_some(), is_kept);
     }
 }
@@ -339,7 +339,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     assert!(why.contains("`reseed etcd-0`"), "{why}");
     run.model.absorb(decision, run.now);
     let ended = |run: &Run| {
-        let pods = run.model.record.seats.values();
+        let pods = run.model.state.slots.values();
         let launches = pods.filter_map(|pod| pod.launch.as_ref());
         launches.filter(|launch| launch.end.is_some()).count()
     };
@@ -365,7 +365,7 @@ fn an_agent_is_emptied() {
         let (host, by) = (host(TWO), "alice".into());
         run.model.apply(Event::AgentDrained { host, by }, run.now);
         take_turn(&mut run);
-        let is_paused = |run: &Run| run.model.record.seats[TWO].wish.paused.is_some();
+        let is_paused = |run: &Run| run.model.state.slots[TWO].wish.paused.is_some();
         let at_once = is_paused(&run);
         run.wait(60);
         take_turn(&mut run);
@@ -379,29 +379,29 @@ fn an_agent_is_emptied() {
 #[test]
 fn a_forced_step_ends_with_its_pod() {
     let mut run = Run::new(|_| {});
-    let forced = &mut run.model.record.overrides.forced;
+    let forced = &mut run.model.state.overrides.forced;
     for pod in [TWO, PodIndex(4)] {
         let plan = PlanName::Recovery;
         forced.insert(ForcedStep { plan, pod });
     }
     run.model.see(TWO, |it| it.set_probe(None));
     take_turn(&mut run);
-    let forced = &run.model.record.overrides.forced;
+    let forced = &run.model.state.overrides.forced;
     let pods: Vec<PodIndex> = forced.iter().map(|step| step.pod).collect();
     assert_eq!(pods, [TWO]);
 }
 
-/// It may be the volume of a voter, since a pod had more volumes than seats.
+/// It may be the volume of a voter, since a pod had more volumes than slots.
 #[test]
 fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
     for (cluster_id, expected) in [(0, Fate::KeepForOperator), (1, Fate::Superseded)] {
         let mut model = service(Parallel, 3);
-        if let Cluster::Formed(incarnation) = &mut model.record.cluster {
+        if let Cluster::Formed(incarnation) = &mut model.state.cluster {
             incarnation.cluster_id = ClusterId(cluster_id);
         }
         let (place, fate) = (pod(7).placement.unwrap(), Fate::KeepForOperator);
         let place = AbandonedPlacement::new(PodIndex(1), place, NOW, "left over", fate);
-        model.record.abandoned.push(place);
+        model.state.abandoned.push(place);
         let host = Hostname("10.0.0.7".into());
         let advice = agents::judge_deletion(&model, &host)
             .unwrap_err()
@@ -415,6 +415,6 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         assert_eq!(advice.contains("`plan resume"), is_taken, "{advice}");
         assert_eq!(is_taken, expected == Fate::Superseded);
         model.apply(Event::PlanCommand(command), NOW);
-        assert_eq!(model.record.abandoned[0].fate, expected);
+        assert_eq!(model.state.abandoned[0].fate, expected);
     }
 }

@@ -5,7 +5,7 @@ use etcd_launch::{ClusterId, PodIndex};
 use etcd_planner::changes::restore::retained::{self, SaveError};
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::record::RestoreSource;
+use etcd_planner::model::state::RestoreSource;
 
 use super::hosts::{Host, Hosts};
 
@@ -136,7 +136,7 @@ fn the_earlier_cluster_starts_only_on_request_when_the_later_one_is_gone() {
     );
     hosts.follow(&reseed(1));
     assert_eq!(started(&hosts), [1]);
-    let source = hosts.run.model.record.restore.as_ref().unwrap().source();
+    let source = hosts.run.model.state.restore.as_ref().unwrap().source();
     assert!(
         matches!(source, Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == ClusterId(OLD))
     );
@@ -185,7 +185,7 @@ fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
         Host::new(2, OLD, 9),
     ]);
     assert_eq!(started(&hosts), [1, 2]);
-    assert_eq!(hosts.run.model.record.abandoned[0].pod, PodIndex(0));
+    assert_eq!(hosts.run.model.state.abandoned[0].pod, PodIndex(0));
 }
 
 #[test]

@@ -45,8 +45,8 @@ mod resizing;
 mod restore_host_away;
 mod restoring;
 mod retained_volumes;
-mod seats;
 mod shut_out;
+mod slots;
 mod staged_restore;
 mod stop_permits;
 mod stopped_restore;
@@ -77,11 +77,11 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     Cluster, EndKind, Enrolled, Incarnation, KeptBack, Launch, LaunchEnd, Membership,
-    Placement, PlacementStage, Record, Seat, TargetId, Wish,
+    PersistedState, Placement, PlacementStage, Slot, TargetId, Wish,
 };
-use etcd_planner::model::target::{DiskWish, Needs, Network};
+use etcd_planner::model::target::{DiskRequirement, Needs, Network};
 use etcd_planner::view::plans::plans;
 use etcd_planner::{Event, Model, Target, Timestamp, Turn, plan};
 
@@ -92,7 +92,7 @@ fn turn_at(now: Timestamp) -> Turn {
     Turn {
         now,
         entropy: 7,
-        identify_founders: |_, _| Err("no cluster is founded in this test".into()),
+        identify_initial_members: |_, _| Err("no cluster is founded in this test".into()),
     }
 }
 
@@ -102,7 +102,7 @@ fn target(strategy: DeployStrategy) -> Target {
         members: 3,
         placement: etcd_config::PlacementConstraints::default(),
         region: None,
-        disk: DiskWish::Root,
+        disk: DiskRequirement::Root,
         offer_collection_ms: 0,
         network: Network::Host,
         user: "root".into(),
@@ -154,17 +154,17 @@ fn needs() -> Needs {
 /// A connected service whose first members, so many, are healthy voters.
 fn service(strategy: DeployStrategy, up: u16) -> Model {
     let id = TargetId("t".into());
-    let mut record = Record::new(id.clone());
+    let mut state = PersistedState::new(id.clone());
     if up > 0 {
-        record.cluster = Cluster::Formed(Incarnation {
+        state.cluster = Cluster::Formed(Incarnation {
             first_raft_index: None,
             token: ClusterToken("dcos-1".into()),
             cluster_id: ClusterId(1),
             since: Timestamp(1),
         });
     }
-    record.seats = (0..up).map(|index| (PodIndex(index), pod(index))).collect();
-    let mut model = Model::new(id, target(strategy), record);
+    state.slots = (0..up).map(|index| (PodIndex(index), pod(index))).collect();
+    let mut model = Model::new(id, target(strategy), state);
     model.clock = NOW;
     model.observed.mesos = MesosLink::Connected(Session {
         epoch: 1,
@@ -185,10 +185,10 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
     model
 }
 
-fn pod(index: u16) -> Seat {
+fn pod(index: u16) -> Slot {
     let address = format!("10.0.0.{index}");
     let agent_id = AgentId(format!("agent-{index}"));
-    Seat {
+    Slot {
         membership: Membership::Voter(Enrolled {
             member_id: member_id(index),
             peer_url: format!("http://{address}:2380"),
@@ -231,10 +231,12 @@ fn pod(index: u16) -> Seat {
         }),
         deployed: true,
         wish: Wish {
-            recipe: Some(target(Parallel).recipe(etcd_launch::TlsStage::Off)),
+            launch_config: Some(
+                target(Parallel).launch_config(etcd_launch::TlsStage::Off),
+            ),
             ..Wish::default()
         },
-        ..Seat::default()
+        ..Slot::default()
     }
 }
 
@@ -276,7 +278,7 @@ fn answer(index: PodIndex) -> MemberAnswer {
 fn fail(model: &mut Model, index: u16) {
     let index = PodIndex(index);
     model.see(index, |it| it.set_probe(None));
-    let launch = model.record.seats.get_mut(index).unwrap().launch.as_mut();
+    let launch = model.state.slots.get_mut(index).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: NOW,
         kind: EndKind::Failed,
@@ -723,7 +725,7 @@ fn restarts() {
 fn to_stop_a_complete_plan_stops_no_member() {
     let mut model = service(Parallel, 3);
     changes::settle(&mut model);
-    let before = model.record.seats.clone();
+    let before = model.state.slots.clone();
     for plan in PlanName::ALL {
         let command = PlanCommand {
             verb: PlanVerb::Stop,
@@ -733,6 +735,6 @@ fn to_stop_a_complete_plan_stops_no_member() {
         if plan_commands::judge(&model, &command).is_ok() {
             model.apply(Event::PlanCommand(command), NOW);
         }
-        assert_eq!(model.record.seats, before, "{plan}");
+        assert_eq!(model.state.slots, before, "{plan}");
     }
 }

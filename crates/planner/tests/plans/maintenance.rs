@@ -6,7 +6,7 @@ use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::record::{Exchange, MaintenanceRequest, Paused};
+use etcd_planner::model::state::{Exchange, MaintenanceRequest, Paused};
 use etcd_planner::model::target::DefragmentWhen;
 
 use super::*;
@@ -271,7 +271,7 @@ fn what_comes_first() {
     );
     check(
         |cared| {
-            let asked = cared.model.record.seats.get_mut(pod).unwrap();
+            let asked = cared.model.state.slots.get_mut(pod).unwrap();
             asked.duty.choose(Exchange::InPlace);
         },
         others,
@@ -280,7 +280,7 @@ fn what_comes_first() {
         |cared| {
             let by = "bob".into();
             let since = NOW;
-            let paused = cared.model.record.seats.get_mut(pod).unwrap();
+            let paused = cared.model.state.slots.get_mut(pod).unwrap();
             paused.wish.paused = Some(Paused { by, since });
         },
         others,
@@ -478,7 +478,7 @@ fn on_a_schedule() {
     cared.wait(1);
     let said = cared.turn();
     assert!(said.starts_with("defragment etcd-1"), "{said}");
-    let round = cared.model.record.maintenance.round.clone().unwrap();
+    let round = cared.model.state.maintenance.round.clone().unwrap();
     assert_eq!(
         (round.by.as_str(), round.steps.len()),
         ("etcd.defragment_every", 3)
@@ -492,10 +492,10 @@ fn on_a_schedule() {
     cared.all_say(|answer| answer.db_size_in_use_bytes = 150 * MIB);
     cared.wait(60);
     cared.check("");
-    assert_eq!(cared.model.record.maintenance.looked, Some(cared.now));
+    assert_eq!(cared.model.state.maintenance.looked, Some(cared.now));
     cared.model.target.defragment = None;
     cared.check("");
-    assert_eq!(cared.model.record.maintenance.looked, None);
+    assert_eq!(cared.model.state.maintenance.looked, None);
 }
 
 #[test]
@@ -512,7 +512,7 @@ fn on_a_cron_schedule_unless_its_time_is_long_past() {
         cared.wait(DAY - cared.now.0 / 1000 % DAY + 2 * 3600 + seconds_after_two);
         cared.turn();
         assert_eq!(
-            cared.model.record.maintenance.round.is_some(),
+            cared.model.state.maintenance.round.is_some(),
             starts,
             "{seconds_after_two}"
         );

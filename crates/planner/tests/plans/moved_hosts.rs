@@ -6,7 +6,7 @@ use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::{TaskSeen, TaskState};
 use etcd_planner::model::offer::{AgentFacts, Domain};
-use etcd_planner::model::record::Membership;
+use etcd_planner::model::state::Membership;
 
 use super::lost_hosts::facts;
 use super::*;
@@ -29,7 +29,7 @@ fn stays(agent: u16) -> AgentFacts {
 }
 
 fn address(model: &Model, pod: u16) -> String {
-    let placement = model.record.seats[PodIndex(pod)].placement.as_ref();
+    let placement = model.state.slots[PodIndex(pod)].placement.as_ref();
     placement.unwrap().address.clone()
 }
 
@@ -63,7 +63,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         ..moved(1)
     };
     let agent_of = |model: &Model| {
-        let placement = model.record.seats[PodIndex(1)].placement.as_ref();
+        let placement = model.state.slots[PodIndex(1)].placement.as_ref();
         placement.unwrap().agent_id.0.clone()
     };
     let both = vec![stays(0), stays(1), stays(2), returned.clone()];
@@ -85,7 +85,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
     model.see(PodIndex(1), |it| it.task = Some(seen));
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(agent_of(&model), "agent-new");
-    assert!(!model.record.seats[PodIndex(1)].runs());
+    assert!(!model.state.slots[PodIndex(1)].runs());
 }
 
 /// For ten minutes it waits for the agents that it knows, and tells nothing of their tasks.
@@ -173,13 +173,13 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     reseeded.see(PodIndex(0), |seen| seen.set_probe(None));
     let (pod, fenced, by) = (PodIndex(1), Vec::new(), String::new());
     reseeded.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
-    let restore = plan(&reseeded, &turn_at(NOW)).record.restore;
+    let restore = plan(&reseeded, &turn_at(NOW)).state.restore;
     let sources = restore
         .unwrap()
         .before
         .into_iter()
         .map(|source| match source {
-            etcd_planner::model::record::RestoreSource::Member { pod, .. } => pod.0,
+            etcd_planner::model::state::RestoreSource::Member { pod, .. } => pod.0,
             other => panic!("{other:?}"),
         });
     assert_eq!(sources.collect::<Vec<_>>(), [1, 0], "etcd-2 has no WAL");
@@ -192,23 +192,23 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
 
 /// A majority may have formed the cluster unseen, and fewer cannot have.
 #[test]
-fn founders_that_have_moved_begin_anew_only_if_few_were_launched() {
+fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
     let is_given_up = |launched: u16| {
         let mut model = service(Parallel, 3);
-        let incarnation = model.record.cluster.incarnation().unwrap().clone();
-        model.record.cluster = Cluster::Forming(incarnation);
-        for seat in model.record.seats.values_mut() {
-            let mut enrolled = seat.membership.enrolled().unwrap().clone();
-            enrolled.launched = seat.pod.0 < launched;
-            seat.membership = Membership::Founder(enrolled);
+        let incarnation = model.state.cluster.incarnation().unwrap().clone();
+        model.state.cluster = Cluster::Forming(incarnation);
+        for slot in model.state.slots.values_mut() {
+            let mut enrolled = slot.membership.enrolled().unwrap().clone();
+            enrolled.launched = slot.pod.0 < launched;
+            slot.membership = Membership::InitialMember(enrolled);
         }
         model
             .observed
-            .seats
+            .slots
             .values_mut()
             .for_each(|it| it.set_probe(None));
         model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
-        let cluster = plan(&model, &turn_at(NOW)).record.cluster;
+        let cluster = plan(&model, &turn_at(NOW)).state.cluster;
         matches!(cluster, Cluster::Abandoning { .. })
     };
     assert_eq!([0, 1, 2, 3].map(is_given_up), [true, true, false, false]);
@@ -225,8 +225,8 @@ fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
     let said = |rule: &str, zones: &[u16]| {
         let mut model = service(Parallel, 3);
         model.target.placement = rule.parse().unwrap();
-        for seat in model.record.seats.values_mut() {
-            seat.placement.as_mut().unwrap().domain = zone(seat.pod.0);
+        for slot in model.state.slots.values_mut() {
+            slot.placement.as_mut().unwrap().domain = zone(slot.pod.0);
         }
         fail(&mut model, 2);
         let agents = [0, 1, 3].into_iter().zip(zones);

@@ -4,11 +4,11 @@
 use etcd_planner::changes::{replacement, rollout};
 use etcd_planner::health::assess;
 use etcd_planner::model::offer::{Bundle, Domain, Offer, OfferId};
-use etcd_planner::model::record::ReplaceCause;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::{
     Duty, Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
 };
-use etcd_planner::model::target::Recipe;
+use etcd_planner::model::target::LaunchConfig;
 
 use super::lost_hosts::offer_of;
 use super::resizing::{Run, bundle, more_memory, whole};
@@ -51,7 +51,7 @@ fn room(run: &Run, mem: u64) -> Bundle {
 }
 
 fn has_begun(run: &Run) -> bool {
-    run.model.record.seats.has(PodIndex(1).leaving())
+    run.model.state.slots.has(PodIndex(1).leaving())
 }
 
 fn flow(run: &Run) -> bool {
@@ -124,7 +124,7 @@ fn a_place_that_only_the_member_itself_stands_against() {
             more_memory_anywhere(target);
             target.placement = r#"[["rack", "UNIQUE"]]"#.parse().unwrap();
         });
-        for pod in run.model.record.seats.values_mut() {
+        for pod in run.model.state.slots.values_mut() {
             let index = pod.name();
             let placement = pod.placement.as_mut().unwrap();
             let rack = format!("rack-{}", index.0);
@@ -198,8 +198,8 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     run.model.apply(Event::Agents(agents), run.now);
     let (pod, how) = (PodIndex(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let seat = run.model.record.seats.get_mut(pod).unwrap();
-    seat.placement.as_mut().unwrap().resize = Some(Resize {
+    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    slot.placement.as_mut().unwrap().resize = Some(Resize {
         to: run.model.target.needs,
         stage: ResizeStage::Reserved,
         missing_since: None,
@@ -209,21 +209,21 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     let free = Bundle { disk, ..bundle(0) };
     run.offers(1, free, bundle(512), false);
     let decision = plan(&run.model, &turn_at(run.now));
-    let way = decision.record.seats[pod].duty.way();
+    let way = decision.state.slots[pod].duty.way();
     assert_eq!(way, Some(Exchange::LeaveFirst), "{:?}", decision.waiting);
 }
 
-/// Its last update has not become healthy, so a rollback goes to the recipe before that.
+/// Its last update has not become healthy, so a rollback goes to the launch configuration before that.
 #[test]
 fn a_move_keeps_the_way_back() {
     let mut run = Run::new(|target| target.user = "etcd".into());
     fail(&mut run.model, 1);
-    let pod = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
-    let healthy = pod.wish.recipe.clone();
-    pod.wish.recipe.as_mut().unwrap().stop_grace_ms += 1;
+    let pod = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let healthy = pod.wish.launch_config.clone();
+    pod.wish.launch_config.as_mut().unwrap().stop_grace_ms += 1;
     pod.wish.updating = Some(updating(healthy.clone()));
-    let record = plan(&run.model, &turn_at(run.now)).record;
-    let pod = &record.seats[PodIndex(1)];
+    let state = plan(&run.model, &turn_at(run.now)).state;
+    let pod = &state.slots[PodIndex(1)];
     assert!(pod.duty.request().is_some(), "it is to move");
     assert_eq!(pod.wish.updating.as_ref().unwrap().from, healthy);
 }
@@ -234,33 +234,37 @@ fn a_member_that_fails_does_not_wait_for_a_move() {
     let mut run = Run::new(|target| target.stop_grace_ms += 1);
     let (pod, how) = (PodIndex(0), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let moves = run.model.record.seats.get_mut(pod).unwrap();
-    moves.wish.updating = Some(updating(moves.wish.recipe.clone()));
+    let moves = run.model.state.slots.get_mut(pod).unwrap();
+    moves.wish.updating = Some(updating(moves.wish.launch_config.clone()));
     fail(&mut run.model, 1);
-    let fails = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
+    let fails = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
     fails.failures.in_a_row = 3;
-    let record = plan(&run.model, &turn_at(run.now)).record;
-    assert!(run.model.target.is_recipe_of(&record.seats[PodIndex(1)]));
+    let state = plan(&run.model, &turn_at(run.now)).state;
+    assert!(
+        run.model
+            .target
+            .is_launch_config_of(&state.slots[PodIndex(1)])
+    );
 }
 
-/// The member runs with the recipe of an update that was not through when the move began.
+/// The member runs with the launch configuration of an update that was not through when the move began.
 #[test]
-fn a_move_that_is_cancelled_leaves_the_recipe_as_it_is() {
+fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
     let mut run = Run::new(|_| {});
     let (pod, how) = (PodIndex(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let seat = run.model.record.seats.get_mut(pod).unwrap();
-    let mut earlier = seat.wish.recipe.clone();
+    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    let mut earlier = slot.wish.launch_config.clone();
     earlier.as_mut().unwrap().stop_grace_ms += 1;
-    seat.wish.updating = Some(Updating {
+    slot.wish.updating = Some(Updating {
         moves: true,
         ..updating(earlier)
     });
     run.model.apply(Event::ReplaceCanceled { pod }, run.now);
-    let record = plan(&run.model, &turn_at(run.now)).record;
-    let seat = &record.seats[pod];
-    assert_eq!(seat.wish.updating, None);
-    assert!(run.model.target.is_recipe_of(seat));
+    let state = plan(&run.model, &turn_at(run.now)).state;
+    let slot = &state.slots[pod];
+    assert_eq!(slot.wish.updating, None);
+    assert!(run.model.target.is_launch_config_of(slot));
 }
 
 /// Finding a place and copying a large database may take longer than an update may.
@@ -268,11 +272,11 @@ fn a_move_that_is_cancelled_leaves_the_recipe_as_it_is() {
 fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
     let mut run = Run::new(|_| {});
     let pod = PodIndex(1);
-    let seat = run.model.record.seats.get_mut(pod).unwrap();
-    seat.wish.updating = Some(updating(seat.wish.recipe.clone()));
-    seat.generation = seat.generation.next();
-    seat.launch.as_mut().unwrap().generation = seat.generation;
-    seat.membership = Membership::Learner(seat.membership.enrolled().unwrap().clone());
+    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    slot.wish.updating = Some(updating(slot.wish.launch_config.clone()));
+    slot.generation = slot.generation.next();
+    slot.launch.as_mut().unwrap().generation = slot.generation;
+    slot.membership = Membership::Learner(slot.membership.enrolled().unwrap().clone());
     run.model.see(pod, |seen| {
         seen.set_probe(None);
         seen.set_silent_since(Some(NOW));
@@ -283,10 +287,10 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
         for probe in run.model.observed.probes_mut() {
             probe.answer.as_mut().unwrap().members[1].is_learner = is_learner;
         }
-        run.model.record = plan(&run.model, &turn_at(run.now)).record;
-        let seat = &run.model.record.seats[pod];
-        assert_eq!(matches!(seat.membership, Membership::Voter(_)), !is_learner);
-        seat.wish.kept_back.is_some()
+        run.model.state = plan(&run.model, &turn_at(run.now)).state;
+        let slot = &run.model.state.slots[pod];
+        assert_eq!(matches!(slot.membership, Membership::Voter(_)), !is_learner);
+        slot.wish.kept_back.is_some()
     };
     assert!(!has_failed_after(700, true));
     assert!(!has_failed_after(500, false));
@@ -299,13 +303,13 @@ fn a_restart_is_not_forgotten_when_a_successor_comes() {
     let mut run = Run::new(|_| {});
     let (pod, how) = (PodIndex(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let seat = run.model.record.seats.get_mut(pod).unwrap();
-    seat.duty.choose(Exchange::JoinFirst);
+    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    slot.duty.choose(Exchange::JoinFirst);
     run.model.apply(Event::RestartAsked { pod }, run.now);
-    assert!(run.model.record.seats[pod.leaving()].wish.restart_asked);
+    assert!(run.model.state.slots[pod.leaving()].wish.restart_asked);
 }
 
-fn updating(from: Option<Recipe>) -> Updating {
+fn updating(from: Option<LaunchConfig>) -> Updating {
     Updating {
         since: NOW,
         generation: etcd_launch::PodGeneration::default(),
@@ -322,8 +326,8 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
         zone: format!("z{number}"),
     };
     let mut run = Run::new(|_| {});
-    for seat in run.model.record.seats.values_mut() {
-        seat.placement.as_mut().unwrap().domain = Some(zone(seat.pod.0));
+    for slot in run.model.state.slots.values_mut() {
+        slot.placement.as_mut().unwrap().domain = Some(zone(slot.pod.0));
     }
     let (pod, how) = (PodIndex(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
@@ -355,14 +359,14 @@ fn a_move_without_an_agent_fails_until_one_fits() {
     for _ in 0..30 {
         pass(&mut run, 10);
     }
-    let failure = run.model.record.seats[pod].wish.kept_back.clone().unwrap();
+    let failure = run.model.state.slots[pod].wish.kept_back.clone().unwrap();
     assert!(failure.why.contains("etcd.peer_port"), "{failure:?}");
-    assert!(flow(&run) && !run.model.record.seats.values().any(Seat::is_to_be_replaced));
+    assert!(flow(&run) && !run.model.state.slots.values().any(Slot::is_to_be_replaced));
 
     let free = room(&run, 4096);
     offers_elsewhere(&mut run, 9, "a", free);
     pass(&mut run, 1);
-    assert!(run.model.record.seats[pod].is_to_be_replaced());
+    assert!(run.model.state.slots[pod].is_to_be_replaced());
 }
 
 #[test]
@@ -380,8 +384,8 @@ fn the_preview_names_a_port_that_no_agent_has() {
 fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
     let mut run = Run::new(|_| {});
     let (dead, how) = (PodIndex(1), HowToReplace::default());
-    run.model.record.seats.get_mut(PodIndex(2)).unwrap().duty = Duty::handing_over(NOW);
-    run.model.record.seats.insert(PodIndex(2), Seat::default());
+    run.model.state.slots.get_mut(PodIndex(2)).unwrap().duty = Duty::handing_over(NOW);
+    run.model.state.slots.insert(PodIndex(2), Slot::default());
     fail(&mut run.model, 1);
     run.model.apply(
         Event::Agents([0, 2].map(super::lost_hosts::facts).into()),
@@ -389,9 +393,9 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
     );
     run.model
         .apply(Event::ReplaceAsked { pod: dead, how }, run.now);
-    let record = plan(&run.model, &turn_at(run.now)).record;
+    let state = plan(&run.model, &turn_at(run.now)).state;
     assert!(matches!(
-        record.seats[dead].membership,
+        state.slots[dead].membership,
         Membership::Lost { .. }
     ));
 }
@@ -401,12 +405,12 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
 fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() {
     let mut run = Run::new(|_| {});
     let pod = PodIndex(1);
-    for seat in run.model.record.seats.values_mut().take(2) {
-        seat.placement.as_mut().unwrap().user = Some("etcd".into());
+    for slot in run.model.state.slots.values_mut().take(2) {
+        slot.placement.as_mut().unwrap().user = Some("etcd".into());
     }
-    let seat = run.model.record.seats.get_mut(pod).unwrap();
-    seat.membership = Membership::Learner(seat.membership.enrolled().unwrap().clone());
-    seat.wish.kept_back = Some(KeptBack {
+    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    slot.membership = Membership::Learner(slot.membership.enrolled().unwrap().clone());
+    slot.wish.kept_back = Some(KeptBack {
         target: TargetId("cancelled".into()),
         why: "no such user".into(),
         went_back: false,
@@ -415,14 +419,14 @@ fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() 
         probe.answer.as_mut().unwrap().members[1].is_learner = true;
     }
     fail(&mut run.model, 1);
-    run.model.record = plan(&run.model, &turn_at(run.now)).record;
+    run.model.state = plan(&run.model, &turn_at(run.now)).state;
     assert!(
         matches!(
-            run.model.record.seats[pod].membership,
+            run.model.state.slots[pod].membership,
             Membership::Lost { .. }
         ),
         "{:?}",
-        run.model.record.seats[pod]
+        run.model.state.slots[pod]
     );
     let plans = plans(&run.model, &BTreeMap::new());
     let update = plans.iter().find(|plan| plan.name == "update").unwrap();

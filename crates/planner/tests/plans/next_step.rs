@@ -11,7 +11,7 @@ use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::record::VolumeFault;
+use etcd_planner::model::state::VolumeFault;
 
 use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
 use super::*;
@@ -23,8 +23,8 @@ fn files(name: &str) -> [String; 2] {
 fn pre_issued() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.tuning.certificate = Some(files("old"));
-    for seat in service.model.record.seats.values_mut() {
-        seat.wish.recipe = Some(service.model.target.recipe_for(seat));
+    for slot in service.model.state.slots.values_mut() {
+        slot.wish.launch_config = Some(service.model.target.launch_config_for(slot));
     }
     service
 }
@@ -54,7 +54,7 @@ fn a_wrong_key_is_no_lost_quorum() {
     let may_serve = |pod: &PodIndex| {
         !matches!(serving::of_member(&service.model, *pod), Serving::Absent(_))
     };
-    assert!(service.model.record.seats.names().filter(may_serve).count() >= 2);
+    assert!(service.model.state.slots.names().filter(may_serve).count() >= 2);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_failed_launch_stays_the_cause_until_etcd_starts() {
     service.model.see(ONE, |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Starting
     });
-    let failures = &mut service.seat(ONE).failures;
+    let failures = &mut service.slot(ONE).failures;
     (failures.in_a_row, failures.last) = (1, Some("Failed to fetch".into()));
     service.pass(10, only(ONE, refused));
     assert!(service.faults().contains(&Code::BackOff));
@@ -149,14 +149,14 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
     let mut service = Service::healthy(3);
     let survivor = PodIndex(0);
     for pod in [ONE, PodIndex(2)] {
-        let reservation = service.model.record.reservation_of(pod).unwrap().clone();
-        let faults = &mut service.model.record.volume_faults;
+        let reservation = service.model.state.reservation_of(pod).unwrap().clone();
+        let faults = &mut service.model.state.volume_faults;
         faults.insert(reservation, VolumeFault::Missing);
-        let seat = service.seat(pod);
-        seat.failures.in_a_row = 1;
-        seat.generation = seat.generation.next();
-        let launch = seat.launch.as_mut().unwrap();
-        (launch.generation, launch.seen) = (seat.generation, false);
+        let slot = service.slot(pod);
+        slot.failures.in_a_row = 1;
+        slot.generation = slot.generation.next();
+        let launch = slot.launch.as_mut().unwrap();
+        (launch.generation, launch.seen) = (slot.generation, false);
         service.model.see(pod, |seen| seen.task = None);
     }
     service.pass(15, |pod, sources| {
@@ -202,7 +202,7 @@ fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
     let (paused, _) = pause.judge(&service.model, "alice".into()).unwrap();
     service.apply(paused);
     let end_task = |service: &mut Service, pod| {
-        let task_id = service.seat(pod).launch.as_ref().unwrap().task_id.clone();
+        let task_id = service.slot(pod).launch.as_ref().unwrap().task_id.clone();
         service.apply(Event::TaskStatus(TaskStatus {
             task_id,
             agent_id: None,
@@ -254,17 +254,17 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
 #[test]
 fn a_failed_update_quotes_the_fatal_line_of_etcd() {
     let mut service = Service::healthy(3);
-    let from = service.seat(ONE).wish.recipe.clone();
+    let from = service.slot(ONE).wish.launch_config.clone();
     service.model.target.tuning.heartbeat_interval_ms += 1;
-    let (recipe, since) = (
-        service.model.target.recipe(service.model.target.tls),
+    let (launch_config, since) = (
+        service.model.target.launch_config(service.model.target.tls),
         service.now,
     );
-    let seat = service.seat(ONE);
-    seat.wish.recipe = Some(recipe);
-    seat.wish.updating = Some(etcd_planner::model::record::Updating {
+    let slot = service.slot(ONE);
+    slot.wish.launch_config = Some(launch_config);
+    slot.wish.updating = Some(etcd_planner::model::state::Updating {
         since,
-        generation: seat.generation,
+        generation: slot.generation,
         from,
         needs: None,
         moves: false,
@@ -278,18 +278,18 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
         service.report(ONE, super::ticking::crashed(crashes));
         service.pass(6, only(ONE, exits));
     }
-    let failure = service.seat(ONE).wish.kept_back.clone().unwrap();
+    let failure = service.slot(ONE).wish.kept_back.clone().unwrap();
     assert!(failure.why.contains("listener failed"), "{}", failure.why);
 }
 
 #[test]
 fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
     let mut service = Service::healthy(3);
-    let record = &mut service.model.record;
-    record.cluster = Cluster::Forming(record.cluster.incarnation().unwrap().clone());
-    for seat in record.seats.values_mut() {
-        seat.membership =
-            Membership::Founder(seat.membership.enrolled().unwrap().clone());
+    let state = &mut service.model.state;
+    state.cluster = Cluster::Forming(state.cluster.incarnation().unwrap().clone());
+    for slot in state.slots.values_mut() {
+        slot.membership =
+            Membership::InitialMember(slot.membership.enrolled().unwrap().clone());
     }
     for pod in (0..3).map(PodIndex) {
         service.model.see(pod, |seen| seen.set_probe(None));

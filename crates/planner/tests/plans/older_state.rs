@@ -10,7 +10,7 @@ use etcd_planner::model::adoption::TaskFound;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::TaskEnd;
-use etcd_planner::model::record::{AbandonedPlacement, Fate};
+use etcd_planner::model::state::{AbandonedPlacement, Fate};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 
 use super::lost_hosts::offer_of_place;
@@ -42,7 +42,7 @@ fn report_stray(run: &mut Run, verdict: TaskVerdict) {
 /// The recorded cluster was founded at [`NOW`]. A task that no pod knows runs, and the master has not been asked about it.
 fn with_stray(do_members_run: bool) -> Run {
     let mut run = Run::new(|_| {});
-    if let Cluster::Formed(cluster) = &mut run.model.record.cluster {
+    if let Cluster::Formed(cluster) = &mut run.model.state.cluster {
         cluster.since = NOW;
     }
     if !do_members_run {
@@ -96,7 +96,7 @@ fn conditions(run: &mut Run) -> Vec<Condition> {
 fn only_a_task_that_may_be_later_holds_back_the_members() {
     let own = with_stray(false)
         .model
-        .record
+        .state
         .cluster
         .incarnation()
         .unwrap()
@@ -141,7 +141,7 @@ fn retain_volume_of_stray(run: &mut Run) {
         "fenced",
         Fate::KeepForOperator,
     );
-    run.model.record.abandoned.push(former);
+    run.model.state.abandoned.push(former);
 }
 
 /// Its member was fenced when the state knew no cluster, and a restore may need its volume.

@@ -2,7 +2,7 @@
 //! would go with it.
 
 use etcd_planner::model::effect::Effect;
-use etcd_planner::model::record::{Duty, Exchange};
+use etcd_planner::model::state::{Duty, Exchange};
 
 use super::*;
 
@@ -10,7 +10,7 @@ use super::*;
 fn asked(how: Exchange) -> Model {
     let mut model = service(Parallel, 1);
     model.target.members = 1;
-    let pod = model.record.seats.get_mut(PodIndex(0)).unwrap();
+    let pod = model.state.slots.get_mut(PodIndex(0)).unwrap();
     pod.duty = Duty::Leave(
         how,
         Duty::handing_over(NOW)
@@ -25,10 +25,10 @@ fn asked(how: Exchange) -> Model {
 fn check_kept(model: &Model, index: PodIndex, code: &str) {
     let turn = turn_at(NOW);
     let decision = plan(model, &turn);
-    let kept = &decision.record.seats[index];
-    assert_eq!(kept.placement, model.record.seats[index].placement);
-    assert_eq!(kept.membership, model.record.seats[index].membership);
-    assert!(decision.record.abandoned.is_empty());
+    let kept = &decision.state.slots[index];
+    assert_eq!(kept.placement, model.state.slots[index].placement);
+    assert_eq!(kept.membership, model.state.slots[index].membership);
+    assert!(decision.state.abandoned.is_empty());
     let harm = decision.effects.iter().find(|effect| {
         matches!(effect, Effect::Kill { .. } | Effect::RemoveMember { .. })
     });
@@ -62,9 +62,9 @@ fn it_goes_down_while_it_leaves() {
     });
     model.apply(Event::Tick, NOW);
     let leaving = PodIndex(0).leaving();
-    assert!(model.record.seats.has(leaving), "it leaves");
+    assert!(model.state.slots.has(leaving), "it leaves");
     model.see(leaving, |it| it.set_probe(None));
-    let launch = model.record.seats.get_mut(leaving).unwrap().launch.as_mut();
+    let launch = model.state.slots.get_mut(leaving).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: NOW,
         kind: EndKind::Failed,
@@ -78,7 +78,7 @@ fn it_goes_down_while_it_leaves() {
 #[test]
 fn a_successor_that_is_left_alone_serves_on() {
     let decision = plan(&asked(Exchange::LeaveFirst), &turn_at(NOW));
-    assert_eq!(decision.record.seats[PodIndex(0)].duty, Duty::Serve);
+    assert_eq!(decision.state.slots[PodIndex(0)].duty, Duty::Serve);
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn is_off(_: PodIndex, sources: &mut Sources) {
 
 fn set_all_tasks(service: &mut Service, verdict: TaskVerdict) {
     for pod in (0..3).map(PodIndex) {
-        let task_id = service.seat(pod).launch.as_ref().unwrap().task_id.clone();
+        let task_id = service.slot(pod).launch.as_ref().unwrap().task_id.clone();
         service.apply(Event::TaskStatus(TaskStatus {
             task_id,
             agent_id: None,
@@ -31,7 +31,7 @@ fn set_all_tasks(service: &mut Service, verdict: TaskVerdict) {
 #[test]
 fn a_new_scheduler_does_not_call_the_members_down() {
     let old = Service::healthy(3).model;
-    let model = Model::new(old.target_id, old.target, old.record);
+    let model = Model::new(old.target_id, old.target, old.state);
     let waiting = BTreeMap::new();
     let conditions =
         etcd_planner::conditions::all(&model, &waiting, None, &plans(&model, &waiting));
@@ -124,7 +124,7 @@ fn one_empty_disk_is_no_reason_for_a_restore() {
     fail(&mut service.model, 1);
     service.pass(35, only_this);
     let reservation = service
-        .seat(pod)
+        .slot(pod)
         .placement
         .as_ref()
         .unwrap()

@@ -1,7 +1,7 @@
 //! Members leave agents that Mesos wants to be empty, and come back.
 
 use etcd_planner::model::offer::AgentFacts;
-use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::state::ReplaceCause;
 
 use super::lost_hosts::{facts, take_turn};
 use super::resizing::Run;
@@ -26,7 +26,7 @@ fn leaves_in_time(run: &Run) -> bool {
 }
 
 fn paused(run: &Run) -> Vec<u16> {
-    let pods = run.model.record.seats.iter();
+    let pods = run.model.state.slots.iter();
     let paused = pods.filter(|(_, pod)| pod.wish.paused.is_some());
     paused.map(|(index, _)| index.0).collect()
 }
@@ -84,7 +84,7 @@ fn a_member_moves_before_the_window() {
     let mut run = Run::new(|_| {});
     let from = run.now.plus(std::time::Duration::from_secs(300));
     schedule(&mut run, 4, 1, Some(from));
-    let replace = run.model.record.seats[TWO].duty.request().unwrap();
+    let replace = run.model.state.slots[TWO].duty.request().unwrap();
     assert_eq!(replace.cause, ReplaceCause::Maintenance);
     // No offer of the other agent suits, so the member stops when it is time.
     for _ in 0..5 {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_conditions::Code;
 use etcd_planner::changes::restore;
-use etcd_planner::model::record::{Membership, RestoreSource};
+use etcd_planner::model::state::{Membership, RestoreSource};
 use etcd_planner::{Effect, Outcome};
 
 use super::*;
@@ -21,12 +21,12 @@ impl NewService {
         let mut model = service(DeployStrategy::Parallel, 0);
         model.target.restore_from = Some("latest".into());
         for index in 0..3 {
-            let seat = Seat {
+            let slot = Slot {
                 membership: Membership::Absent,
                 launch: None,
                 ..pod(index)
             };
-            model.record.seats.insert(PodIndex(index), seat);
+            model.state.slots.insert(PodIndex(index), slot);
         }
         NewService {
             model,
@@ -42,8 +42,8 @@ impl NewService {
         let turn = Turn {
             now: self.now,
             entropy: 7,
-            identify_founders: |_, founders| {
-                let ids = (0..).map(member_id).take(founders.len());
+            identify_initial_members: |_, initial_members| {
+                let ids = (0..).map(member_id).take(initial_members.len());
                 Ok((ClusterId(1), ids.collect()))
             },
         };
@@ -72,14 +72,14 @@ impl NewService {
     }
 
     fn initial_members(&self) -> usize {
-        let seats = self.model.record.seats.values();
-        seats
-            .filter(|seat| matches!(seat.membership, Membership::Founder(_)))
+        let slots = self.model.state.slots.values();
+        slots
+            .filter(|slot| matches!(slot.membership, Membership::InitialMember(_)))
             .count()
     }
 
     fn source(&self) -> Option<&RestoreSource> {
-        self.model.record.restore.as_ref()?.source()
+        self.model.state.restore.as_ref()?.source()
     }
 }
 

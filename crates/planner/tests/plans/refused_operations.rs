@@ -5,7 +5,7 @@ use etcd_planner::Effect;
 use etcd_planner::model::event::{OperationStatus, OperationVerdict};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::record::{AbandonedPlacement, Fate};
+use etcd_planner::model::state::{AbandonedPlacement, Fate};
 
 use super::resizing::{Run, whole};
 use super::*;
@@ -15,11 +15,11 @@ use crate::observing::ObserveAt;
 fn attempts_slow_down_and_the_first_reason_is_shown() {
     for refuses_destroy in [true, false] {
         let mut run = Run::new(|_| {});
-        let seat = &run.model.record.seats[PodIndex(2)];
-        let mut former = seat.placement.clone().unwrap();
+        let slot = &run.model.state.slots[PodIndex(2)];
+        let mut former = slot.placement.clone().unwrap();
         former.reservation_id = ReservationId("former".into());
         former.volume_id = VolumeId("former".into());
-        run.model.record.abandoned.push(AbandonedPlacement {
+        run.model.state.abandoned.push(AbandonedPlacement {
             pod: PodIndex(2),
             placement: former.clone(),
             since: NOW,
@@ -79,7 +79,7 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
 #[test]
 fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
     let (mut run, pod) = (Run::new(|_| {}), PodIndex(2));
-    let mut elsewhere = run.model.record.seats[pod].placement.clone().unwrap();
+    let mut elsewhere = run.model.state.slots[pod].placement.clone().unwrap();
     elsewhere.reservation_id = ReservationId("never granted".into());
     let mut reserve = Some(Effect::Accept {
         pod,
@@ -94,8 +94,8 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
         if second >= 60 {
             fail(&mut run.model, 2);
             run.model
-                .record
-                .seats
+                .state
+                .slots
                 .get_mut(pod)
                 .unwrap()
                 .failures
@@ -116,7 +116,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
         let report = etcd_launch::health::HealthReport {
             format: etcd_launch::FORMAT,
             pod,
-            generation: run.model.record.seats[pod].generation,
+            generation: run.model.state.slots[pod].generation,
             links: Default::default(),
             is_data_deleted: false,
             diagnostics: Default::default(),
@@ -137,8 +137,8 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
 /// The agent of etcd-2 offers this former reservation.
 fn offer(run: &mut Run, former: &Placement, has_volume: bool) {
     let swap = |run: &mut Run, placement| {
-        let seat = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
-        seat.placement.replace(placement).unwrap()
+        let slot = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
+        slot.placement.replace(placement).unwrap()
     };
     let current = swap(run, former.clone());
     let mut reserved = whole(&former.needs);

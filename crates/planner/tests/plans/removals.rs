@@ -1,7 +1,7 @@
 //! The quorum guard's decision about removals, and the drain before them.
 
 use etcd_planner::Effect;
-use etcd_planner::model::record::{HowToReplace, NewPlace};
+use etcd_planner::model::state::{HowToReplace, NewPlace};
 
 use super::ticking::{ONE, Service, Sources, answer_of, refused};
 use super::*;
@@ -73,7 +73,7 @@ fn a_surplus_member_leaves_first_only_if_it_stays_down() {
 fn a_lost_member_is_removed_only_by_a_majority() {
     for (down, removed) in [(&[1, 2][..], Some(1)), (&[1, 2, 3], None)] {
         let mut service = shrinking(5);
-        service.seat(ONE).membership = Membership::lost(member_id(1), "gone");
+        service.slot(ONE).membership = Membership::lost(member_id(1), "gone");
         service.pass(2, cluster(ALL, down));
         assert_eq!(
             (service.count("drain"), first_removed(&service)),
@@ -91,7 +91,7 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
     ] {
         let mut service = shrinking(3);
         for pod in ALL.iter().filter(|pod| !listed.contains(pod)) {
-            service.model.record.seats.remove(PodIndex(*pod));
+            service.model.state.slots.remove(PodIndex(*pod));
         }
         service.pass(10, cluster(listed, &[]));
         assert_eq!(first_removed(&service), removed, "{listed:?}");
@@ -107,7 +107,7 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
 fn the_last_voter_stays() {
     let mut service = shrinking(1);
     for pod in [0, 2, 3, 4] {
-        service.model.record.seats.remove(PodIndex(pod));
+        service.model.state.slots.remove(PodIndex(pod));
     }
     service.pass(20, cluster(&[1], &[]));
     assert_eq!(first_removed(&service), None);
@@ -139,10 +139,10 @@ fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
 #[test]
 fn a_surplus_member_that_is_down_leaves_before_another_joins() {
     let mut service = shrinking(3);
-    *service.seat(ONE) = Seat {
+    *service.slot(ONE) = Slot {
         pod: ONE,
         placement: pod(1).placement,
-        ..Seat::default()
+        ..Slot::default()
     };
     service.pass(20, cluster(&[0, 2, 3, 4], &[4]));
     assert_eq!(first_removed(&service), Some(4));

@@ -7,7 +7,7 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::member_status;
 use etcd_planner::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use etcd_planner::model::offer::AgentFacts;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     Fate, HowToReplace, MaintenanceRequest, NewPlace, StopCause, VolumeFault,
 };
 
@@ -28,7 +28,7 @@ fn is_cut_off(sources: &mut Sources) {
 }
 
 fn tell_to_stop(service: &mut Service) {
-    service.seat(ONE).launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    service.slot(ONE).launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
 }
 
 fn statuses() -> Vec<(MemberStatus, Cause)> {
@@ -47,9 +47,9 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             planned(Operation::Bootstrap),
             by(
                 |service| {
-                    let record = &mut service.model.record;
-                    record.cluster =
-                        Cluster::Forming(record.cluster.incarnation().unwrap().clone());
+                    let state = &mut service.model.state;
+                    state.cluster =
+                        Cluster::Forming(state.cluster.incarnation().unwrap().clone());
                 },
                 0,
             ),
@@ -95,9 +95,9 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             by(
                 |service| {
                     service.apply(maintenance(Some(ONE), None));
-                    let round = service.model.record.maintenance.round.as_mut().unwrap();
+                    let round = service.model.state.maintenance.round.as_mut().unwrap();
                     round.steps.get_mut(&ONE).unwrap().stage =
-                        etcd_planner::model::record::Stage::Begun {
+                        etcd_planner::model::state::Stage::Begun {
                             at: service.now,
                             size_before: 0,
                         };
@@ -111,7 +111,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
                 |service| {
                     fail(&mut service.model, 1);
                     service
-                        .seat(ONE)
+                        .slot(ONE)
                         .launch
                         .as_mut()
                         .unwrap()
@@ -292,7 +292,7 @@ fn outcome(
         assert!(has_remedy, "{status:?}: {refusal}");
         return "refused".into();
     }
-    if goal == "kill" && service.seat(ONE).running().is_none() {
+    if goal == "kill" && service.slot(ONE).running().is_none() {
         return "launches".into();
     }
     service.effects.clear();
@@ -357,7 +357,7 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
     }
     let is_stopped = |service: &mut Service, pod| {
         service
-            .seat(pod)
+            .slot(pod)
             .launch
             .as_ref()
             .unwrap()
@@ -367,8 +367,8 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
     service.pass(10, |_, sources| is_cut_off(sources));
     assert!(is_stopped(&mut service, ONE) && !is_stopped(&mut service, two));
 
-    service.seat(ONE).launch.as_mut().unwrap().stop_asked = None;
-    service.seat(ONE).wish.restart_asked = false;
+    service.slot(ONE).launch.as_mut().unwrap().stop_asked = None;
+    service.slot(ONE).wish.restart_asked = false;
     service.relaunch(ONE);
     service.pass(30, |pod, sources| {
         if pod == ONE {
@@ -404,7 +404,7 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
     service.pass(10, only(ONE, hangs));
     assert!(
         service
-            .seat(PodIndex(2))
+            .slot(PodIndex(2))
             .launch
             .as_ref()
             .unwrap()
@@ -416,7 +416,7 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
 #[test]
 fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let mut service = Service::healthy(3);
-    let how = etcd_planner::model::record::HowToReplace::default();
+    let how = etcd_planner::model::state::HowToReplace::default();
     service.report(ONE, crashed(2));
     service.pass(11, |_, sources| refused(sources));
     service.apply(Event::ReplaceAsked { pod: ONE, how });
@@ -453,7 +453,7 @@ fn a_failing_member_that_does_not_stop_is_removed() {
         service.apply(Event::ReplaceAsked { pod: ONE, how });
         service.pass(15, hangs());
         assert!(service.count("remove-member") > 0, "{place:?}");
-        let kept = service.model.record.abandoned.first().map(|old| old.fate);
+        let kept = service.model.state.abandoned.first().map(|old| old.fate);
         assert_eq!(kept, moves.then_some(Fate::KeepForOperator));
 
         // In place, the successor waits for the end of the old task.
@@ -570,10 +570,10 @@ fn a_broken_volume_on_an_unreachable_agent_does_not_hide_the_last_resort() {
     let mut service = Service::healthy(3);
     for pod in (0..3).map(PodIndex) {
         service.relaunch(pod);
-        let id = service.model.record.reservation_of(pod).unwrap().clone();
+        let id = service.model.state.reservation_of(pod).unwrap().clone();
         service
             .model
-            .record
+            .state
             .volume_faults
             .insert(id, VolumeFault::Unusable);
         service.model.see(pod, |seen| {

@@ -9,8 +9,8 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::AgentFacts;
-use etcd_planner::model::record::ReplaceCause;
-use etcd_planner::model::record::{Duty, Exchange, HowToReplace, NewPlace};
+use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::{Duty, Exchange, HowToReplace, NewPlace};
 
 use super::changes::settle;
 use super::*;
@@ -69,7 +69,7 @@ fn turn(model: &mut Model, pod: PodIndex, second: u64) -> (Vec<String>, String) 
     let turn = Turn {
         now,
         entropy: 7,
-        identify_founders: |_, _| Err("nobody is to be founded here".into()),
+        identify_initial_members: |_, _| Err("nobody is to be founded here".into()),
     };
     let decision = plan(model, &turn);
     let why = decision.waiting.get(&pod).map(|why| why.code().to_owned());
@@ -125,7 +125,7 @@ fn elsewhere_or_not_at_all() {
     replace(&mut model, TWO, ELSEWHERE);
     turn(&mut model, TWO, 0);
     turn(&mut model, TWO, 60);
-    let pod = &model.record.seats[TWO];
+    let pod = &model.state.slots[TWO];
     assert_eq!((pod.duty.request(), pod.duty.way()), (None, None));
     assert!(pod.launch.as_ref().unwrap().stop_asked.is_none());
     let why = pod.duty.given_up().unwrap();
@@ -224,7 +224,7 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let canceled = |model: &mut Model| {
         replacement::validate_cancel(&assess(model), TWO).unwrap();
         model.apply(Event::ReplaceCanceled { pod: TWO }, at(1));
-        let pod = &model.record.seats[TWO];
+        let pod = &model.state.slots[TWO];
         assert_eq!((pod.duty.request(), pod.duty.way()), (None, None));
         assert_eq!(pod.membership.member_id(), Some(member_id(2)));
     };
@@ -251,7 +251,7 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let mut model = healthy(3, 3);
     replace(&mut model, TWO, ANY);
     turn(&mut model, TWO, 0);
-    let pod = model.record.seats.get_mut(TWO).unwrap();
+    let pod = model.state.slots.get_mut(TWO).unwrap();
     pod.membership = Membership::lost(member_id(2), String::new());
     pod.duty = Duty::Serve;
     let refusal = replacement::validate_cancel(&assess(&model), TWO);
@@ -268,7 +268,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         fail(&mut model, 2);
         turn(&mut model, TWO, 1);
         assert!(matches!(
-            model.record.seats[TWO].membership,
+            model.state.slots[TWO].membership,
             Membership::Lost { .. }
         ));
         fail(&mut model, 0);
@@ -282,7 +282,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
             left.members.retain(|it| it.member_id != member_id(2));
         }
         turn(&mut model, TWO, 2);
-        let pod = &model.record.seats[TWO];
+        let pod = &model.state.slots[TWO];
         let returns = matches!(pod.membership, Membership::Voter(_));
         assert_eq!(returns, !is_removed, "{:?}", pod.membership);
         assert_eq!(pod.membership.member_id(), Some(member_id(2)));
@@ -297,9 +297,9 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
     let one = PodIndex(1);
     let mut model = healthy(2, 2);
     model.target.members = 1;
-    let mut old = model.record.seats.remove(one).unwrap();
+    let mut old = model.state.slots.remove(one).unwrap();
     old.duty = Duty::Stay(Duty::handing_over(NOW).request().unwrap());
-    model.record.seats.insert(ZERO, old);
+    model.state.slots.insert(ZERO, old);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().leader = Some(member_id(1));
     }
@@ -321,20 +321,20 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
 #[test]
 fn a_wedged_replacement_goes_on_in_place() {
     let mut model = healthy(3, 3);
-    let mut old = model.record.seats.remove(TWO).unwrap();
+    let mut old = model.state.slots.remove(TWO).unwrap();
     old.duty = Duty::handing_over(Timestamp(1));
-    model.record.seats.insert(TWO, old);
-    let new = Seat {
+    model.state.slots.insert(TWO, old);
+    let new = Slot {
         deployed: true,
-        ..Seat::default()
+        ..Slot::default()
     };
-    model.record.seats.insert(TWO, new);
+    model.state.slots.insert(TWO, new);
     model.apply(Event::Tick, NOW);
-    assert!(!model.record.seats.has(TWO.leaving()));
-    let pod = &model.record.seats[TWO];
+    assert!(!model.state.slots.has(TWO.leaving()));
+    let pod = &model.state.slots[TWO];
     assert_eq!(pod.membership.member_id(), Some(member_id(2)));
     turn(&mut model, TWO, 1);
-    let way = model.record.seats[TWO].duty.way();
+    let way = model.state.slots[TWO].duty.way();
     assert_eq!(way, Some(Exchange::InPlace));
 }
 
@@ -387,7 +387,7 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
     turn(&mut model, TWO, 0);
     let (effects, _) = turn(&mut model, TWO, 60);
     assert!(!effects.contains(&"kill etcd-2".to_owned()), "{effects:?}");
-    let why = model.record.seats[TWO].duty.given_up().unwrap();
+    let why = model.state.slots[TWO].duty.given_up().unwrap();
     assert!(
         why.contains("UNLIKE") && why.contains("--in-place"),
         "{why}"
@@ -429,9 +429,9 @@ fn the_preview_says_that_the_agent_of_a_leaving_member_is_taken() {
 fn a_leaving_member_is_not_called_stopping_before_its_removal() {
     let mut model = healthy(4, 4);
     model.target.members = 3;
-    let mut old = model.record.seats.remove(PodIndex(3)).unwrap();
+    let mut old = model.state.slots.remove(PodIndex(3)).unwrap();
     old.duty = Duty::handing_over(NOW);
-    model.record.seats.insert(TWO, old);
+    model.state.slots.insert(TWO, old);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().linearizable = false;
     }
@@ -450,8 +450,8 @@ fn a_member_that_can_only_move_by_force_is_told_so() {
     {
         agent.attributes = rack(index);
     }
-    for seat in model.record.seats.values_mut() {
-        seat.placement.as_mut().unwrap().attributes = rack(seat.pod.0);
+    for slot in model.state.slots.values_mut() {
+        slot.placement.as_mut().unwrap().attributes = rack(slot.pod.0);
     }
     let refusal = dry_run(&model, TWO, ANY).unwrap_err();
     assert!(refusal.contains("use --force"), "{refusal}");

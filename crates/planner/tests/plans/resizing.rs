@@ -13,7 +13,7 @@ use etcd_planner::model::offer::{
     Bundle, Disk, DiskKind, DiskSource, Offer, OfferId, OperationId, PortRange,
     ReservedBundle,
 };
-use etcd_planner::model::record::{AbandonedPlacement, Fate, ResizeStage};
+use etcd_planner::model::state::{AbandonedPlacement, Fate, ResizeStage};
 
 use super::changes::settle;
 use super::*;
@@ -74,17 +74,17 @@ impl Run {
         }
     }
 
-    /// A restarted scheduler knows its record, and then sees that all run.
+    /// A restarted scheduler knows its state, and then sees that all run.
     fn restart(&mut self) {
-        let stored = self.model.record.clone();
+        let stored = self.model.state.clone();
         let json = serde_json::to_string(&stored).unwrap();
-        let stored: Record = serde_json::from_str(&json).unwrap();
+        let stored: PersistedState = serde_json::from_str(&json).unwrap();
         let (id, target) = (self.model.target_id.clone(), self.model.target.clone());
         let before = std::mem::replace(&mut self.model, Model::new(id, target, stored));
         self.model.clock = self.now;
         self.model.observed.mesos = before.observed.mesos;
-        for (id, before) in before.observed.seats {
-            let seen = self.model.observed.seats.entry(id).or_default();
+        for (id, before) in before.observed.slots {
+            let seen = self.model.observed.slots.entry(id).or_default();
             seen.set_probe(before.probe().cloned());
             seen.set_answering_since(before.answering_since());
             seen.task = before.task;
@@ -100,7 +100,7 @@ impl Run {
         has_volume: bool,
     ) {
         self.offers += 1;
-        let pod = &self.model.record.seats[PodIndex(index)];
+        let pod = &self.model.state.slots[PodIndex(index)];
         let placement = pod.placement.as_ref().unwrap();
         let volume = (placement.volume_id.clone(), placement.needs.volume);
         let ours = ReservedBundle {
@@ -135,7 +135,7 @@ impl Run {
 
     /// The pod's task ends as it was told.
     pub(super) fn ends(&mut self, index: u16) {
-        let pod = &self.model.record.seats[PodIndex(index)];
+        let pod = &self.model.state.slots[PodIndex(index)];
         let task_id = pod.launch.as_ref().unwrap().task_id.clone();
         let status = TaskStatus {
             task_id,
@@ -150,7 +150,7 @@ impl Run {
     /// The pod's task runs, its etcd answers, and has for a minute.
     pub(super) fn runs(&mut self, index: u16) {
         let pod = PodIndex(index);
-        let launch = self.model.record.seats[pod].launch.as_ref().unwrap();
+        let launch = self.model.state.slots[pod].launch.as_ref().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: None,
@@ -176,7 +176,7 @@ impl Run {
         let turn = Turn {
             now: self.now,
             entropy: self.now.0.into(),
-            identify_founders: |_, _| Err("nobody is to be founded here".into()),
+            identify_initial_members: |_, _| Err("nobody is to be founded here".into()),
         };
         let decision = plan(&self.model, &turn);
         let about = PodIndex(about);
@@ -203,7 +203,7 @@ impl Run {
     }
 
     pub(super) fn placement(&self, index: u16) -> &Placement {
-        let pod = &self.model.record.seats[PodIndex(index)];
+        let pod = &self.model.state.slots[PodIndex(index)];
         pod.placement.as_ref().unwrap()
     }
 }
@@ -270,7 +270,7 @@ fn growth_with_room() {
         run.turn(1, "");
         assert_eq!(run.placement(1).resize, None);
         assert_eq!(run.placement(1).over_since, None);
-        assert_eq!(run.model.record.seats[PodIndex(1)].wish.updating, None);
+        assert_eq!(run.model.state.slots[PodIndex(1)].wish.updating, None);
     }
 }
 
@@ -460,7 +460,7 @@ fn a_reservation_that_is_dropped() {
     );
 }
 
-/// A scheduler that dies between its record and its call: the next one finds out, and
+/// A scheduler that dies between its state and its call: the next one finds out, and
 /// asks at once.
 #[test]
 fn a_reservation_that_nobody_asked_for() {
@@ -570,7 +570,7 @@ fn a_member_that_fails_with_less() {
         "accept agent-1 for etcd-1: launch as existing\n\
          etcd-1: starting: the offer is being accepted",
     );
-    let pod = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
+    let pod = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
     pod.failures.in_a_row = 3;
     pod.failures.last = Some("out of memory".into());
     let launch = pod.launch.as_mut().unwrap();
@@ -602,9 +602,9 @@ fn a_member_that_fails_with_less() {
 #[test]
 fn a_resized_place_is_given_back() {
     let mut run = Run::new(|_| {});
-    let pod = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
+    let pod = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
     let placement = pod.placement.clone().unwrap();
-    run.model.record.abandoned.push(AbandonedPlacement {
+    run.model.state.abandoned.push(AbandonedPlacement {
         pod: PodIndex(2),
         placement: Placement {
             agent_id: AgentId("old".into()),
@@ -623,7 +623,7 @@ fn a_resized_place_is_given_back() {
     let mut shown = whole(&needs());
     shown.mem = Megabytes(4096);
     let offer = |run: &mut Run, resources: Bundle, has_volume: bool| {
-        let place = run.model.record.abandoned[0].placement.clone();
+        let place = run.model.state.abandoned[0].placement.clone();
         let volume = (place.volume_id.clone(), place.needs.volume);
         run.offers += 1;
         let ours = ReservedBundle {
@@ -682,7 +682,7 @@ fn a_resized_place_is_given_back() {
         words: "OPERATION_FINISHED".into(),
     };
     run.model.apply(Event::OperationStatus(status), run.now);
-    assert_eq!(run.model.record.abandoned.len(), 1);
+    assert_eq!(run.model.state.abandoned.len(), 1);
 }
 
 /// A disk beside the ROOT disk, of which volumes take parts.
@@ -708,16 +708,16 @@ fn a_volume_grows_in_place() {
     for (is_resized, on_path) in [(true, false), (false, false), (true, true)] {
         let mut run = Run::new(|_| {});
         if on_path {
-            for pod in run.model.record.seats.values_mut() {
+            for pod in run.model.state.slots.values_mut() {
                 pod.placement.as_mut().unwrap().disk = Some(shared_disk());
             }
         }
         run.wants(|target| {
             target.needs.volume = Megabytes(6000);
             target.disk = if on_path {
-                DiskWish::Path
+                DiskRequirement::Path
             } else {
-                DiskWish::Root
+                DiskRequirement::Root
             };
         });
         let placement = run.placement(1).clone();
@@ -745,7 +745,7 @@ fn a_volume_grows_in_place() {
         let launches = "accept agent-1 for etcd-1: launch as existing\n\
                         etcd-1: starting: the offer is being accepted";
         if is_resized {
-            let placement = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
+            let placement = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
             let placement = placement.placement.as_mut().unwrap();
             placement.needs.volume = Megabytes(6000);
             run.offers(1, disk(20), whole(&needs()), true);
@@ -761,7 +761,7 @@ fn a_volume_grows_in_place() {
             run.offers(1, disk(20), reserved, true);
             run.turn(1, launches);
         }
-        let pod = &run.model.record.seats[PodIndex(1)];
+        let pod = &run.model.state.slots[PodIndex(1)];
         let size = pod.placement.as_ref().unwrap().needs.volume;
         let expected = if is_resized { 6000 } else { 5120 };
         assert_eq!(size, Megabytes(expected));
@@ -775,11 +775,11 @@ fn what_takes_another_place() {
     let check = |change: fn(&mut Target)| {
         let mut run = Run::new(change);
         run.turn(1, "");
-        let pod = &run.model.record.seats[PodIndex(1)];
+        let pod = &run.model.state.slots[PodIndex(1)];
         assert!(pod.duty.request().is_some(), "{:?}", run.model.target);
     };
     check(|target| target.needs.peer_port = 2381);
-    check(|target| target.disk = DiskWish::Path);
+    check(|target| target.disk = DiskRequirement::Path);
     check(|target| {
         target.network = Network::Virtual(etcd_planner::model::target::VirtualNetwork {
             name: "dcos".into(),
@@ -795,7 +795,7 @@ fn what_takes_another_place() {
 fn an_agent_must_know_another_user_before_its_member_leaves() {
     let mut run = Run::new(|target| target.user = "etcd".into());
     let is_replaced =
-        |run: &Run| run.model.record.seats[PodIndex(1)].duty.request().is_some();
+        |run: &Run| run.model.state.slots[PodIndex(1)].duty.request().is_some();
     run.turn(
         1,
         "try options beside etcd-1\netcd-1: checking on the agent that etcd accepts the new options",
@@ -828,7 +828,7 @@ fn an_update_does_not_fail_before_the_member_was_asked() {
         run.wait(seconds);
         super::lost_hosts::take_turn(&mut run);
         assert_eq!(
-            run.model.record.seats[PodIndex(1)].wish.kept_back.is_some(),
+            run.model.state.slots[PodIndex(1)].wish.kept_back.is_some(),
             has_failed
         );
     }

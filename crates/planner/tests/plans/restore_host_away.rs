@@ -2,7 +2,7 @@
 
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     AbandonedPlacement, Fate, Paused, RestoreSource, StopCause,
 };
 use etcd_planner::view::plans::Status;
@@ -67,22 +67,22 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     stop_restore(&mut stopped);
     for mut run in [failed, stopped] {
         assert_eq!(run.restore_plan().errors.len(), 1);
-        let record = run.decides().record;
-        assert!(record.cluster.is_formed() && record.replaced.is_empty());
+        let state = run.decides().state;
+        assert!(state.cluster.is_formed() && state.replaced.is_empty());
         assert_eq!(
-            record.identity_of(AWAY),
-            Run::new(|_| {}).model.record.identity_of(AWAY)
+            state.identity_of(AWAY),
+            Run::new(|_| {}).model.state.identity_of(AWAY)
         );
-        assert!(record.seats[AWAY].runs() && record.abandoned.is_empty());
+        assert!(state.slots[AWAY].runs() && state.abandoned.is_empty());
     }
 
     let mut run = fenced_restore(1 << 40);
-    let volume = run.model.record.reservation_of(AWAY).cloned().unwrap();
+    let volume = run.model.state.reservation_of(AWAY).cloned().unwrap();
     (0..2).for_each(|pod| run.ends(pod));
-    let record = run.decides().record;
-    assert!(matches!(record.cluster, Cluster::Forming(_)));
-    assert_eq!(record.reservation_of(AWAY), None);
-    assert_eq!(record.unread_volumes, [volume].into());
+    let state = run.decides().state;
+    assert!(matches!(state.cluster, Cluster::Forming(_)));
+    assert_eq!(state.reservation_of(AWAY), None);
+    assert_eq!(state.unread_volumes, [volume].into());
 }
 
 #[test]
@@ -119,8 +119,8 @@ fn the_request_is_refused_for_what_would_fail_it_later() {
     };
     let all = [0, 1, 2].map(PodIndex);
     assert!(refusal(&run, &all).contains("all members that have it are fenced"));
-    for seat in run.model.record.seats.values_mut().skip(1) {
-        seat.wish.paused = Some(Paused {
+    for slot in run.model.state.slots.values_mut().skip(1) {
+        slot.wish.paused = Some(Paused {
             since: NOW,
             by: "bob".into(),
         });
@@ -133,7 +133,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
     let placement = pod(3).placement.unwrap();
     let volume = placement.reservation_id.clone();
     let mut run = Run::restoring(5000 * MB, |model| {
-        model.record.abandoned.push(AbandonedPlacement::new(
+        model.state.abandoned.push(AbandonedPlacement::new(
             PodIndex(3),
             placement,
             NOW,
@@ -143,7 +143,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
     });
     drop(run.decides());
     (0..3).for_each(|pod| run.ends(pod));
-    assert_eq!(run.decides().record.unread_volumes, [volume].into());
+    assert_eq!(run.decides().state.unread_volumes, [volume].into());
 }
 
 #[test]
@@ -151,10 +151,10 @@ fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
     let (mut run, former) = (Run::new(|_| {}), PodIndex(3));
     let placement = pod(former.0).placement.unwrap();
     run.model
-        .record
+        .state
         .unread_volumes
         .insert(placement.reservation_id.clone());
-    run.model.record.abandoned.push(AbandonedPlacement::new(
+    run.model.state.abandoned.push(AbandonedPlacement::new(
         former,
         placement,
         NOW,
@@ -214,9 +214,9 @@ fn the_space_check_counts_wal_files_and_the_safety_backup() {
 #[test]
 fn a_complete_restore_stays_complete_during_an_update() {
     let mut run = Run::restored();
-    run.model.record.replaced.clear();
-    let seat = run.model.record.seats.get_mut(AWAY).unwrap();
-    seat.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    run.model.state.replaced.clear();
+    let slot = run.model.state.slots.get_mut(AWAY).unwrap();
+    slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     assert_eq!(run.restore_plan().status, Status::Complete);
 }
 
@@ -225,7 +225,7 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
     for answering in [3, 0] {
         let mut run = Run::restored();
         run.model
-            .record
+            .state
             .restore
             .as_mut()
             .unwrap()
@@ -236,7 +236,7 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
         run.upload_ends(Ok(()));
         assert_eq!(
             run.model
-                .record
+                .state
                 .restore
                 .unwrap()
                 .saved_newer_data_at
@@ -260,7 +260,7 @@ fn a_rollback_does_not_repeat_a_kill_that_was_lost() {
             .any(|effect| matches!(effect, Effect::Kill { .. }))
     );
     assert!(
-        decision.record.seats.values().all(|seat| seat
+        decision.state.slots.values().all(|slot| slot
             .running()
             .unwrap()
             .stop_asked
@@ -275,13 +275,13 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
         drop(run.decides());
         (0..3).for_each(|pod| run.ends(pod));
         drop(run.decides());
-        run.model.record.restore.as_mut().unwrap().deletes_old = true;
-        let data = &mut run.model.record.replaced[0];
+        run.model.state.restore.as_mut().unwrap().deletes_old = true;
+        let data = &mut run.model.state.replaced[0];
         data.copies[0].is_expendable = is_expendable;
         data.copies.resize(5, data.copies[0].clone());
         (data.failures.in_a_row, data.failures.last) = (3, Some("read-only".into()));
         assert_eq!(
-            run.decides().record.restore.unwrap().refused.is_none(),
+            run.decides().state.restore.unwrap().refused.is_none(),
             is_expendable
         );
     }
@@ -304,7 +304,7 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         run.model.apply(Event::Offers(offers.collect()), NOW);
         drop(run.decides());
         if was_silent {
-            let sources = &mut run.model.record.restore.as_mut().unwrap().before;
+            let sources = &mut run.model.state.restore.as_mut().unwrap().before;
             sources.retain(|source| !matches!(source, RestoreSource::Member { pod, .. } if pod.0 == newest));
         }
         for (pod, index) in (0..).zip(ends) {
@@ -312,7 +312,7 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         }
         drop(run.decides());
         stop_restore(&mut run);
-        let source = run.model.record.restore.as_ref().unwrap().source();
+        let source = run.model.state.restore.as_ref().unwrap().source();
         assert!(
             matches!(source, Some(RestoreSource::Member { pod, .. }) if pod.0 == newest),
             "{ends:?}: {source:?}"

@@ -11,7 +11,7 @@ use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     EndKind, Enrolled, Incarnation, LaunchEnd, Membership, RestoreSource, RestoreStage,
     VolumeFault,
 };
@@ -27,7 +27,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     assert_eq!(judge(&model), Err(RestoreRefusal::HasQuorum));
     model
         .observed
-        .seats
+        .slots
         .values_mut()
         .for_each(|it| it.set_probe(None));
     // The scheduler has restarted, and knows no more than that their tasks run.
@@ -59,7 +59,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let mut after = model.clone();
     for task in after
         .observed
-        .seats
+        .slots
         .values_mut()
         .flat_map(|it| &mut it.task)
     {
@@ -70,8 +70,8 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     after.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
     let running = |model: &Model| {
         let launches = model
-            .record
-            .seats
+            .state
+            .slots
             .values()
             .filter_map(|it| it.launch.as_ref());
         launches.filter(|launch| launch.end.is_none()).count()
@@ -87,10 +87,10 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         "a fence waits for the stop of the others"
     );
     let decision = plan(&after, &turn_at(NOW));
-    let cluster = decision.record.cluster;
+    let cluster = decision.state.cluster;
     assert!(matches!(cluster, Cluster::Abandoning { .. }), "{cluster:?}");
     for index in [1, 2] {
-        model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None;
+        model.state.slots.get_mut(PodIndex(index)).unwrap().launch = None;
     }
     assert_eq!(judge(&model), Ok(()));
     // A member that is being decommissioned may have the only data.
@@ -109,11 +109,11 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
     };
     model
         .observed
-        .seats
+        .slots
         .values_mut()
         .for_each(|it| it.set_probe(None));
     for index in [1, 2] {
-        model.record.seats.get_mut(PodIndex(index)).unwrap().launch = None;
+        model.state.slots.get_mut(PodIndex(index)).unwrap().launch = None;
     }
     let judge = |model: &Model| restore::judge_member(model, PodIndex(0), &[]);
     let not_running = Err(RestoreRefusal::NotRunning(PodIndex(0)));
@@ -183,9 +183,9 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         (0..3).for_each(|pod| run.runs(pod));
         run.ends(0);
         let asked = run.now;
-        let restore = run.model.record.restore.as_mut().unwrap();
+        let restore = run.model.state.restore.as_mut().unwrap();
         (restore.since, restore.without_saving) = (asked, true);
-        let two = run.model.record.seats.get_mut(PodIndex(2)).unwrap();
+        let two = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
         two.launch.as_mut().unwrap().issued = asked.plus(Duration::from_secs(launched));
         run.wait(seconds);
         for probe in run.model.observed.probes_mut() {
@@ -193,8 +193,8 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         }
         let decision = plan(&run.model, &turn_at(run.now));
         match (
-            decision.record.cluster,
-            decision.record.restore.unwrap().stage,
+            decision.state.cluster,
+            decision.state.restore.unwrap().stage,
         ) {
             (Cluster::Formed(_), RestoreStage::Failed { .. }) => "ends",
             (Cluster::Formed(_), _) => decision.service_waiting.unwrap().code(),
@@ -220,22 +220,22 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
         run.model.apply(prepared(NOW), NOW);
         run.wait(100);
         for pod in (0..3).map(PodIndex) {
-            let id = run.model.record.reservation_of(pod).unwrap().clone();
-            let faults = &mut run.model.record.volume_faults;
+            let id = run.model.state.reservation_of(pod).unwrap().clone();
+            let faults = &mut run.model.state.volume_faults;
             faults.insert(id, VolumeFault::Missing);
             run.model.see(pod, |seen| seen.set_probe(None));
-            let seat = run.model.record.seats.get_mut(pod).unwrap();
-            seat.launch.as_mut().unwrap().issued = run.now;
+            let slot = run.model.state.slots.get_mut(pod).unwrap();
+            slot.launch.as_mut().unwrap().issued = run.now;
         }
         (0..if have_ended { 3 } else { 1 }).for_each(|pod| run.ends(pod));
         run.wait(seconds);
         let mut before_request = run.model.clone();
-        before_request.record.restore = None;
+        before_request.state.restore = None;
         let is_accepted = restore::judge_unsaved(&before_request, &[]).is_ok();
         assert_eq!(is_accepted, seconds < 60);
         let decision = plan(&run.model, &turn_at(run.now));
-        let stage = decision.record.restore.unwrap().stage;
-        match (decision.record.cluster, stage) {
+        let stage = decision.state.restore.unwrap().stage;
+        match (decision.state.cluster, stage) {
             (Cluster::Formed(_), RestoreStage::Failed { .. }) => "fails",
             (Cluster::Formed(_), _) => decision.service_waiting.unwrap().code(),
             _ => "continues",
@@ -259,7 +259,7 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     let shown = plans.into_iter().find(|it| it.name == "restore").unwrap();
     let why = shown.waiting.unwrap().to_string();
     assert!(why.starts_with("checking backup latest"), "{why}");
-    assert_eq!(decision.record.cluster, run.model.record.cluster);
+    assert_eq!(decision.state.cluster, run.model.state.cluster);
     let effects = run.model.absorb(decision, NOW);
     let (id, _) = effects.into_iter().find(|(_, it)| prepares(it)).unwrap();
     let outcome = Outcome::Failed {
@@ -267,11 +267,11 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     };
     run.model.apply(Event::EffectDone { id, outcome }, NOW);
     let decision = plan(&run.model, &turn_at(NOW));
-    assert_eq!(decision.record.cluster, run.model.record.cluster);
+    assert_eq!(decision.state.cluster, run.model.state.cluster);
     let plans = etcd_planner::view::plans::plans(&run.model, &decision.waiting);
     let shown = plans.iter().find(|plan| plan.name == "restore").unwrap();
     assert_eq!((shown.phases.len(), shown.errors.len()), (0, 1));
-    let stage = decision.record.restore.unwrap().stage;
+    let stage = decision.state.restore.unwrap().stage;
     assert_eq!(
         stage,
         RestoreStage::Failed {
@@ -283,16 +283,13 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
 #[test]
 fn a_restore_is_taken_back_with_the_data_from_before() {
     let mut run = Run::new(|_| {});
-    let old = run.model.record.identity_of(PodIndex(2)).unwrap();
+    let old = run.model.state.identity_of(PodIndex(2)).unwrap();
     let backup = "1";
     run.model.apply(asked(backup), NOW);
     run.model.apply(prepared(NOW), NOW);
     run.stages();
     let decision = plan(&run.model, &turn_at(NOW));
-    assert!(matches!(
-        decision.record.cluster,
-        Cluster::Abandoning { .. }
-    ));
+    assert!(matches!(decision.state.cluster, Cluster::Abandoning { .. }));
     let is_quick = |it: &&Effect| matches!(it, Effect::Kill { is_short: true, .. });
     assert_eq!(decision.effects.iter().filter(is_quick).count(), 3);
     run.model.absorb(decision, NOW);
@@ -304,7 +301,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
         by: "alice".into(),
     };
     run.model.apply(Event::PlanCommand(command), NOW);
-    let restore = run.model.record.restore.as_ref().unwrap();
+    let restore = run.model.state.restore.as_ref().unwrap();
     let Some(RestoreSource::Member { pod, identity }) = restore.source() else {
         panic!("{restore:?}");
     };
@@ -316,8 +313,8 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
 #[test]
 fn to_stop_a_restore_never_stops_a_formed_cluster() {
     let model = Run::new(|_| {}).model;
-    let present = model.record.cluster.incarnation().unwrap().cluster_id;
-    let identity = model.record.identity_of(PodIndex(1)).unwrap();
+    let present = model.state.cluster.incarnation().unwrap().cluster_id;
+    let identity = model.state.identity_of(PodIndex(1)).unwrap();
     let member = RestoreSource::Member {
         pod: PodIndex(1),
         identity: SupersededIdentity {
@@ -346,7 +343,7 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
     ] {
         let mut model = model.clone();
         model.apply(asked("1"), NOW);
-        let restore = model.record.restore.as_mut().unwrap();
+        let restore = model.state.restore.as_mut().unwrap();
         restore.stage = stage.clone();
         // Members have the data from before until the new ones vote.
         restore.before = vec![member.clone()];
@@ -359,11 +356,11 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
         assert_eq!(judged.is_ok(), can_stop, "{stage:?}");
         // Also if the command was judged before.
         model.apply(Event::PlanCommand(command), NOW);
-        assert_eq!(model.record.restore.is_some(), is_known, "{stage:?}");
+        assert_eq!(model.state.restore.is_some(), is_known, "{stage:?}");
         let decision = plan(&model, &turn_at(NOW));
         let kills = |effect: &Effect| matches!(effect, Effect::Kill { .. });
         assert!(!decision.effects.iter().any(kills), "{stage:?}");
-        assert_eq!(decision.record.cluster, model.record.cluster, "{stage:?}");
+        assert_eq!(decision.state.cluster, model.state.cluster, "{stage:?}");
     }
 }
 
@@ -385,7 +382,7 @@ fn clients_can_write_again_if_the_members_do_not_stop() {
     assert!(is_disarmed(&run.model));
     run.model.apply(asked("1"), NOW);
     assert!(is_disarmed(&run.model));
-    run.model.record.restore.as_mut().unwrap().stage =
+    run.model.state.restore.as_mut().unwrap().stage =
         RestoreStage::Failed { why: "full".into() };
     assert!(is_disarmed(&run.model));
 }
@@ -395,7 +392,7 @@ fn the_loss_of_all_data_names_the_way_back() {
     let mut run = Run::new(|_| {});
     run.model
         .observed
-        .seats
+        .slots
         .values_mut()
         .for_each(|it| it.set_probe(None));
     let told = |model: &Model| {
@@ -404,7 +401,7 @@ fn the_loss_of_all_data_names_the_way_back() {
     };
     for index in 0..3 {
         assert!(!told(&run.model).contains("restore BACKUP"), "{index}");
-        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
         let member_id = pod.membership.member_id().unwrap();
         let why = "its disk was empty".into();
         (pod.membership, pod.launch) = (
@@ -432,17 +429,17 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
         run.stages();
         let decision = plan(&run.model, &turn_at(NOW));
         run.model.absorb(decision, NOW);
-        let record = &mut run.model.record;
-        let Cluster::Abandoning { incarnation, .. } = record.cluster.clone() else {
-            panic!("{:?}", record.cluster);
+        let state = &mut run.model.state;
+        let Cluster::Abandoning { incarnation, .. } = state.cluster.clone() else {
+            panic!("{:?}", state.cluster);
         };
-        record.cluster = Cluster::Forming(Incarnation {
+        state.cluster = Cluster::Forming(Incarnation {
             first_raft_index: None,
             cluster_id: ClusterId(99),
             ..incarnation
         });
-        for (number, pod) in record.seats.values_mut().enumerate() {
-            pod.membership = Membership::Founder(Enrolled {
+        for (number, pod) in state.slots.values_mut().enumerate() {
+            pod.membership = Membership::InitialMember(Enrolled {
                 member_id: pod.membership.member_id().unwrap(),
                 peer_url: format!("http://10.0.0.{number}:2380"),
                 launched: true,
@@ -455,7 +452,7 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
                 why: "cannot restore the data".into(),
             });
         }
-        let restore = plan(&run.model, &turn_at(NOW)).record.restore.unwrap();
+        let restore = plan(&run.model, &turn_at(NOW)).state.restore.unwrap();
         let is_backup = matches!(restore.source(), Some(RestoreSource::Backup { .. }));
         (is_backup, restore.refused.is_some())
     };
@@ -474,25 +471,25 @@ fn members_begin_anew_on_their_places() {
     run.stages();
     let decision = plan(&run.model, &turn_at(run.now));
     run.model.absorb(decision, run.now);
-    let Cluster::Abandoning { incarnation, .. } = run.model.record.cluster.clone() else {
-        panic!("{:?}", run.model.record.cluster);
+    let Cluster::Abandoning { incarnation, .. } = run.model.state.cluster.clone() else {
+        panic!("{:?}", run.model.state.cluster);
     };
     for index in 0..3 {
         run.ends(index);
-        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
         pod.launch = None;
-        pod.membership = Membership::Founder(Enrolled {
+        pod.membership = Membership::InitialMember(Enrolled {
             member_id: pod.membership.member_id().unwrap(),
             peer_url: format!("http://10.0.0.{index}:2380"),
             launched: false,
             started: false,
         });
     }
-    run.model.record.cluster = Cluster::Forming(incarnation);
+    run.model.state.cluster = Cluster::Forming(incarnation);
     let placed = |run: &Run| {
-        let record = plan(&run.model, &turn_at(run.now)).record;
-        record
-            .seats
+        let state = plan(&run.model, &turn_at(run.now)).state;
+        state
+            .slots
             .values()
             .filter(|pod| pod.placement.is_some())
             .count()
@@ -517,7 +514,7 @@ fn a_volume_has_to_be_missing_for_a_minute() {
         run.wait(seconds);
         run.offers(0, Bundle::default(), Bundle::default(), false);
         let decision = plan(&run.model, &turn_at(run.now));
-        let is_kept = decision.record.seats[PodIndex(0)].placement.is_some();
+        let is_kept = decision.state.slots[PodIndex(0)].placement.is_some();
         run.model.absorb(decision, run.now);
         is_kept
     };
@@ -532,7 +529,7 @@ fn a_volume_has_to_be_missing_for_a_minute() {
 fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     let mut run = Run::new(|target| target.reseed_after_ms = Some(600_000));
     for index in [1, 2] {
-        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
         pod.launch = None;
         run.model.see(PodIndex(index), |it| it.set_probe(None));
     }
@@ -554,12 +551,12 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
         let observation = Observation::Probe(PodIndex(0), probe.answer.clone());
         run.model.observe_at(observation, run.now);
         let decision = plan(&run.model, &turn_at(run.now));
-        decision.record.restore.map(|restore| restore.by)
+        decision.state.restore.map(|restore| restore.by)
     };
     assert_eq!(by(&mut run, 1), None);
     assert_eq!(by(&mut run, 9999), None, "their hosts may come back");
     for index in [1, 2] {
-        let pod = run.model.record.seats.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
         let member_id = pod.membership.member_id().unwrap();
         let why = "its agent is gone".into();
         pod.membership = Membership::Lost {

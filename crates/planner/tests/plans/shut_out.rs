@@ -78,8 +78,8 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
 #[test]
 fn a_lost_learner_is_no_missing_vote() {
     let mut run = Run::new(|_| {});
-    run.model.record.seats.remove(PodIndex(2));
-    let learner = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
+    run.model.state.slots.remove(PodIndex(2));
+    let learner = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
     let member_id = learner.membership.member_id().unwrap();
     let why = "its volume is read-only".to_owned();
     learner.membership = Membership::Lost {
@@ -106,7 +106,7 @@ fn a_member_that_serves_is_not_down() {
             }
             let decision = plan(&run.model, &turn_at(run.now));
             run.model.absorb(decision, run.now);
-            if run.model.record.seats[PodIndex(1)].duty.request().is_some() {
+            if run.model.state.slots[PodIndex(1)].duty.request().is_some() {
                 return true;
             }
         }
@@ -187,9 +187,9 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         let mut run = Run::new(|_| {});
         (0..3).for_each(|pod| silence(&mut run, pod, false));
         for pod in [1, 2].map(PodIndex) {
-            let seat = run.model.record.seats.get_mut(pod).unwrap();
-            seat.launch = None;
-            seat.placement.as_mut().unwrap().notes.host_gone = true;
+            let slot = run.model.state.slots.get_mut(pod).unwrap();
+            slot.launch = None;
+            slot.placement.as_mut().unwrap().notes.host_gone = true;
         }
         tell(&mut run, 0, false);
         run.model.observe_at(Observation::Backups(newest), run.now);
@@ -198,7 +198,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         run.model.target.reseed_after_ms = Some(1000);
         let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
         assert_eq!(
-            decision.record.restore.map(|it| it.what).as_deref(),
+            decision.state.restore.map(|it| it.what).as_deref(),
             restored
         );
     }
@@ -209,8 +209,8 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     pass(&mut run, 600);
-    for seat in run.model.record.seats.values_mut() {
-        seat.launch.as_mut().unwrap().issued = run.now;
+    for slot in run.model.state.slots.values_mut() {
+        slot.launch.as_mut().unwrap().issued = run.now;
     }
     for (seconds, is_deadlocked) in [(5, false), (300, true)] {
         pass(&mut run, seconds);
@@ -228,9 +228,9 @@ fn sole_survivor_with(backups: StoredBackups) -> Run {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     for pod in [1, 2].map(PodIndex) {
-        let seat = run.model.record.seats.get_mut(pod).unwrap();
-        seat.launch = None;
-        seat.placement.as_mut().unwrap().notes.host_gone = true;
+        let slot = run.model.state.slots.get_mut(pod).unwrap();
+        slot.launch = None;
+        slot.placement.as_mut().unwrap().notes.host_gone = true;
     }
     tell(&mut run, 0, false);
     let now = MonotonicTime::new(run.now, Duration::ZERO);
@@ -241,12 +241,12 @@ fn sole_survivor_with(backups: StoredBackups) -> Run {
 
 fn is_recovered_by_policy(run: &Run) -> bool {
     let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
-    decision.record.restore.is_some()
+    decision.state.restore.is_some()
 }
 
 fn backup_of_current_cluster() -> StoredBackup {
     let run = Run::new(|_| {});
-    let cluster = run.model.record.cluster.incarnation().unwrap();
+    let cluster = run.model.state.cluster.incarnation().unwrap();
     StoredBackup::new(cluster.cluster_id, "b".into())
 }
 

@@ -3,7 +3,7 @@
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     AbandonedPlacement, Fate, Paused, RestoreSource, RestoreStage,
 };
 use etcd_planner::view::notes::notes;
@@ -66,10 +66,14 @@ impl Run {
 
     pub(super) fn decide_without_absorbing(&self) -> Decision {
         let turn = Turn {
-            identify_founders: |_, founders| {
+            identify_initial_members: |_, initial_members| {
                 Ok((
                     ClusterId(2),
-                    (0..).map(MemberId).skip(20).take(founders.len()).collect(),
+                    (0..)
+                        .map(MemberId)
+                        .skip(20)
+                        .take(initial_members.len())
+                        .collect(),
                 ))
             },
             entropy: self.now.0.into(),
@@ -82,7 +86,7 @@ impl Run {
         let report = etcd_launch::RoomReport {
             format: FORMAT,
             pod: PodIndex(pod),
-            generation: self.model.record.seats[PodIndex(pod)].generation,
+            generation: self.model.state.slots[PodIndex(pod)].generation,
             volume_free_bytes: free_bytes,
             snapshot_bytes: Some(free_bytes),
             log_end: None,
@@ -111,7 +115,7 @@ impl Run {
         let mut report = VolumeReport {
             format: FORMAT,
             pod: PodIndex(pod),
-            generation: self.model.record.seats[PodIndex(pod)].generation,
+            generation: self.model.state.slots[PodIndex(pod)].generation,
             snapshot_key: String::new(),
             kept: None,
             stage: None,
@@ -141,11 +145,11 @@ impl Run {
     /// The restore is complete, and cluster 1 is not saved yet.
     pub(super) fn restored() -> Self {
         let mut run = Run::restoring(5000 * MB, |_| {});
-        let before = run.model.record.clone();
-        let mut record = run.decides().record;
-        (record.seats, record.cluster) = (before.seats, before.cluster);
-        record.restore.as_mut().unwrap().stage = RestoreStage::Complete;
-        run.model.record = record;
+        let before = run.model.state.clone();
+        let mut state = run.decides().state;
+        (state.slots, state.cluster) = (before.slots, before.cluster);
+        state.restore.as_mut().unwrap().stage = RestoreStage::Complete;
+        run.model.state = state;
         run
     }
 
@@ -155,7 +159,7 @@ impl Run {
             .effects
             .iter()
             .any(|it| matches!(it, Effect::Kill { .. }));
-        match decision.record.restore.unwrap().stage {
+        match decision.state.restore.unwrap().stage {
             _ if kills => "stops".to_owned(),
             RestoreStage::Failed { why } => why,
             _ => self.restore_plan().waiting.unwrap().to_string(),
@@ -173,7 +177,7 @@ impl Run {
     }
 
     pub(super) fn upload_ends(&mut self, result: Result<(), String>) {
-        let secret = self.model.record.replaced[0].upload.clone().unwrap().secret;
+        let secret = self.model.state.replaced[0].upload.clone().unwrap().secret;
         let cluster_id = ClusterId(1);
         self.model.apply(
             Event::ReplacedDataReceived {
@@ -210,13 +214,13 @@ fn members_stop_only_when_staging_has_ended_everywhere() {
             let id = request.stage.unwrap().id;
             run.reports(pod, |it| it.stage = Some(Job { id, state }));
         }
-        assert!(run.model.record.staging.is_some());
+        assert!(run.model.state.staging.is_some());
         let outcome = run.outcome();
         assert!(outcome.contains(expected), "{outcome}");
         if matches!(last, JobState::Failed(_)) {
             let cancels = run.requests().into_values().filter(|it| it.stage.is_none());
             assert_eq!(cancels.count(), 3);
-            assert!(run.model.record.staging.is_none());
+            assert!(run.model.state.staging.is_none());
         }
     }
 }
@@ -239,14 +243,14 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
         );
         if is_restarted {
             let old = run.model;
-            run.model = Model::new(old.target_id, old.target, old.record);
+            run.model = Model::new(old.target_id, old.target, old.state);
             run.model.observed = old.observed;
         }
         run.wait(1);
         let from = backup(passed, MB);
         run.model
             .apply(Event::RestorePrepared { since: NOW, from }, run.now);
-        assert_eq!(run.model.record.staging.is_some(), expected == "stops");
+        assert_eq!(run.model.state.staging.is_some(), expected == "stops");
         let outcome = run.outcome();
         assert!(outcome.contains(expected), "{passed}: {outcome}");
     }
@@ -256,8 +260,8 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
 fn what_is_staged_during_the_check_rejects_old_auth_tokens() {
     let mut run = Run::asked_to_restore(|model| {
         model.target.tuning.client_cert_auth = true;
-        for seat in model.record.seats.values_mut() {
-            seat.wish.recipe = Some(model.target.recipe(model.target.tls));
+        for slot in model.state.slots.values_mut() {
+            slot.wish.launch_config = Some(model.target.launch_config(model.target.tls));
         }
     });
     run.model
@@ -298,8 +302,8 @@ fn no_other_plan_stops_a_member_that_stages() {
 
 #[test]
 fn without_space_or_a_running_member_all_stop_first() {
-    fn seat(model: &mut Model, pod: u16) -> &mut Seat {
-        model.record.seats.get_mut(PodIndex(pod)).unwrap()
+    fn slot(model: &mut Model, pod: u16) -> &mut Slot {
+        model.state.slots.get_mut(PodIndex(pod)).unwrap()
     }
     assert!(
         Run::restoring(2400 * MB, |_| {})
@@ -308,13 +312,13 @@ fn without_space_or_a_running_member_all_stop_first() {
     );
     assert_eq!(Run::restoring(2500 * MB, |_| {}).outcome(), "stops");
     assert_eq!(
-        Run::restoring(MB, |model| seat(model, 1).launch = None).outcome(),
+        Run::restoring(MB, |model| slot(model, 1).launch = None).outcome(),
         "stops"
     );
     // Their executors would not read the old data.
     let paused = Run::restoring(MB, |model| {
         for pod in [1, 2] {
-            seat(model, pod).wish.paused = Some(Paused {
+            slot(model, pod).wish.paused = Some(Paused {
                 since: NOW,
                 by: "bob".into(),
             });
@@ -339,7 +343,7 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
         ([Some((2, 9)), None, Some((2, 10))], 20, None),
     ] {
         let mut run = Run::restored();
-        run.model.record.replaced[0].copies[0].reached = reached;
+        run.model.state.replaced[0].copies[0].reached = reached;
         for (pod, end) in (0..).zip(ends) {
             end.into_iter().for_each(|end| run.keeps(pod, end));
         }
@@ -350,7 +354,7 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
 #[test]
 fn a_learner_may_have_been_promoted() {
     let mut run = Run::restored();
-    let data = &mut run.model.record.replaced[0];
+    let data = &mut run.model.state.replaced[0];
     (data.read_quorum, data.copies[2].is_voter) = (1, false);
     // Of two voters, either would have every write.
     run.keeps(0, (2, 9));
@@ -390,7 +394,7 @@ fn data_is_kept_and_named_until_a_backup_has_it() {
     let released: Vec<_> = run.requests().into_values().map(|it| it.released).collect();
     assert_eq!(released, [[ClusterId(1)]; 3]);
     (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
-    assert_eq!(run.decides().record.replaced, []);
+    assert_eq!(run.decides().state.replaced, []);
     assert!(notes(&run.model).is_empty() && run.restore_plan().errors.is_empty());
 }
 
@@ -414,13 +418,13 @@ fn kept_data_is_found_after_the_loss_of_the_state_store() {
 #[test]
 fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     let mut run = Run::restored();
-    let mut old = run.model.record.seats[PodIndex(0)]
+    let mut old = run.model.state.slots[PodIndex(0)]
         .placement
         .clone()
         .unwrap();
     old.reservation_id = ReservationId("former".into());
-    run.model.record.replaced[0].copies[0].reservation_id = old.reservation_id.clone();
-    run.model.record.abandoned.push(AbandonedPlacement::new(
+    run.model.state.replaced[0].copies[0].reservation_id = old.reservation_id.clone();
+    run.model.state.abandoned.push(AbandonedPlacement::new(
         PodIndex(0),
         old,
         NOW,
@@ -431,36 +435,36 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
         run.model
             .see(PodIndex(pod), |it| it.set_healthy_since(Some(Timestamp(1))))
     });
-    assert_eq!(run.decides().record.abandoned[0].fate, Fate::Keep);
+    assert_eq!(run.decides().state.abandoned[0].fate, Fate::Keep);
     run.model.apply(Event::KeptDataDiscarded, run.now);
-    assert_eq!(run.decides().record.abandoned[0].fate, Fate::Superseded);
+    assert_eq!(run.decides().state.abandoned[0].fate, Fate::Superseded);
 }
 
 /// It had blocked the clients and saved their data before it persisted this state.
 #[test]
 fn a_restore_that_release_1_0_has_prepared_stops_the_members_at_once() {
     let mut run = Run::restoring(MB, |_| {});
-    run.model.record.restore.as_mut().unwrap().is_saved = true;
+    run.model.state.restore.as_mut().unwrap().is_saved = true;
     assert_eq!(run.outcome(), "stops");
 }
 
 #[test]
 fn a_learner_with_the_last_copy_is_saved() {
     let mut run = Run::restoring(MB, |model| {
-        model.record.seats.remove(PodIndex(2));
+        model.state.slots.remove(PodIndex(2));
         model
             .observed
-            .seats
+            .slots
             .values_mut()
             .for_each(|seen| seen.set_probe(None));
-        let voter = model.record.seats.get_mut(PodIndex(0)).unwrap();
+        let voter = model.state.slots.get_mut(PodIndex(0)).unwrap();
         voter.note(|place| place.host_gone = true);
-        let learner = model.record.seats.get_mut(PodIndex(1)).unwrap();
+        let learner = model.state.slots.get_mut(PodIndex(1)).unwrap();
         learner.membership =
             Membership::Learner(learner.membership.enrolled().unwrap().clone());
     });
-    let record = run.decides().record;
-    let copies = record.unsaved().flat_map(|data| &data.copies);
+    let state = run.decides().state;
+    let copies = state.unsaved().flat_map(|data| &data.copies);
     let volumes: Vec<&str> = copies.map(|copy| copy.reservation_id.0.as_str()).collect();
     assert_eq!(volumes, ["r-1"]);
 }
@@ -469,8 +473,8 @@ fn a_learner_with_the_last_copy_is_saved() {
 fn an_earlier_failure_lets_no_restore_overtake_another() {
     let mut run = Run::restoring(MB, |model| {
         model
-            .record
-            .seats
+            .state
+            .slots
             .get_mut(PodIndex(0))
             .unwrap()
             .failures
@@ -490,14 +494,14 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
 #[test]
 fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
     let mut run = Run::restored();
-    run.model.record.replaced[0].copies.truncate(1);
+    run.model.state.replaced[0].copies.truncate(1);
     run.keeps(0, (2, 20));
     assert_eq!(run.exporter(), Some(0));
     run.keeps(1, (2, 30));
     run.upload_ends(Ok(()));
     assert_eq!(run.exporter(), Some(1));
     run.upload_ends(Ok(()));
-    assert_eq!(run.model.record.unsaved().count(), 0);
+    assert_eq!(run.model.state.unsaved().count(), 0);
     run.keeps(2, (2, 40));
     assert_eq!(run.exporter(), Some(2));
 }
@@ -506,10 +510,10 @@ fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
 fn an_upload_that_was_given_up_releases_nothing() {
     for has_next_upload_begun in [false, true] {
         let mut run = Run::restored();
-        run.model.record.replaced[0].copies.truncate(1);
+        run.model.state.replaced[0].copies.truncate(1);
         run.keeps(0, (2, 20));
         assert_eq!(run.exporter(), Some(0));
-        run.model.record.replaced[0].upload = None;
+        run.model.state.replaced[0].upload = None;
         run.keeps(1, (2, 30));
         if has_next_upload_begun {
             assert_eq!(run.exporter(), Some(1));
@@ -520,13 +524,13 @@ fn an_upload_that_was_given_up_releases_nothing() {
             result: Ok(()),
         };
         run.model.apply(late, run.now);
-        assert_eq!(run.model.record.unsaved().count(), 1);
+        assert_eq!(run.model.state.unsaved().count(), 1);
         assert_eq!(run.exporter(), Some(1));
         run.upload_ends(Ok(()));
         // A copy that was not awaited may be corrupt, and releases no other.
         assert_eq!(run.exporter(), Some(0));
         run.upload_ends(Ok(()));
-        assert_eq!(run.model.record.unsaved().count(), 0);
+        assert_eq!(run.model.state.unsaved().count(), 0);
     }
 }
 
@@ -545,7 +549,7 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
                 seen.disk_room.as_mut().unwrap().at = Timestamp(NOW.0 - 1)
             });
         });
-        run.model.record.restore.as_mut().unwrap().deletes_old = deletes_old;
+        run.model.state.restore.as_mut().unwrap().deletes_old = deletes_old;
         assert!(run.outcome().contains("free disk space"));
         assert!(run.requests().contains_key(&1));
         run.report_disk(1, free * MB, 1000 * MB);
@@ -559,10 +563,10 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
 fn two_of_four_voters_do_not_prove_that_all_is_saved() {
     let mut run = Run::restoring(5000 * MB, |model| {
         model.target.members = 4;
-        model.record.seats.insert(PodIndex(3), pod(3));
+        model.state.slots.insert(PodIndex(3), pod(3));
         fail(model, 3);
     });
-    assert_eq!(run.decides().record.replaced[0].read_quorum, 3);
+    assert_eq!(run.decides().state.replaced[0].read_quorum, 3);
 }
 
 /// Its disk may have been mounted since it was seen without a WAL.
@@ -576,7 +580,7 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     });
     assert!(
         run.decides()
-            .record
+            .state
             .unread_volumes
             .contains(&ReservationId("r-2".into()))
     );
@@ -584,24 +588,25 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
 
 /// The cluster that the restore replaces is that of an earlier restore, and has not formed yet.
 fn set_forming(model: &mut Model) {
-    let cluster = model.record.cluster.incarnation().unwrap().clone();
-    model.record.cluster = Cluster::Forming(cluster);
+    let cluster = model.state.cluster.incarnation().unwrap().clone();
+    model.state.cluster = Cluster::Forming(cluster);
 }
 
 #[test]
 fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
     for has_later_restore in [false, true] {
         let mut run = Run::restoring(MB, |model| {
-            for seat in model.record.seats.values_mut() {
-                seat.membership =
-                    Membership::Founder(seat.membership.enrolled().unwrap().clone());
+            for slot in model.state.slots.values_mut() {
+                slot.membership = Membership::InitialMember(
+                    slot.membership.enrolled().unwrap().clone(),
+                );
             }
-            model.record.seats.get_mut(PodIndex(0)).unwrap().launch = None;
+            model.state.slots.get_mut(PodIndex(0)).unwrap().launch = None;
             // The restore waits for the status of the other tasks.
-            model.observed.seats.clear();
+            model.observed.slots.clear();
         });
         set_forming(&mut run.model);
-        run.model.record.restore.take_if(|_| !has_later_restore);
+        run.model.state.restore.take_if(|_| !has_later_restore);
         run.offers(0, Bundle::default(), whole(&needs()), true);
         let decision = run.decides().to_string();
         assert_eq!(
@@ -618,16 +623,16 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
     let mut run = Run::restoring(MB, |model| {
         for index in 0..3 {
             fail(model, index);
-            let seat = model.record.seats.get_mut(PodIndex(index)).unwrap();
-            let enrolled = seat.membership.enrolled().unwrap().clone();
-            seat.membership = Membership::Founder(Enrolled {
+            let slot = model.state.slots.get_mut(PodIndex(index)).unwrap();
+            let enrolled = slot.membership.enrolled().unwrap().clone();
+            slot.membership = Membership::InitialMember(Enrolled {
                 started: false,
                 ..enrolled
             });
         }
     });
     set_forming(&mut run.model);
-    assert_eq!(run.decides().record.replaced[0].copies.len(), 3);
+    assert_eq!(run.decides().state.replaced[0].copies.len(), 3);
 }
 
 #[test]
@@ -637,7 +642,7 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
         cluster_id: ClusterId(1),
         member_id: member_id(0),
     };
-    run.model.record.restore.as_mut().unwrap().stage = RestoreStage::Restoring {
+    run.model.state.restore.as_mut().unwrap().stage = RestoreStage::Restoring {
         replaces: None,
         from: RestoreSource::Member {
             pod: PodIndex(0),
@@ -664,7 +669,7 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
 #[test]
 fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
     let mut run = Run::restored();
-    run.model.record.replaced.clear();
+    run.model.state.replaced.clear();
     (0..3).for_each(|pod| run.keeps(pod, (2, 21)));
     assert!(run.exporter().is_some());
     run.upload_ends(Ok(()));
@@ -675,7 +680,7 @@ fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
 #[test]
 fn a_release_without_a_position_is_saved_again() {
     let mut run = Run::restored();
-    run.model.record.replaced[0].is_released = true;
+    run.model.state.replaced[0].is_released = true;
     (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
     assert!(run.exporter().is_some());
     run.upload_ends(Ok(()));
@@ -690,10 +695,10 @@ fn a_release_without_a_position_is_saved_again() {
 #[test]
 fn only_expendable_copies_are_discarded_when_saving_fails() {
     let mut run = Run::restored();
-    run.model.record.replaced[0].copies[0].is_expendable = true;
+    run.model.state.replaced[0].copies[0].is_expendable = true;
     (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
     for _ in 0..3 {
-        assert!(run.model.record.replaced[0].releases.is_empty());
+        assert!(run.model.state.replaced[0].releases.is_empty());
         assert!(run.exporter().is_some());
         run.upload_ends(Err("the store is down".into()));
     }

@@ -74,7 +74,7 @@ impl Service {
     }
 
     pub(crate) fn report(&mut self, pod: PodIndex, phase: Phase) {
-        let launch = self.model.record.seats[pod].launch.as_ref().unwrap();
+        let launch = self.model.state.slots[pod].launch.as_ref().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: None,
@@ -86,11 +86,11 @@ impl Service {
 
     /// As after a planned stop.
     pub(crate) fn relaunch(&mut self, pod: PodIndex) {
-        let seat = self.model.record.seats.get_mut(pod).unwrap();
-        seat.generation = seat.generation.next();
-        let launch = seat.launch.as_mut().unwrap();
+        let slot = self.model.state.slots.get_mut(pod).unwrap();
+        slot.generation = slot.generation.next();
+        let launch = slot.launch.as_mut().unwrap();
         (launch.generation, launch.issued, launch.follows_stop) =
-            (seat.generation, self.now, true);
+            (slot.generation, self.now, true);
         self.report(pod, Phase::EtcdStarted);
     }
 
@@ -107,7 +107,7 @@ impl Service {
             } else {
                 Event::MasterHeard
             });
-            for pod in self.model.record.seats.names().collect::<Vec<_>>() {
+            for pod in self.model.state.slots.names().collect::<Vec<_>>() {
                 self.observe_member(pod, &fault);
             }
             let decision = plan(&self.model, &turn_at(self.now));
@@ -155,10 +155,10 @@ impl Service {
         };
         for (learner, _) in self
             .model
-            .record
-            .seats
+            .state
+            .slots
             .iter()
-            .filter(|(_, seat)| matches!(seat.membership, Membership::Learner(_)))
+            .filter(|(_, slot)| matches!(slot.membership, Membership::Learner(_)))
         {
             let answer = answer_of(&mut sources);
             answer.members[usize::from(learner.0)].is_learner = true;
@@ -175,7 +175,7 @@ impl Service {
             self.apply(Event::RoomTold(RoomReport {
                 format: FORMAT,
                 pod,
-                generation: self.model.record.seats[pod].generation,
+                generation: self.model.state.slots[pod].generation,
                 volume_free_bytes: 1 << 40,
                 snapshot_bytes: None,
                 log_end: (!serves)
@@ -189,7 +189,7 @@ impl Service {
             }));
         }
         if let Some(diagnostics) = sources.executor {
-            let launch = self.model.record.seats[pod].launch.as_ref();
+            let launch = self.model.state.slots[pod].launch.as_ref();
             self.apply(Event::HealthReported(HealthReport {
                 format: FORMAT,
                 pod,
@@ -202,14 +202,14 @@ impl Service {
         }
     }
 
-    pub(crate) fn seat(&mut self, pod: PodIndex) -> &mut Seat {
-        self.model.record.seats.get_mut(pod).unwrap()
+    pub(crate) fn slot(&mut self, pod: PodIndex) -> &mut Slot {
+        self.model.state.slots.get_mut(pod).unwrap()
     }
 
     pub(crate) fn demote(&mut self, pod: PodIndex) {
-        let seat = self.seat(pod);
-        seat.membership =
-            Membership::Learner(seat.membership.enrolled().unwrap().clone());
+        let slot = self.slot(pod);
+        slot.membership =
+            Membership::Learner(slot.membership.enrolled().unwrap().clone());
         self.relaunch(pod);
     }
 

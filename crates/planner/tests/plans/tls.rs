@@ -2,7 +2,7 @@
 
 use etcd_launch::TlsStage::{self, Off, On, Peers, Prepared};
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
-use etcd_planner::model::record::{RollingRestart, Rotation, RotationStage};
+use etcd_planner::model::state::{RollingRestart, Rotation, RotationStage};
 use etcd_planner::{Decision, Effect};
 
 use super::changes::settle;
@@ -16,8 +16,8 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     target.tls = goal;
     let id = TargetId("t2".into());
     model.apply(Event::TargetChanged { id, target }, NOW);
-    for (pod, stage) in model.record.seats.values_mut().zip(stages) {
-        pod.wish.recipe.as_mut().unwrap().tls = stage;
+    for (pod, stage) in model.state.slots.values_mut().zip(stages) {
+        pod.wish.launch_config.as_mut().unwrap().tls = stage;
         let Membership::Voter(enrolled) = &mut pod.membership else {
             unreachable!();
         };
@@ -25,8 +25,8 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
         enrolled.peer_url = enrolled.peer_url.replace("http://", &scheme);
     }
     let urls: Vec<String> = model
-        .record
-        .seats
+        .state
+        .slots
         .values()
         .map(|pod| pod.membership.enrolled().unwrap().peer_url.clone())
         .collect();
@@ -53,12 +53,12 @@ fn effects(model: &Model, name: &str) -> usize {
 
 /// The next member that is restarted, and its new stage.
 fn next(model: &Model) -> Option<(PodIndex, TlsStage)> {
-    let record = decide(model).record;
-    let pods = record.seats.iter();
+    let state = decide(model).state;
+    let pods = state.slots.iter();
     let mut pods = pods.filter(|(_, pod)| pod.wish.updating.is_some());
     let (index, pod) = pods.next()?;
     assert!(pods.next().is_none(), "two at a time");
-    Some((index, pod.wish.recipe.as_ref().unwrap().tls))
+    Some((index, pod.wish.launch_config.as_ref().unwrap().tls))
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn no_member_is_two_stages_ahead_of_a_learner() {
         (Prepared, Prepared, None),
     ] {
         let mut model = members([voter, learner, Off], On);
-        model.record.seats.remove(PodIndex(2));
-        let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+        model.state.slots.remove(PodIndex(2));
+        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
         let enrolled = pod.membership.enrolled().unwrap().clone();
         pod.membership = Membership::Learner(enrolled);
         let answer = model
@@ -116,12 +116,12 @@ fn an_only_voter_gets_its_url_before_it_is_succeeded() {
     let one = PodIndex(1);
     let mut model = members([Prepared; 3], On);
     model.target.members = 1;
-    model.record.seats.remove(PodIndex(2));
-    let next = model.record.seats.get_mut(PodIndex(0)).unwrap();
+    model.state.slots.remove(PodIndex(2));
+    let next = model.state.slots.get_mut(PodIndex(0)).unwrap();
     (next.membership, next.launch) = (Membership::Absent, None);
     model.see(PodIndex(0), |it| it.set_probe(None));
-    let only = model.record.seats.get_mut(one).unwrap();
-    only.wish.recipe.as_mut().unwrap().tls = Peers;
+    let only = model.state.slots.get_mut(one).unwrap();
+    only.wish.launch_config.as_mut().unwrap().tls = Peers;
     for probe in model.observed.probes_mut() {
         let answer = probe.answer.as_mut().unwrap();
         (answer.members, answer.leader) = (vec![member_seen(1)], Some(member_id(1)));
@@ -140,8 +140,8 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
     let zero = PodIndex(0);
     for (scheme, expected) in [("http", Prepared), ("https", Peers)] {
         let mut model = members([Prepared; 3], On);
-        let pod = model.record.seats.get_mut(zero).unwrap();
-        pod.wish.recipe.as_mut().unwrap().tls = Peers;
+        let pod = model.state.slots.get_mut(zero).unwrap();
+        pod.wish.launch_config.as_mut().unwrap().tls = Peers;
         fail(&mut model, 0);
         fail(&mut model, 2);
         let left = model
@@ -152,13 +152,13 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
         left.linearizable = false;
         left.members[0].peer_urls = vec![format!("{scheme}://10.0.0.0:2380")];
         model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
-        let pod = &decide(&model).record.seats[zero];
+        let pod = &decide(&model).state.slots[zero];
         assert_eq!(
             pod.launch.as_ref().unwrap().end,
             None,
             "it was not launched"
         );
-        assert_eq!(pod.wish.recipe.as_ref().unwrap().tls, expected);
+        assert_eq!(pod.wish.launch_config.as_ref().unwrap().tls, expected);
     }
 }
 
@@ -167,15 +167,15 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
 fn without_a_quorum_an_old_answer_does_not_choose_the_scheme() {
     let zero = PodIndex(0);
     let mut model = members([Prepared; 3], On);
-    let seat = model.record.seats.get_mut(zero).unwrap();
-    seat.wish.recipe.as_mut().unwrap().tls = Peers;
+    let slot = model.state.slots.get_mut(zero).unwrap();
+    slot.wish.launch_config.as_mut().unwrap().tls = Peers;
     fail(&mut model, 0);
     fail(&mut model, 2);
     model.observed.membership_asked = Some(NOW);
     model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
-    let seat = &decide(&model).record.seats[zero];
-    assert_eq!(seat.wish.recipe.as_ref().unwrap().tls, Peers);
-    assert!(!seat.runs());
+    let slot = &decide(&model).state.slots[zero];
+    assert_eq!(slot.wish.launch_config.as_ref().unwrap().tls, Peers);
+    assert!(!slot.runs());
 }
 
 #[test]
@@ -256,14 +256,14 @@ fn tls_is_not_switched_by_other_restarts() {
     assert_eq!(status_of(&mut updated, "switch-tls"), "COMPLETE");
     assert!(
         updated
-            .record
-            .seats
+            .state
+            .slots
             .values()
             .any(|pod| pod.wish.updating.is_some())
     );
     assert_eq!(status_of(&mut updated, "update"), "IN_PROGRESS");
     // As after the first exchange of the authorities.
-    updated.record.authority.number = 1;
+    updated.state.authority.number = 1;
     assert_eq!(status_of(&mut updated, "rotate-ca"), "COMPLETE");
     let mut switched = members([Off, Off, Off], On);
     assert_eq!(status_of(&mut switched, "switch-tls"), "IN_PROGRESS");
@@ -275,7 +275,7 @@ fn tls_is_not_switched_by_other_restarts() {
 fn an_exchange_is_complete_once_the_old_authorities_are_forgotten() {
     let mut model = members([On, On, On], On);
     assert_eq!(status_of(&mut model, "rotate-ca"), "WAITING");
-    model.record.authority.rotation = Some(Rotation {
+    model.state.authority.rotation = Some(Rotation {
         by: "alice".into(),
         since: Timestamp(0),
         stage: RotationStage::Forget,
@@ -287,7 +287,7 @@ fn an_exchange_is_complete_once_the_old_authorities_are_forgotten() {
 fn users_are_switched_again_if_the_answer_got_lost() {
     let mut model = members([On, On, On], On);
     assert_eq!(effects(&model, "switch-authentication"), 0);
-    model.record.authentication_in_doubt = true;
+    model.state.authentication_in_doubt = true;
     assert_eq!(effects(&model, "switch-authentication"), 1);
 }
 
@@ -298,30 +298,35 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
         let mut model = members([stage; 3], On);
         model.target.authentication = true;
         model.target.tuning.client_cert_auth = true;
-        for pod in model.record.seats.values_mut() {
-            pod.wish.recipe.as_mut().unwrap().tuning.client_cert_auth = true;
+        for pod in model.state.slots.values_mut() {
+            pod.wish
+                .launch_config
+                .as_mut()
+                .unwrap()
+                .tuning
+                .client_cert_auth = true;
         }
         model
     };
     let switches = |model: &Model| effects(model, "switch-authentication");
     assert_eq!(switches(&with_users(Peers)), 0);
     let mut restarting = with_users(On);
-    let seat = restarting.record.seats.get_mut(PodIndex(2)).unwrap();
-    seat.wish.updating = Some(etcd_planner::model::record::Updating {
+    let slot = restarting.state.slots.get_mut(PodIndex(2)).unwrap();
+    slot.wish.updating = Some(etcd_planner::model::state::Updating {
         since: NOW,
-        generation: seat.generation,
-        from: pod(2).wish.recipe,
+        generation: slot.generation,
+        from: pod(2).wish.launch_config,
         needs: None,
         moves: false,
     });
     assert_eq!(switches(&restarting), 0);
     let mut model = with_users(On);
     assert_eq!(switches(&model), 1);
-    model.record.authentication = true;
+    model.state.authentication = true;
     assert_eq!(switches(&model), 0);
     model.target.root_password = Some("/etc/password".into());
     assert_eq!(switches(&model), 1, "there is a password now");
-    model.record.root_password = model.target.root_password.clone();
+    model.state.root_password = model.target.root_password.clone();
     assert_eq!(switches(&model), 0);
     model.apply(Event::RootPasswordRead, NOW);
     assert_eq!(switches(&model), 1, "the file has another one");
@@ -332,7 +337,7 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
 fn members_run_on_while_the_scheduler_cannot_sign() {
     for (stages, goal) in [([Off, Off, Off], On), ([On, On, On], On)] {
         let mut model = members(stages, goal);
-        model.record.rolling_restart = Some(RollingRestart {
+        model.state.rolling_restart = Some(RollingRestart {
             since: NOW,
             by: "alice".into(),
             is_complete: false,
@@ -356,7 +361,7 @@ fn members_run_on_while_the_scheduler_cannot_sign() {
 fn old_authorities_are_forgotten_when_members_and_clients_are_ready() {
     let with_certificates_of = |numbers: [u32; 3]| {
         let mut model = members([On, On, On], On);
-        model.record.authority.rotation = Some(Rotation {
+        model.state.authority.rotation = Some(Rotation {
             by: "alice".into(),
             since: Timestamp(0),
             stage: RotationStage::Renew,
@@ -408,7 +413,7 @@ fn without_rollbacks_no_member_skips_a_stage() {
         );
         model.target.update_rollback = rolls_back;
         fail(&mut model, 0);
-        model.record = decide(&model).record;
+        model.state = decide(&model).state;
         assert_eq!(next(&model), Some((PodIndex(0), expected)));
     }
 }
@@ -427,7 +432,7 @@ fn a_member_starts_as_the_others_call_it_although_the_target_has_turned_back() {
         left.members[0].peer_urls = vec!["https://10.0.0.0:2380".to_owned()];
     }
     model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
-    let pod = &decide(&model).record.seats[zero];
+    let pod = &decide(&model).state.slots[zero];
     assert_eq!(pod.launch.as_ref().unwrap().end, None);
-    assert_eq!(pod.wish.recipe.as_ref().unwrap().tls, Peers);
+    assert_eq!(pod.wish.launch_config.as_ref().unwrap().tls, Peers);
 }

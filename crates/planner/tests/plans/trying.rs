@@ -15,7 +15,7 @@ fn turn(model: &mut Model, now: Timestamp) -> String {
     let turn = Turn {
         now,
         entropy: 7,
-        identify_founders: |_, _| Err("nobody is to be founded here".into()),
+        identify_initial_members: |_, _| Err("nobody is to be founded here".into()),
     };
     let decision = plan(model, &turn);
     let reason = decision.waiting.get(&PodIndex(1));
@@ -23,7 +23,7 @@ fn turn(model: &mut Model, now: Timestamp) -> String {
     let mut told: Vec<String> = Vec::new();
     for (_, effect) in model.absorb(decision.clone(), now) {
         match effect {
-            Effect::TryRecipe { pod, id, .. } => told.push(format!("try {pod} {id}")),
+            Effect::RunTrial { pod, id, .. } => told.push(format!("try {pod} {id}")),
             Effect::Kill { pod: Some(pod), .. } => told.push(format!("kill {pod}")),
             _ => {}
         }
@@ -111,7 +111,7 @@ fn a_move_waits_for_its_trial_also_while_the_task_is_unknown() {
     model.target.user = "nobdy".into();
     model.see(PodIndex(1), |seen| seen.task = None);
     assert!(turn(&mut model, NOW).starts_with("try etcd-1"));
-    assert!(!model.record.seats[PodIndex(1)].is_to_be_replaced());
+    assert!(!model.state.slots[PodIndex(1)].is_to_be_replaced());
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn an_operator_can_go_on_without_an_etcd_that_only_the_fetcher_gets() {
         &Turn {
             now: later(1),
             entropy: 7,
-            identify_founders: |_, _| Err(String::new()),
+            identify_initial_members: |_, _| Err(String::new()),
         },
     );
     let reason = decision.waiting[&PodIndex(1)].to_string();
@@ -201,8 +201,14 @@ fn the_approval_of_a_canary_waives_no_trial() {
         "t2/0",
         TrialVerdict::NotHad { why: "404".into() },
     );
-    let recipe = Some(model.target.recipe(model.target.tls));
-    model.record.seats.get_mut(PodIndex(2)).unwrap().wish.recipe = recipe;
+    let launch_config = Some(model.target.launch_config(model.target.tls));
+    model
+        .state
+        .slots
+        .get_mut(PodIndex(2))
+        .unwrap()
+        .wish
+        .launch_config = launch_config;
     let command = PlanCommand {
         verb: PlanVerb::Continue,
         part: PlanPart::plan(PlanName::Update),

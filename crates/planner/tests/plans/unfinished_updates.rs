@@ -3,7 +3,7 @@
 use etcd_planner::Effect;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::offer::{Offer, OfferId};
-use etcd_planner::model::record::{RestoreStage, VolumeFault};
+use etcd_planner::model::state::{RestoreStage, VolumeFault};
 
 use super::resizing::{Run, whole};
 use super::*;
@@ -44,9 +44,9 @@ fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
     (0..3).for_each(|index| fail(&mut lost, index));
     assert!(restore(&lost).unwrap().unwrap().contains(FLAG));
 
-    let recipe = run.model.target.recipe(run.model.target.tls);
-    let wish = &mut run.model.record.seats.get_mut(PodIndex(2)).unwrap().wish;
-    (wish.recipe, wish.updating) = (Some(recipe), None);
+    let launch_config = run.model.target.launch_config(run.model.target.tls);
+    let wish = &mut run.model.state.slots.get_mut(PodIndex(2)).unwrap().wish;
+    (wish.launch_config, wish.updating) = (Some(launch_config), None);
     assert_eq!(restore(&run.model), Ok(None));
 }
 
@@ -55,10 +55,10 @@ fn an_update_after_the_request_stops_no_member() {
     let mut run = Run::restoring(1, |_| {});
     run.stages();
     run.wants(add_flag);
-    let record = run.decides().record;
-    assert!(record.cluster.is_formed());
+    let state = run.decides().state;
+    assert!(state.cluster.is_formed());
     assert!(
-        matches!(record.restore.unwrap().stage, RestoreStage::Failed { why } if why.contains(FLAG))
+        matches!(state.restore.unwrap().stage, RestoreStage::Failed { why } if why.contains(FLAG))
     );
 }
 
@@ -75,7 +75,7 @@ fn a_safety_backup_is_promised_only_if_the_volumes_have_it() {
     .enumerate()
     {
         model
-            .record
+            .state
             .volume_faults
             .insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
         for without_saving in [false, true] {
@@ -116,11 +116,11 @@ fn offer_old_size(run: &mut Run) {
 fn only_a_lost_member_is_placed_at_the_old_size() {
     for deployed in [true, false] {
         let mut run = Run::new(|target| target.needs.cpus = MilliCpus(8000));
-        let seat = run.model.record.seats.get_mut(PodIndex(1)).unwrap();
-        (seat.membership, seat.placement, seat.launch, seat.deployed) =
+        let slot = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+        (slot.membership, slot.placement, slot.launch, slot.deployed) =
             (Membership::Absent, None, None, deployed);
         offer_old_size(&mut run);
-        let placement = run.decides().record.seats[PodIndex(1)].placement.clone();
+        let placement = run.decides().state.slots[PodIndex(1)].placement.clone();
         assert_eq!(
             placement.map(|placement| placement.needs),
             deployed.then(needs)
@@ -132,14 +132,14 @@ fn only_a_lost_member_is_placed_at_the_old_size() {
 fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
     let mut model = service(Parallel, 1);
     changes::settle(&mut model);
-    let placed = |index| Seat {
+    let placed = |index| Slot {
         placement: pod(index).placement,
-        ..Seat::default()
+        ..Slot::default()
     };
     let adds = |placed_pods: &[u16]| {
         let mut model = model.clone();
-        let first = (PodIndex(0), model.record.seats[PodIndex(0)].clone());
-        model.record.seats = placed_pods
+        let first = (PodIndex(0), model.state.slots[PodIndex(0)].clone());
+        model.state.slots = placed_pods
             .iter()
             .map(|index| (PodIndex(*index), placed(*index)))
             .chain([first])
@@ -155,22 +155,22 @@ fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
 #[test]
 fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
     let mut run = Run::restoring(1, |_| {});
-    let record = &mut run.model.record;
-    record.cluster = Cluster::Unborn;
-    let absent = |index, deployed| Seat {
+    let state = &mut run.model.state;
+    state.cluster = Cluster::Unborn;
+    let absent = |index, deployed| Slot {
         placement: pod(index).placement,
         deployed,
-        ..Seat::default()
+        ..Slot::default()
     };
-    record.seats = [
+    state.slots = [
         (PodIndex(0), absent(0, true)),
         (PodIndex(1), absent(1, false)),
     ]
     .into_iter()
     .collect();
-    let seats = run.decides().record.seats;
+    let slots = run.decides().state.slots;
     assert_eq!(
-        [0, 1].map(|index| seats[PodIndex(index)].membership.enrolled().is_some()),
+        [0, 1].map(|index| slots[PodIndex(index)].membership.enrolled().is_some()),
         [true, false]
     );
 }

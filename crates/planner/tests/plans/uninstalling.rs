@@ -1,7 +1,7 @@
 //! The removal of the whole service.
 
 use etcd_planner::Effect;
-use etcd_planner::model::record::Seats;
+use etcd_planner::model::state::Slots;
 
 use super::maintenance::Cared;
 use super::*;
@@ -45,16 +45,16 @@ fn all_members_stop_at_once() {
 #[test]
 fn the_framework_goes_last_and_the_end_stays_the_end() {
     let mut cared = asked(false);
-    cared.model.record.seats = Seats::default();
+    cared.model.state.slots = Slots::default();
     cared.check("remove the framework\nservice: uninstalling");
     // The answer is awaited.
     cared.check("service: uninstalling");
     cared.done();
     cared.check("service: uninstalled");
     check_plan(&cared, "deploy COMPLETE");
-    let ended = cared.model.record.clone();
+    let ended = cared.model.state.clone();
     cared.model.apply(Event::FrameworkRemoved, cared.now);
-    assert_eq!(cared.model.record, ended);
+    assert_eq!(cared.model.state, ended);
 }
 
 /// A framework that somebody else has removed can give nothing back.
@@ -63,7 +63,7 @@ fn what_cannot_be_given_back_is_named() {
     let mut cared = asked(false);
     cared.model.apply(Event::FrameworkRemoved, cared.now);
     cared.check("service: uninstalled");
-    let uninstall = cared.model.record.uninstall.as_ref().unwrap();
+    let uninstall = cared.model.state.uninstall.as_ref().unwrap();
     assert_eq!(uninstall.left_behind.len(), 3);
 }
 
@@ -78,7 +78,7 @@ fn lost_agents_are_waited_for_unless_an_operator_skips_them() {
         let decision = plan(&cared.model, &turn);
         let is_removed = decision.effects.contains(&Effect::TearDown);
         assert_eq!(is_removed, expected, "{decision}");
-        let uninstall = decision.record.uninstall.unwrap();
+        let uninstall = decision.state.uninstall.unwrap();
         assert_eq!(uninstall.left_behind.is_empty(), !expected);
     }
     check(false, 599, false);

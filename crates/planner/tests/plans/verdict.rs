@@ -115,13 +115,13 @@ fn a_failed_client_check_affects_the_verdict_and_not_the_guard() {
     assert_eq!(verdict, Verdict::Down);
     service.assert_next_step(Code::CaExpired, "`plan start rotate-ca`");
     let model = &service.model;
-    assert_eq!(quorum::may_stop(model, &model.record, ONE), Ok(()));
+    assert_eq!(quorum::may_stop(model, &model.state, ONE), Ok(()));
     assert!(
         model
-            .record
-            .seats
+            .state
+            .slots
             .values()
-            .all(|seat| !seat.is_to_be_replaced())
+            .all(|slot| !slot.is_to_be_replaced())
     );
 }
 
@@ -178,8 +178,8 @@ fn a_stop_does_not_excuse_a_start_that_has_not_served() {
     service.pass(1, |_, _| {});
     service.relaunch(ONE);
     assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Changing);
-    service.seat(ONE).launch.as_mut().unwrap().stop_asked =
-        Some(etcd_planner::model::record::StopCause::Restart);
+    service.slot(ONE).launch.as_mut().unwrap().stop_asked =
+        Some(etcd_planner::model::state::StopCause::Restart);
     assert_eq!(service.pass(2, only(ONE, refused)), Verdict::Degraded);
 }
 
@@ -309,13 +309,13 @@ fn the_source_is_quoted() {
 fn a_crash_at_the_installation_names_the_extra_flags() {
     let mut service = Service::healthy(3);
     let flags = vec!["--unknown=true".to_owned()];
-    let record = &mut service.model.record;
-    let mut incarnation = record.cluster.incarnation().unwrap().clone();
+    let state = &mut service.model.state;
+    let mut incarnation = state.cluster.incarnation().unwrap().clone();
     incarnation.since = service.now;
-    record.cluster = Cluster::Forming(incarnation);
-    for seat in record.seats.values_mut() {
-        seat.wish
-            .recipe
+    state.cluster = Cluster::Forming(incarnation);
+    for slot in state.slots.values_mut() {
+        slot.wish
+            .launch_config
             .as_mut()
             .unwrap()
             .tuning
@@ -365,9 +365,9 @@ fn repeated_crashes_leave_a_warning_for_five_minutes() {
 fn with_mutual_tls(service: &mut Service) {
     let target = &mut service.model.target;
     (target.tls, target.tuning.client_cert_auth) = (etcd_launch::TlsStage::On, true);
-    let recipe = target.recipe(target.tls);
-    for seat in service.model.record.seats.values_mut() {
-        seat.wish.recipe = Some(recipe.clone());
+    let launch_config = target.launch_config(target.tls);
+    for slot in service.model.state.slots.values_mut() {
+        slot.wish.launch_config = Some(launch_config.clone());
     }
 }
 
@@ -393,7 +393,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
         "10 min ahead of those of the members' hosts",
     );
     assert!(
-        service.model.record.seats[ONE]
+        service.model.state.slots[ONE]
             .launch
             .as_ref()
             .unwrap()
@@ -402,7 +402,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
     );
     service.pass(10, |_, _| {});
     assert!(
-        service.model.record.seats[ONE]
+        service.model.state.slots[ONE]
             .launch
             .as_ref()
             .unwrap()
@@ -432,8 +432,8 @@ fn only_disabled_authentication_is_repaired_unasked() {
         with_mutual_tls(&mut service);
         let (model, password) =
             (&mut service.model, is_on.then(|| "/password".to_owned()));
-        (model.target.authentication, model.record.authentication) = (is_on, is_on);
-        (model.target.root_password, model.record.root_password) =
+        (model.target.authentication, model.state.authentication) = (is_on, is_on);
+        (model.target.root_password, model.state.root_password) =
             (password.clone(), password);
         service.observe(Observation::Authentication(state));
         service.pass(1, |_, _| {});
@@ -481,12 +481,12 @@ fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
     let mut service = Service::healthy(3);
     let mut writes_in = |seconds, revision: Option<i64>| {
         let changes = (0..seconds).filter(|_| {
-            let before = service.model.record.clone();
+            let before = service.model.state.clone();
             if let Some(revision) = revision {
                 service.observe(Observation::Revision(revision));
             }
             service.pass(1, |_, _| {});
-            service.model.record != before
+            service.model.state != before
         });
         changes.count()
     };
@@ -502,7 +502,7 @@ fn disabled_authentication_is_repaired_while_a_voter_is_down() {
     with_mutual_tls(&mut service);
     (
         service.model.target.authentication,
-        service.model.record.authentication,
+        service.model.state.authentication,
     ) = (true, true);
     service.pass(20, only(ONE, refused));
     service.observe(Observation::Authentication(AuthState::Disabled));
@@ -523,7 +523,7 @@ fn a_paused_pod_does_not_suspend_the_deadline_of_authentication() {
         pod: ONE,
         by: "alice".into(),
     });
-    service.seat(ONE).launch.as_mut().unwrap().paused = true;
+    service.slot(ONE).launch.as_mut().unwrap().paused = true;
     service.model.target.authentication = true;
     service.pass(70, only(ONE, refused));
     service.assert_next_step(Code::Overdue, "Resume, repair or replace etcd-1 first");

@@ -11,8 +11,8 @@ use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::ExecutorProgram;
-use etcd_planner::model::record::ReplaceCause;
-use etcd_planner::model::record::{HowToReplace, MaintenanceRequest, Stage};
+use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::{HowToReplace, MaintenanceRequest, Stage};
 
 use super::ticking::{
     ONE, Service, Sources, answer_of, crashed, no_leader, only, refused,
@@ -53,7 +53,7 @@ fn only_witnessed_downtime_leads_to_a_replacement() {
         let mut service = with_policy();
         (0..60).any(|_| {
             service.pass(1, only(pod, fault));
-            service.seat(pod).is_to_be_replaced()
+            service.slot(pod).is_to_be_replaced()
         })
     };
     assert!(is_replaced(ONE, silent), "no peer has a link to it");
@@ -83,9 +83,9 @@ fn time_without_a_majority_does_not_count() {
         }
     });
     service.pass(25, only(ONE, silent));
-    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert!(!service.slot(ONE).is_to_be_replaced());
     service.pass(8, only(ONE, silent));
-    assert!(service.seat(ONE).is_to_be_replaced());
+    assert!(service.slot(ONE).is_to_be_replaced());
 }
 
 #[test]
@@ -93,11 +93,11 @@ fn a_member_whose_agent_returns_gets_time_to_answer_and_stays() {
     let mut service = with_policy();
     set_task_state(&mut service, ONE, TaskState::Unreachable);
     service.pass(60, only(ONE, silent));
-    assert!(service.seat(ONE).is_to_be_replaced());
+    assert!(service.slot(ONE).is_to_be_replaced());
     set_task_state(&mut service, ONE, TaskState::Running);
     service.pass(5, only(ONE, silent));
     service.pass(20, |_, _| {});
-    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert!(!service.slot(ONE).is_to_be_replaced());
     assert_eq!(service.count("kill"), 0);
 }
 
@@ -137,7 +137,7 @@ fn an_open_stream_is_no_proof_of_life_if_requests_get_no_answer() {
                 diagnostics.silent_peers.insert(member_id(1));
             }
         });
-        assert_eq!(service.seat(ONE).is_to_be_replaced(), !leader_gets_answers);
+        assert_eq!(service.slot(ONE).is_to_be_replaced(), !leader_gets_answers);
     }
 }
 
@@ -187,7 +187,7 @@ fn a_member_that_a_witness_sees_serve_gets_only_advice_about_the_network() {
             "{:#?}",
             service.conditions
         );
-        assert!(!service.seat(pod).is_to_be_replaced());
+        assert!(!service.slot(pod).is_to_be_replaced());
     }
 }
 
@@ -330,10 +330,10 @@ fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
         remember_agent(&mut service, ONE);
         service.pass(30, only(ONE, silent));
     }
-    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert!(!service.slot(ONE).is_to_be_replaced());
     // The master no longer answers, so its list expires.
     service.pass(100, only(ONE, silent));
-    assert!(service.seat(ONE).is_to_be_replaced());
+    assert!(service.slot(ONE).is_to_be_replaced());
 
     let mut service = with_policy();
     remember_agent(&mut service, ONE);
@@ -427,7 +427,7 @@ fn a_full_database_gives_up_no_member_that_serves() {
 fn a_long_defragmentation_of_the_only_voter_has_a_next_step() {
     let mut service = Service::healthy(1);
     request_maintenance(&mut service, None);
-    let round = service.model.record.maintenance.round.as_mut().unwrap();
+    let round = service.model.state.maintenance.round.as_mut().unwrap();
     round.steps.get_mut(&LEADER).unwrap().stage = Stage::Begun {
         at: service.now,
         size_before: 1 << 30,
@@ -463,7 +463,7 @@ fn a_host_can_be_given_up_while_the_leader_cannot_report_a_frozen_peer() {
     set_task_state(&mut service, ONE, TaskState::Unreachable);
     service.pass(90, lose_return_route);
     assert!(advises_stop(&service), "{:#?}", service.conditions);
-    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert!(!service.slot(ONE).is_to_be_replaced());
 }
 
 #[test]
@@ -516,7 +516,7 @@ fn a_suspended_process_does_not_serve_its_executor() {
             sources.executor.as_mut().unwrap().process = Some(ProcessState::Suspended);
         }),
     );
-    assert!(service.seat(ONE).is_to_be_replaced() || service.count("kill") > 0);
+    assert!(service.slot(ONE).is_to_be_replaced() || service.count("kill") > 0);
 }
 
 #[test]

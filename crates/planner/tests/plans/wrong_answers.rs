@@ -23,14 +23,14 @@ fn stranger() -> MemberSeen {
 /// A task is stopped as a former member's only if its launch names that member.
 fn healthy() -> Service {
     let mut service = Service::healthy(3);
-    for seat in service.model.record.seats.values_mut() {
-        seat.launch.as_mut().unwrap().member_id = seat.membership.member_id();
+    for slot in service.model.state.slots.values_mut() {
+        slot.launch.as_mut().unwrap().member_id = slot.membership.member_id();
     }
     service
 }
 
 fn voters(service: &Service) -> usize {
-    quorum::voter_count(&service.model.record)
+    quorum::voter_count(&service.model.state)
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn another_cluster_at_a_members_address_is_reported_and_not_believed() {
     );
     assert_eq!(quorum::leader(&service.model), leader);
     assert!(!service.faults().contains(&Code::CorruptAlarm));
-    assert!(!service.seat(ONE).is_to_be_replaced());
+    assert!(!service.slot(ONE).is_to_be_replaced());
     service.assert_next_step(Code::Degraded, "Stop the other etcd");
 }
 
@@ -135,21 +135,21 @@ fn another_cluster_at_a_members_address_is_reported_and_not_believed() {
 fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
     let mut service = healthy();
     for pod in (0..3).map(PodIndex) {
-        let seat = service.seat(pod);
-        seat.membership = Membership::Absent;
-        seat.superseded.insert(SupersededIdentity {
+        let slot = service.slot(pod);
+        slot.membership = Membership::Absent;
+        slot.superseded.insert(SupersededIdentity {
             cluster_id: ClusterId(1),
             member_id: member_id(pod.0),
         });
     }
-    let record = &mut service.model.record;
-    etcd_planner::model::record::upgrade::convert(record, &Default::default());
+    let state = &mut service.model.state;
+    etcd_planner::model::state::upgrade::convert(state, &Default::default());
     service.pass(1, |_, sources| refused(sources));
     for pod in (0..3).map(PodIndex) {
-        let seat = service.seat(pod);
+        let slot = service.slot(pod);
         assert!(
-            matches!(&seat.membership, Membership::Voter(own) if own.member_id == member_id(pod.0))
+            matches!(&slot.membership, Membership::Voter(own) if own.member_id == member_id(pod.0))
         );
-        assert!(seat.superseded.is_empty());
+        assert!(slot.superseded.is_empty());
     }
 }

@@ -160,13 +160,15 @@ impl Etcd {
         &mut self,
         identity: &Identity,
         disk: &mut Disk,
-        founders: Option<&[(MemberId, String, String)]>,
+        initial_members: Option<&[(MemberId, String, String)]>,
         (version, tls): (EtcdVersion, Tls),
         tick: u64,
     ) -> Result<(), String> {
         let cluster = self.clusters.entry(identity.cluster_id).or_default();
-        if let (true, Some(founders)) = (cluster.members.is_empty(), founders) {
-            for (id, name, peer_url) in founders {
+        if let (true, Some(initial_members)) =
+            (cluster.members.is_empty(), initial_members)
+        {
+            for (id, name, peer_url) in initial_members {
                 cluster
                     .members
                     .insert(*id, Member::new(peer_url, name, false));

@@ -15,10 +15,10 @@ use etcd_config::DeployStrategy::Serial;
 use etcd_launch::TlsStage;
 use etcd_planner::Event;
 use etcd_planner::changes::rollout;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use world::{Change, Faults, HiddenFault, Lie, Row, Service, ViewFault, World};
 
-/// Each turn copies the record. With glibc, that takes a third of the time.
+/// Each turn copies the state. With glibc, that takes a third of the time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -64,7 +64,7 @@ fn explained(
         let decision = world.decide();
         format!(
             "seed {seed}: {error}\n{decision}record: {:?}\netcd: {:?}\n",
-            world.model.record, world.etcd.clusters
+            world.model.state, world.etcd.clusters
         )
     })
 }
@@ -321,7 +321,7 @@ suites! {
     the_state_store_is_lost [60]: |seed|
         service(by_seed(seed / 2, &[3, 3, 5]), by_seed(seed / 6, &[0, 1, 2])),
         Faults {
-            lost_records: 2,
+            lost_states: 2,
             replacements: 40,
             changes: 40,
             ..at_times(seed, faults(200, 60, 60))
@@ -331,7 +331,7 @@ suites! {
     the_framework_is_torn_down [60]: |seed|
         service(by_seed(seed / 2, &[3, 3, 5]), by_seed(seed / 6, &[0, 1, 2])),
         Faults {
-            lost_records: 1,
+            lost_states: 1,
             teardowns: true,
             replacements: 40,
             changes: 40,
@@ -342,7 +342,7 @@ suites! {
     the_state_store_is_lost_with_a_host [60]: |seed|
         service(by_seed(seed / 2, &[3, 5]), by_seed(seed / 4, &[0, 1])),
         Faults {
-            lost_records: 1,
+            lost_states: 1,
             teardowns: seed.is_multiple_of(2),
             deaths: 1,
             replacements: 60,
@@ -488,7 +488,7 @@ suites! {
         Faults {
             restores: 25,
             replacements: by_seed(seed / 8, &[0, 40]),
-            lost_records: by_seed(seed / 2, &[0, 1, 0, 0]),
+            lost_states: by_seed(seed / 2, &[0, 1, 0, 0]),
             ..at_times(seed, faults(200, 40, 30))
         };
 

@@ -1,7 +1,7 @@
 //! A procedure that an earlier release has begun continues to its end.
 
 use etcd_launch::PodIndex;
-use etcd_planner::model::record::{Duty, RestoreStage};
+use etcd_planner::model::state::{Duty, RestoreStage};
 
 use crate::world::earlier_release::{Sample, samples, world_of};
 use crate::world::earlier_restores;
@@ -17,21 +17,21 @@ fn each_goes_on_to_its_end() {
             run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
         assert!(ending == Ending::Well, "{amid}");
         assert_eq!(world.is_uninstalled(), amid == "uninstall");
-        let record = &world.stored;
-        let member = record.identity_of(PodIndex(1)).map(|it| it.member_id);
+        let state = &world.stored;
+        let member = state.identity_of(PodIndex(1)).map(|it| it.member_id);
         let stays = ["update", "cancelled replacement"].contains(&amid);
         assert_eq!(member == Some(sample.old_member), stays, "{amid}");
-        let restore = record.restore.as_ref().map(|it| &it.stage);
+        let restore = state.restore.as_ref().map(|it| &it.stage);
         assert_eq!(restore == Some(&RestoreStage::Complete), amid == "restore");
     }
 }
 
 #[test]
 fn a_replacement_of_format_1_becomes_a_duty() {
-    for Sample { amid, record, .. } in samples() {
+    for Sample { amid, state, .. } in samples() {
         if ["replacement", "drain", "repair"].contains(&amid.as_str()) {
-            let mut seats = record.seats.values();
-            assert!(seats.any(|seat| seat.duty != Duty::Serve), "{amid}");
+            let mut slots = state.slots.values();
+            assert!(slots.any(|slot| slot.duty != Duty::Serve), "{amid}");
         }
     }
 }
@@ -45,7 +45,7 @@ fn a_restore_of_the_previous_release_finishes_from_each_stage() {
         let ending =
             run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
         assert!(ending == Ending::Well, "{amid}");
-        let (before, after) = (sample.record.restore, world.stored.restore);
+        let (before, after) = (sample.state.restore, world.stored.restore);
         let (before, after) = (before.unwrap(), after.unwrap());
         assert_eq!(after.stage, RestoreStage::Complete, "{amid}");
         assert_eq!(after.number, before.number, "{amid}");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_config::DeployStrategy;
 use etcd_launch::{
-    ClusterId, ClusterStart, ClusterToken, EtcdSigns, FORMAT, Founder, Identity,
+    ClusterId, ClusterStart, ClusterToken, EtcdSigns, FORMAT, Identity, InitialMember,
     LaunchSpec, LogPosition, MemberId, Phase, PodIndex, Refusal, Report, RoomReport,
     SupersededIdentity, TlsStage, TrialAnswer, TrialVerdict,
 };
@@ -29,9 +29,9 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::plan_command::PlanCommand;
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::record::{
-    Cluster, Placement, Record, Restore, RestoreSource, RestoreStage, SnapshotTaken,
-    TargetId,
+use etcd_planner::model::state::{
+    Cluster, PersistedState, Placement, Restore, RestoreSource, RestoreStage,
+    SnapshotTaken, TargetId,
 };
 use etcd_planner::model::target::Needs;
 use etcd_planner::{
@@ -55,7 +55,7 @@ mod injected;
 mod last_copies;
 mod lies;
 mod lineage;
-mod lost_record;
+mod lost_state;
 mod meeting_changes;
 mod mesos;
 mod new_images;
@@ -186,7 +186,7 @@ pub(crate) struct Faults {
     /// At most so many times one host or all lose their power.
     pub(crate) power_cuts: u64,
     /// At most so many times the state store is lost, whatever is under way.
-    pub(crate) lost_records: u64,
+    pub(crate) lost_states: u64,
     /// Whether the framework is torn down with it.
     pub(crate) teardowns: bool,
     /// Whether the operator begins anew with the newest data that is left.
@@ -253,7 +253,7 @@ impl Faults {
         losses: 0,
         deaths: 0,
         power_cuts: 0,
-        lost_records: 0,
+        lost_states: 0,
         teardowns: false,
         reseeds: false,
         shut_outs: 0,
@@ -298,7 +298,7 @@ pub(crate) struct World {
     chance: Chance,
     faults: Faults,
     pub(crate) model: Model,
-    pub(crate) stored: Record,
+    pub(crate) stored: PersistedState,
     pub(crate) agents: Vec<Agent>,
     tasks: BTreeMap<TaskId, Task>,
     pub(crate) etcd: Etcd,
@@ -381,16 +381,18 @@ impl From<String> for Stop {
 /// A fast stand-in for the SHA-1 of the real ids.
 pub(crate) fn identify(
     token: &ClusterToken,
-    founders: &[Founder],
+    initial_members: &[InitialMember],
 ) -> Result<(ClusterId, Vec<MemberId>), String> {
     let hash = |text: &str| {
         text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         })
     };
-    let ids = founders
+    let ids = initial_members
         .iter()
-        .map(|founder| MemberId(hash(&format!("{}{token}", founder.peer_url))))
+        .map(|initial_member| {
+            MemberId(hash(&format!("{}{token}", initial_member.peer_url)))
+        })
         .collect();
     Ok((ClusterId(hash(&token.0)), ids))
 }
@@ -405,7 +407,7 @@ pub(crate) fn target(service: Service) -> Target {
             etcd_config::PlacementConstraints::default()
         },
         region: None,
-        disk: etcd_planner::model::target::DiskWish::Root,
+        disk: etcd_planner::model::target::DiskRequirement::Root,
         offer_collection_ms: 0,
         network: etcd_planner::model::target::Network::Host,
         user: "root".into(),
@@ -481,15 +483,15 @@ impl Shell for World {
             self.reasons =
                 Some((decision.waiting.clone(), decision.service_waiting.clone()));
         }
-        wishes::check(&self.model, &decision.record)?;
+        wishes::check(&self.model, &decision.state)?;
         let command = self.taken_command.take();
-        self.check_paused(&decision.record, command.as_ref())?;
+        self.check_paused(&decision.state, command.as_ref())?;
         self.may_crash()?;
-        let record = self.model.in_calendar_time(&decision.record);
-        if self.stored != *record {
-            self.check_choices(&record)?;
-            self.note_replaced(&record);
-            self.stored = record.into_owned();
+        let state = self.model.in_calendar_time(&decision.state);
+        if self.stored != *state {
+            self.check_choices(&state)?;
+            self.note_replaced(&state);
+            self.stored = state.into_owned();
         }
         self.check_stored()?;
         if let Some(command) = command {
@@ -544,7 +546,7 @@ impl World {
 
     pub(crate) fn new(seed: u64, service: Service, faults: Faults) -> Self {
         let target_id = TargetId("t1".into());
-        let stored = Record::new(target_id.clone());
+        let stored = PersistedState::new(target_id.clone());
         let mut chance = Chance::new(seed);
         let only_obeys = faults.follows_status();
         let obeys = only_obeys || faults.shut_outs > 0 || faults.power_cuts > 0;
@@ -654,7 +656,7 @@ impl World {
     pub(crate) fn step(&mut self) -> Result<(), String> {
         self.tick += 1;
         self.now = self.now.plus(TICK);
-        if self.obeys && self.model.record.restore.is_some() {
+        if self.obeys && self.model.state.restore.is_some() {
             // A cluster that begins anew with one member has one copy for a while.
             self.faults.losses = 0;
         }
@@ -668,10 +670,10 @@ impl World {
             self.lose_a_host();
         }
         if self.faulty()
-            && self.faults.lost_records > 0
-            && self.chance.once_in(lost_record::LOST_ONCE_IN)
+            && self.faults.lost_states > 0
+            && self.chance.once_in(lost_state::LOST_ONCE_IN)
         {
-            self.lose_the_record();
+            self.lose_the_state();
         }
         if self.faulty()
             && self.faults.shut_outs > 0
@@ -735,7 +737,7 @@ impl World {
         self.operator_step();
         self.replace_hosts();
         if self.tick.is_multiple_of(50) {
-            self.check_record_size()?;
+            self.check_state_size()?;
         }
         self.scheduler_step()?;
         self.check_trials()?;
@@ -850,7 +852,7 @@ impl World {
         Turn {
             now: self.now,
             entropy: self.chance.entropy(),
-            identify_founders: identify,
+            identify_initial_members: identify,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Copies of programs, by checksum, in the state directory.
 //!
 //! A package update may replace the programs while some members still need the old
-//! ones. So agents get copies, and a copy stays until no recipe names it.
+//! ones. So agents get copies, and a copy stays until no launch configuration names it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};

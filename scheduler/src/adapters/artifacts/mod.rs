@@ -157,7 +157,7 @@ pub(crate) enum ArtifactError {
     },
 }
 
-/// Why agents cannot fetch the programs of a recipe.
+/// Why agents cannot fetch the programs of a launch configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct NotAtHand(String);

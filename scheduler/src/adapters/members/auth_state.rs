@@ -76,7 +76,7 @@ impl AuthReader {
         let Some(password) = password else {
             return Ok(AuthState::Enabled);
         };
-        let incarnation = published.record.cluster.incarnation();
+        let incarnation = published.state.cluster.incarnation();
         let cluster_id = incarnation.map(|cluster| cluster.cluster_id);
         if let Some(login) = &self.last_login
             && (login.cluster_id, Some(login.auth_revision)) == (cluster_id, revision)

@@ -171,10 +171,10 @@ impl Breaker {
         }
         let number = uuid::Uuid::new_v4().as_u128();
         let launch = published
-            .record
-            .seats
+            .state
+            .slots
             .get(pod)
-            .and_then(|seat| seat.running());
+            .and_then(|slot| slot.running());
         let (Some(launch), Some(started_ms)) = (launch, shared.started_by_ms(url).await)
         else {
             return Ok(Permit::default());
@@ -284,10 +284,10 @@ impl Shared {
         let published = self.published.borrow().clone();
         self.sent().retain(|sent| {
             let launch = published
-                .record
-                .seats
+                .state
+                .slots
                 .get(sent.pod)
-                .and_then(|seat| seat.launch.as_ref());
+                .and_then(|slot| slot.launch.as_ref());
             sent.stage == Stage::Fatal
                 || launch
                     .is_some_and(|launch| !is_stop_planned(&published, &launch.task_id))
@@ -320,13 +320,13 @@ impl Shared {
 
 /// Whether the scheduler itself stops this task or removes its member.
 fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
-    let mut seats = published.record.seats.iter();
-    !seats.any(|(pod, seat)| {
+    let mut slots = published.state.slots.iter();
+    !slots.any(|(pod, slot)| {
         let stays = !pod.is_leaving()
             && pod.0 < published.target.members
-            && !seat.is_to_be_replaced();
+            && !slot.is_to_be_replaced();
         stays
-            && seat.launch.as_ref().is_some_and(|launch| {
+            && slot.launch.as_ref().is_some_and(|launch| {
                 launch.task_id == *task_id && launch.stop_asked.is_none()
             })
     })

@@ -161,8 +161,8 @@ impl Client {
     /// A bootstrap, restore, reseed or rollback persists the new ID before it launches a member.
     fn expected_cluster(&self) -> Option<ClusterId> {
         let published = self.published()?;
-        let cluster = published.record.cluster.incarnation()?;
-        (!published.record.is_cluster_unknown()).then_some(cluster.cluster_id)
+        let cluster = published.state.cluster.incarnation()?;
+        (!published.state.is_cluster_unknown()).then_some(cluster.cluster_id)
     }
 }
 
@@ -198,10 +198,10 @@ impl Connection {
     /// The quota in bytes with which the member runs.
     pub(super) fn quota(&self) -> Option<u64> {
         let published = self.client.published()?;
-        let seat = self
+        let slot = self
             .pod(&published)
-            .and_then(|pod| published.record.seats.get(pod));
-        let quota = seat.and_then(etcd_planner::health::alarms::quota);
+            .and_then(|pod| published.state.slots.get(pod));
+        let quota = slot.and_then(etcd_planner::health::alarms::quota);
         Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
     }
 

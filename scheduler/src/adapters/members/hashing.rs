@@ -98,7 +98,7 @@ impl Schedule {
 fn launches_in_good_health(published: &Published) -> BTreeSet<TaskId> {
     let pods = published.healthy.iter();
     let launches =
-        pods.filter_map(|pod| published.record.seats.get(*pod)?.launch.as_ref());
+        pods.filter_map(|pod| published.state.slots.get(*pod)?.launch.as_ref());
     launches.map(|launch| launch.task_id.clone()).collect()
 }
 
@@ -178,7 +178,7 @@ mod tests {
         check(&model, 1, false);
         check(&model, 599, false);
         check(&model, 600, true);
-        let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
         pod.launch.as_mut().unwrap().task_id = TaskId("anew".into());
         check(&model, 700, false);
         check(&model, 729, false);

@@ -40,10 +40,10 @@ fn describe(error: &EtcdError) -> String {
 /// The smallest memory limit of a member. During an update, some still have the former one.
 pub(crate) fn memory_bytes(published: &Published) -> u64 {
     let placements = published
-        .record
-        .seats
+        .state
+        .slots
         .values()
-        .filter_map(|seat| seat.placement.as_ref());
+        .filter_map(|slot| slot.placement.as_ref());
     let megabytes = placements.map(|placement| placement.needs.mem.0);
     megabytes.fold(published.target.needs.mem.0, u64::min) << 20
 }

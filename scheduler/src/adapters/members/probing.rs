@@ -113,7 +113,7 @@ pub(crate) async fn probe_members(
                     }
                     let newest = published.borrow_and_update();
                     let soon = Instant::now() + AFTER_A_CHANGE;
-                    let has_changed = (&newest.record, &newest.tasks) != (&now.record, &now.tasks)
+                    let has_changed = (&newest.state, &newest.tasks) != (&now.state, &now.tasks)
                         || awaits_next_round(&newest) != awaits_next_round(&now);
                     if has_changed && soon < round_ends.deadline()
                     {
@@ -157,8 +157,8 @@ async fn with_others<T: 'static>(first: Option<T>, others: &mut JoinSet<T>) -> V
 /// Pods with a live launch, and where their etcd listens for clients.
 pub(crate) fn running_members(published: &Published) -> Vec<(PodIndex, String)> {
     published
-        .record
-        .seats
+        .state
+        .slots
         .iter()
         .filter_map(|(index, pod)| {
             pod.launch.as_ref().filter(|launch| launch.end.is_none())?;
@@ -251,7 +251,7 @@ async fn ask(
     }
 }
 
-/// Asks a member that no record knows. `None` if it does not answer.
+/// Asks a member that no state knows. `None` if it does not answer.
 pub(crate) async fn ask_once(client: &Client, url: &str) -> Option<MemberAnswer> {
     settled_answer(&client.for_unknown_cluster().connect(url).await.ok()?)
         .await

@@ -8,7 +8,7 @@ use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, PodIndex};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::{Serving, Witness};
-use etcd_planner::model::record::{Cluster, Membership};
+use etcd_planner::model::state::{Cluster, Membership};
 use tokio::sync::mpsc;
 
 use super::breaker::{Initiator, Permit};
@@ -58,10 +58,10 @@ fn are_left(published: &Published, donors: Donors) -> bool {
 /// How many members serve their executors, but do not answer the scheduler. If all followers do, the cluster would survive
 /// a leader that fails under a snapshot.
 fn serves_out_of_reach(published: &Published) -> usize {
-    let voters = published.record.seats.iter().filter(|(_, seat)| {
+    let voters = published.state.slots.iter().filter(|(_, slot)| {
         matches!(
-            seat.membership,
-            Membership::Founder(_) | Membership::Voter(_)
+            slot.membership,
+            Membership::InitialMember(_) | Membership::Voter(_)
         )
     });
     voters
@@ -78,11 +78,11 @@ fn serves_out_of_reach(published: &Published) -> usize {
 /// up-to-date one first. The leader is asked only if it is the only voter, or [the only one within
 /// reach](serves_out_of_reach).
 fn sources(published: &Published, donors: Donors) -> Vec<Source> {
-    let Cluster::Formed(cluster) = &published.record.cluster else {
+    let Cluster::Formed(cluster) = &published.state.cluster else {
         return Vec::new();
     };
-    let voters = published.record.seats.values().filter_map(|pod| {
-        let (Membership::Founder(enrolled) | Membership::Voter(enrolled)) =
+    let voters = published.state.slots.values().filter_map(|pod| {
+        let (Membership::InitialMember(enrolled) | Membership::Voter(enrolled)) =
             &pod.membership
         else {
             return None;
@@ -366,9 +366,9 @@ mod tests {
                 .insert(follower, Serving::Seen(Witness::Executor));
         }
         check(&published, &["etcd-2"]);
-        published.record.seats.remove(PodIndex(0));
+        published.state.slots.remove(PodIndex(0));
         check(&published, &[]);
-        published.record.seats.remove(PodIndex(1));
+        published.state.slots.remove(PodIndex(1));
         check(&published, &["etcd-2"]);
         published.probes.clear();
         check(&published, &[]);

@@ -1,6 +1,6 @@
 //! Options that executors try beside their members: what they are sent.
 
-use etcd_launch::{FORMAT, TrialProgram, TrialRecipe, TrialRequest, Tuning};
+use etcd_launch::{FORMAT, TrialConfig, TrialProgram, TrialRequest, Tuning};
 use etcd_planner::model::programs::Programs;
 use etcd_planner::{Model, room_for_members};
 
@@ -26,7 +26,7 @@ pub(crate) fn request(
     let request = TrialRequest {
         format: FORMAT,
         id: id.to_owned(),
-        recipe: TrialRecipe {
+        launch_config: TrialConfig {
             program: program.transpose()?.flatten(),
             tuning: tuning.clone(),
             user: user.cloned(),
@@ -43,7 +43,7 @@ pub(crate) fn has_spare_agent(model: &Model) -> bool {
     else {
         return false;
     };
-    capacity.min(agents.len()) > model.record.seats.values().count()
+    capacity.min(agents.len()) > model.state.slots.values().count()
 }
 
 fn where_to_get(

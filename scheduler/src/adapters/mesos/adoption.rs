@@ -1,7 +1,7 @@
-//! Looks for a service that runs without its record, before a new one subscribes.
+//! Looks for a service that runs without its state, before a new one subscribes.
 //!
 //! The state store may have been deleted, or lost with its host. Mesos keeps the members running
-//! for `scheduler.framework_failover_timeout`. What is found becomes the new record
+//! for `scheduler.framework_failover_timeout`. What is found becomes the new state
 //! ([`etcd_planner::adopt`]), which the event loop stores before this scheduler subscribes under
 //! the framework's own id.
 //!
@@ -13,7 +13,7 @@ use std::time::Duration;
 use etcd_planner::health::quorum;
 use etcd_planner::model::adoption::{Found, NotAdopted, TaskFound};
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::{Event, Record, Target, adopt, adopt_remaining};
+use etcd_planner::{Event, PersistedState, Target, adopt, adopt_remaining};
 use futures_util::future::join_all;
 use mesos_v1::master::response::get_frameworks::Framework;
 use mesos_v1::{OperatorClient, OperatorError, SubscriptionError, v1};
@@ -64,7 +64,7 @@ pub(crate) enum LostState {
 /// What one look has found.
 enum Look {
     NoService,
-    Service(Box<Record>),
+    Service(Box<PersistedState>),
     NotYet(NotAdopted),
 }
 
@@ -91,18 +91,18 @@ pub(crate) enum NoStart {
 }
 
 impl Looker {
-    /// The stored record, once it is that of the service that was found, or there is none to be
+    /// The stored state, once it is that of the service that was found, or there is none to be
     /// found.
-    pub(crate) async fn record_to_begin_with(
+    pub(crate) async fn state_to_begin_with(
         mut self,
         mut lost: watch::Receiver<LostState>,
         members: &Client,
-    ) -> Result<Record, NoStart> {
+    ) -> Result<PersistedState, NoStart> {
         loop {
             let state = lost.borrow_and_update().clone();
             let now = Arc::clone(&self.published.borrow());
-            if now.record.has_begun() {
-                return Ok(now.record.clone());
+            if now.state.has_begun() {
+                return Ok(now.state.clone());
             }
             if let LostState::Undecided(why) = state {
                 if let Some(why) = why {
@@ -126,16 +126,16 @@ impl Looker {
             }
             let event = match self.look(&now, &state, members).await {
                 _ if lost.has_changed().is_ok_and(|has_changed| has_changed) => continue,
-                Ok(Look::NoService) => return Ok(now.record.clone()),
-                Ok(Look::Service(record)) => {
+                Ok(Look::NoService) => return Ok(now.state.clone()),
+                Ok(Look::Service(persisted)) => {
                     info!("found a running service without its persisted state");
-                    Event::Adopted(record)
+                    Event::Adopted(persisted)
                 }
                 // An operator has decided.
                 Ok(Look::NotYet(_)) | Err(NoLook::Hidden(_))
                     if now.target.new_cluster =>
                 {
-                    return Ok(now.record.clone());
+                    return Ok(now.state.clone());
                 }
                 Ok(Look::NotYet(why)) => Event::NotAdopted(why),
                 Err(NoLook::Hidden(what)) => {
@@ -148,7 +148,7 @@ impl Looker {
                         %error,
                         "the master does not say whether the service runs already"
                     );
-                    return Ok(now.record.clone());
+                    return Ok(now.state.clone());
                 }
                 Err(NoLook::NoWitness(NoWitness::Refused(error))) => {
                     return Err(NoStart::Refused(error));
@@ -163,7 +163,7 @@ impl Looker {
             };
             let sent = self.results.send(event).await;
             sent.map_err(|_| NoStart::LoopEnded)?;
-            let is_stored = self.published.wait_for(|it| it.record.has_begun());
+            let is_stored = self.published.wait_for(|it| it.state.has_begun());
             if let Ok(Err(_)) = tokio::time::timeout(LOOK_AGAIN, is_stored).await {
                 return Err(NoStart::LoopEnded);
             }
@@ -197,7 +197,7 @@ impl Looker {
         lost: &LostState,
         members: &Client,
     ) -> Result<Look, NoLook> {
-        let own = now.record.framework_id.as_ref();
+        let own = now.state.framework_id.as_ref();
         let own = own.map(|id| v1::FrameworkId {
             value: id.0.clone(),
         });
@@ -247,7 +247,7 @@ impl Looker {
                 return Ok(Look::NotYet(NotAdopted::AgentsAway(away.join(", "))));
             }
             (None, _) if now.target.new_cluster => {
-                self.free_what_was_shown(&now.record).await?;
+                self.free_what_was_shown(&now.state).await?;
                 return Ok(Look::NoService);
             }
             (None, _) => &without_tasks,
@@ -280,41 +280,44 @@ impl Looker {
         Ok(match self.take_over(&known, now, lost, members).await {
             Ok(None) => Look::NoService,
             // A member whose place nobody knows may still run there.
-            Ok(Some(record))
+            Ok(Some(state))
                 if !away.is_empty()
-                    && record.seats.values().any(|it| it.placement.is_none()) =>
+                    && state.slots.values().any(|it| it.placement.is_none()) =>
             {
                 Look::NotYet(NotAdopted::AgentsAway(away.join(", ")))
             }
-            Ok(Some(record)) => Look::Service(Box::new(record)),
+            Ok(Some(state)) => Look::Service(Box::new(state)),
             Err(why) => Look::NotYet(why),
         })
     }
 
     /// Frees what an earlier service has left, as far as operators had seen it when they asked for a
     /// new cluster.
-    async fn free_what_was_shown(&self, record: &Record) -> Result<(), OperatorError> {
-        if record.shown_as_left.is_empty() {
+    async fn free_what_was_shown(
+        &self,
+        state: &PersistedState,
+    ) -> Result<(), OperatorError> {
+        if state.shown_as_left.is_empty() {
             return Ok(());
         }
         let left = unused::find(&self.master, &self.published).await?;
         let shown = left
             .into_iter()
-            .filter(|it| record.shown_as_left.contains(&it.id));
+            .filter(|it| state.shown_as_left.contains(&it.id));
         for left in shown.filter_map(Idle::if_removed) {
             unused::free(&self.master, &left).await?;
         }
         Ok(())
     }
 
-    /// The record of what the master knows and the members answer.
+    /// The state of what the master knows and the members answer.
     async fn take_over(
         &self,
         known: &Known<'_>,
         now: &Published,
         lost: &LostState,
         members: &Client,
-    ) -> Result<Option<Record>, NotAdopted> {
+    ) -> Result<Option<PersistedState>, NotAdopted> {
         let mut found = known.service(&now.target);
         if found.tasks.len() < known.tasks.len() {
             return Err(NotAdopted::PlacesUnknown);
@@ -336,7 +339,7 @@ impl Looker {
             return Err(NotAdopted::NoAuthorities(found.framework_id));
         }
         let target = (&now.target_id, &now.target);
-        if now.record.may_adopt_minority() {
+        if now.state.may_adopt_minority() {
             adopt_remaining(&found, target, clock::monotonic()).map(Some)
         } else {
             adopt(&found, target, clock::monotonic()).map(Some)

@@ -154,7 +154,7 @@ pub(crate) async fn watch_agents(
                     return;
                 }
                 let now = Arc::clone(&published.borrow());
-                let places = found::own_places(&answer.agents, &now.record, &now.target);
+                let places = found::own_places(&answer.agents, &now.state, &now.target);
                 observer
                     .send(asked, Observation::Reservations(places))
                     .await;

@@ -81,10 +81,10 @@ fn hostname<'a>(model: &'a Model, agent: &v1::AgentId) -> Option<&'a str> {
         .flatten()
         .map(|(id, facts)| (id, &facts.hostname));
     let placements = model
-        .record
-        .seats
+        .state
+        .slots
         .values()
-        .filter_map(|seat| seat.placement.as_ref());
+        .filter_map(|slot| slot.placement.as_ref());
     let mut known = listed
         .chain(placements.map(|placement| (&placement.agent_id, &placement.hostname)));
     known

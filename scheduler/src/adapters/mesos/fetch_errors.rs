@@ -9,7 +9,7 @@ use etcd_config::{HIDDEN, hide_url_secrets};
 use etcd_launch::PodIndex;
 use etcd_planner::Target;
 use etcd_planner::model::offer::TaskId;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use mesos_v1::OperatorClient;
 use tokio::sync::watch;
 
@@ -35,8 +35,8 @@ pub(crate) async fn watch_fetches(
     let mut examined: BTreeMap<PodIndex, TaskId> = BTreeMap::new();
     while published.changed().await.is_ok() {
         let published = published.borrow_and_update().clone();
-        for (pod, seat) in published.record.seats.iter() {
-            let Some(launch) = &seat.launch else {
+        for (pod, slot) in published.state.slots.iter() {
+            let Some(launch) = &slot.launch else {
                 continue;
             };
             let end = launch.end.as_ref();

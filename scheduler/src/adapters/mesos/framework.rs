@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use etcd_config::{Options, ServiceOptions};
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 use mesos_v1::v1;
 use mesos_v1::v1::framework_info::capability::Type as Capability;
 
@@ -44,8 +44,8 @@ pub(crate) fn claims(service: &ServiceOptions) -> Claims {
 
 /// The roles to subscribe with. A place that was reserved under other options is
 /// offered to no other role than its own, and it may hold data.
-pub(crate) fn roles(service: &ServiceOptions, record: &Record) -> Vec<String> {
-    let used = places(record).filter_map(|placement| placement.role.clone());
+pub(crate) fn roles(service: &ServiceOptions, state: &PersistedState) -> Vec<String> {
+    let used = places(state).filter_map(|placement| placement.role.clone());
     let roles: BTreeSet<String> = [service.role(), role_of_new_places(service)]
         .into_iter()
         .chain(used)
@@ -53,35 +53,38 @@ pub(crate) fn roles(service: &ServiceOptions, record: &Record) -> Vec<String> {
     roles.into_iter().collect()
 }
 
-/// Gives the framework and each place without a user this one. A new record has none, and neither has a volume that
+/// Gives the framework and each place without a user this one. A new state has none, and neither has a volume that
 /// was adopted without a running task.
-pub(crate) fn name_users(record: &mut Record, user: &str) {
-    record.framework_user.get_or_insert_with(|| user.to_owned());
-    for placement in places_mut(record) {
+pub(crate) fn name_users(state: &mut PersistedState, user: &str) {
+    state.framework_user.get_or_insert_with(|| user.to_owned());
+    for placement in places_mut(state) {
         placement.user.get_or_insert_with(|| user.to_owned());
     }
 }
 
-fn places_mut(record: &mut Record) -> impl Iterator<Item = &mut Placement> {
-    let abandoned = record.abandoned.iter_mut();
+fn places_mut(state: &mut PersistedState) -> impl Iterator<Item = &mut Placement> {
+    let abandoned = state.abandoned.iter_mut();
     let abandoned = abandoned.map(|place| &mut place.placement);
-    let of_pods = record.seats.values_mut();
+    let of_pods = state.slots.values_mut();
     of_pods
         .filter_map(|pod| pod.placement.as_mut())
         .chain(abandoned)
 }
 
 /// Every place that the service has or has had, and may still hold.
-pub(crate) fn places(record: &Record) -> impl Iterator<Item = &Placement> {
-    let abandoned = record.abandoned.iter().map(|place| &place.placement);
-    let of_pods = record.seats.values();
+pub(crate) fn places(state: &PersistedState) -> impl Iterator<Item = &Placement> {
+    let abandoned = state.abandoned.iter().map(|place| &place.placement);
+    let of_pods = state.slots.values();
     of_pods
         .filter_map(|pod| pod.placement.as_ref())
         .chain(abandoned)
 }
 
 /// The framework as it subscribes.
-pub(crate) fn framework_info(options: &Options, record: &Record) -> v1::FrameworkInfo {
+pub(crate) fn framework_info(
+    options: &Options,
+    state: &PersistedState,
+) -> v1::FrameworkInfo {
     let service = &options.service;
     let failover_timeout = options.scheduler.framework_failover_timeout;
     // DC/OS' masters offer nothing without a CPU and a port, but a member may need only more memory. An empty list
@@ -89,14 +92,14 @@ pub(crate) fn framework_info(options: &Options, record: &Record) -> v1::Framewor
     let any_amount = v1::OfferFilters {
         min_allocatable_resources: Some(Default::default()),
     };
-    let roles = roles(service, record);
+    let roles = roles(service, state);
     v1::FrameworkInfo {
-        id: record.framework_id.as_ref().map(|id| v1::FrameworkId {
+        id: state.framework_id.as_ref().map(|id| v1::FrameworkId {
             value: id.0.clone(),
         }),
         name: service.name.as_str().to_owned(),
         // Mesos refuses a framework that comes back with another one.
-        user: record
+        user: state
             .framework_user
             .clone()
             .unwrap_or_else(|| service.user.clone()),
@@ -205,16 +208,17 @@ mod tests {
             (Some("team/db"), Some("ssd"), "ssd/team/db team/db"),
         ];
         for (role, pre_reserved, expected) in cases {
-            let record = Record::new(etcd_planner::model::record::TargetId("t".into()));
-            let roles = roles(&options(role, pre_reserved), &record);
+            let state =
+                PersistedState::new(etcd_planner::model::state::TargetId("t".into()));
+            let roles = roles(&options(role, pre_reserved), &state);
             assert_eq!(roles.join(" "), expected, "{role:?} {pre_reserved:?}");
         }
     }
 
     #[test]
     fn roles_of_old_places_are_kept() {
-        let mut record = samples::formed_record();
-        let mut pods = record.seats.values_mut();
+        let mut state = samples::formed_state();
+        let mut pods = state.slots.values_mut();
         let mut place = |role: &str| {
             let placement = pods.next().unwrap().placement.as_mut().unwrap();
             placement.role = Some(role.to_owned());
@@ -222,7 +226,7 @@ mod tests {
         };
         place("before");
         place("etcd-role");
-        let found = roles(&options(None, Some("dedicated")), &record);
+        let found = roles(&options(None, Some("dedicated")), &state);
         assert_eq!(found.join(" "), "before dedicated/etcd-role etcd-role");
     }
 
@@ -230,8 +234,8 @@ mod tests {
     fn says_what_it_can() {
         let mut options = Options::default();
         options.scheduler.advertise_url = Some("http://10.0.0.5:8080".to_owned());
-        let record = samples::formed_record();
-        let info = framework_info(&options, &record);
+        let state = samples::formed_state();
+        let info = framework_info(&options, &state);
         assert_eq!(info.hostname.as_deref(), Some("10.0.0.5"));
         let capabilities: Vec<&str> = info
             .capabilities

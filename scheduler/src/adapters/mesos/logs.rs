@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use etcd_launch::PodIndex;
 use etcd_planner::model::offer::{AgentFacts, AgentId, ExecutorId, Hostname};
-use etcd_planner::model::record::Launch;
+use etcd_planner::model::state::Launch;
 use mesos_v1::{FILE_PIECE, OperatorClient, OperatorError};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -220,7 +220,7 @@ impl Reader<'_> {
     }
 
     fn launch(&self) -> Option<&Launch> {
-        self.published.record.seats.get(self.pod)?.launch.as_ref()
+        self.published.state.slots.get(self.pod)?.launch.as_ref()
     }
 
     async fn read_now(&self, start: Start) -> Result<Part, NoLog> {
@@ -287,7 +287,7 @@ impl Reader<'_> {
 
     fn sandbox(&self, mark: &Mark) -> Result<Sandbox<'_>, NoLog> {
         let agents = self.published.agents.as_ref().ok_or(NoLog::NotListed)?;
-        let framework = self.published.record.framework_id.as_ref();
+        let framework = self.published.state.framework_id.as_ref();
         let framework = framework.ok_or(NoLog::NotListed)?;
         let agent = agents.get(&mark.agent).filter(|it| !it.address.is_empty());
         let agent = agent.ok_or_else(|| NoLog::Away(self.host(&mark.agent)))?;
@@ -305,7 +305,7 @@ impl Reader<'_> {
 
     /// The name of an agent that the master does not list.
     fn host(&self, agent: &AgentId) -> Hostname {
-        let pods = self.published.record.seats.values();
+        let pods = self.published.state.slots.values();
         let mut places = pods.filter_map(|pod| pod.placement.as_ref());
         let place = places.find(|place| place.agent_id == *agent);
         place.map_or_else(|| Hostname(agent.0.clone()), |it| it.hostname.clone())

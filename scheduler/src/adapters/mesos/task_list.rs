@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::{Record, is_unknown_member_task};
+use etcd_planner::{PersistedState, is_unknown_member_task};
 use futures_util::future::join_all;
 use mesos_v1::OperatorClient;
 use tokio::sync::watch;
@@ -46,9 +46,9 @@ pub(crate) async fn watch_tasks(
         let list = match master.get_tasks().await {
             Ok(all) => {
                 let now = Arc::clone(&published.borrow());
-                let framework = now.record.framework_id.as_ref();
+                let framework = now.state.framework_id.as_ref();
                 let mut tasks = found::labelled_tasks(&all, framework);
-                ask_unknown_members(master, members, &now.record, &mut tasks).await;
+                ask_unknown_members(master, members, &now.state, &mut tasks).await;
                 TaskList::Listed(tasks)
             }
             Err(error) if error.is_forbidden() => {
@@ -72,12 +72,12 @@ pub(crate) async fn watch_tasks(
 async fn ask_unknown_members(
     master: &OperatorClient,
     members: &Client,
-    record: &Record,
+    state: &PersistedState,
     tasks: &mut [LabelledTask],
 ) {
     let unknown: Vec<&mut LabelledTask> = tasks
         .iter_mut()
-        .filter(|task| task.is_reachable && is_unknown_member_task(record, task))
+        .filter(|task| task.is_reachable && is_unknown_member_task(state, task))
         .collect();
     if unknown.is_empty() {
         return;

@@ -21,7 +21,7 @@ pub(crate) async fn find(
     // A service registers before it reserves anything, so its framework is among these.
     let frameworks = master.get_frameworks().await?;
     let now = Arc::clone(&published.borrow());
-    let own = (now.target.service.as_str(), &now.record);
+    let own = (now.target.service.as_str(), &now.state);
     Ok(unused::find(&agents, &frameworks, own))
 }
 

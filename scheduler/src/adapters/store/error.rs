@@ -71,7 +71,7 @@ pub(crate) enum StoreError {
         /// The newest that we read.
         newest: u64,
     },
-    /// Another scheduler saved the record.
+    /// Another scheduler saved the state.
     #[error(
         "another scheduler wrote to this state store: the persisted state has version {stored}, \
          expected {expected}"

@@ -153,8 +153,8 @@ fn open(path: &Path) -> Result<Database, StoreError> {
 ///
 /// The file has room for two commits. After a crash redb goes back to the older
 /// one, without a word, if the newer one is damaged: it cannot tell damage from
-/// a commit that the crash cut short. The older record may not know of a launch
-/// that was issued. Like this both are the same record, and redb gives that one
+/// a commit that the crash cut short. The older state may not know of a launch
+/// that was issued. Like this both are the same state, and redb gives that one
 /// or none. (redb's two-phase commit waits for the disk as often, but leaves a
 /// bit in the header that brings back the older commit when it flips.)
 fn commit(database: &Database, transaction: WriteTransaction) -> Result<(), redb::Error> {

@@ -1,7 +1,7 @@
 //! The options before the last change, so that an operator can go back to them.
 
 use etcd_config::{Change, OptionRow, Options, find_option, merged, option_table};
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

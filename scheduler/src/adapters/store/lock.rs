@@ -67,7 +67,7 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// The record names agents and volumes, so other users may not read it.
+/// The state names agents and volumes, so other users may not read it.
 fn make_private_directory(directory: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     fs::DirBuilder::new()

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{Backend, RECORD_KEY, STORE_FILE, Store, StoreError, Table};
+use super::{Backend, STATE_KEY, STORE_FILE, Store, StoreError, Table};
 
 impl Store {
     /// Fills an empty store in ZooKeeper from the file in this directory, if there is one.
@@ -23,7 +23,7 @@ impl Store {
         };
         let target = file
             .load()?
-            .map(|it| file.target(&it.record.target))
+            .map(|it| file.target(&it.state.target))
             .transpose()?;
         if target
             .flatten()
@@ -35,7 +35,7 @@ impl Store {
             // The persisted state comes last, so an interrupted copy starts over.
             for table in [Table::Targets, Table::Records] {
                 let mut keys = file.names(table)?;
-                keys.sort_by_key(|key| key == RECORD_KEY);
+                keys.sort_by_key(|key| key == STATE_KEY);
                 for key in keys {
                     if let Some(value) = file.get(table, &key)? {
                         self.put(table, &key, &value)?;

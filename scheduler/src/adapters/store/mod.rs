@@ -2,9 +2,9 @@
 //!
 //! ## What is stored
 //!
-//! * the record ([`etcd_planner::Record`]), replaced as a whole by
+//! * the state ([`etcd_planner::PersistedState`]), replaced as a whole by
 //!   compare-and-swap on a version number;
-//! * targets, which are immutable and written before a record points to them;
+//! * targets, which are immutable and written before a state points to them;
 //! * the options of the newest start, to see whether those of the next one differ;
 //! * the options before the last change, for the way back;
 //! * the newest partial restore, which the next scheduler goes on with;
@@ -44,8 +44,8 @@ use std::path::{Path, PathBuf};
 
 use etcd_api::status::StandbyStatus;
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::model::record::{RECORD_FORMAT, RECORD_LIMIT_BYTES, TargetId};
-use etcd_planner::{Record, Target};
+use etcd_planner::model::state::{STATE_FORMAT, STATE_LIMIT_BYTES, TargetId};
+use etcd_planner::{PersistedState, Target};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -71,7 +71,7 @@ pub(crate) const STORE_FILE: &str = "scheduler.redb";
 /// keeps a slip (a whole file as an option) out of the store.
 const TARGET_LIMIT_BYTES: usize = 256 * 1024;
 
-const RECORD_KEY: &str = "current";
+const STATE_KEY: &str = "current";
 const START_OPTIONS_KEY: &str = "start-options";
 const REMOVED_FRAMEWORK_KEY: &str = "removed-framework";
 const AUTHORITIES_KEY: &str = "certificate-authorities";
@@ -106,13 +106,14 @@ pub(crate) struct Store {
     backend: Backend,
 }
 
-/// The record as it is stored. The version belongs to it: the two must never be torn apart.
+/// The state as it is stored. The version belongs to it: the two must never be torn apart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredRecord {
+pub(crate) struct StoredState {
     /// Raised by one with every [`Store::save`].
     pub(crate) version: u64,
-    /// The record.
-    pub(crate) record: Record,
+    /// Earlier releases look for the format under this key, and then refuse the entry.
+    #[serde(rename = "record")]
+    pub(crate) state: PersistedState,
 }
 
 /// A stored target.
@@ -160,8 +161,9 @@ impl StoredTarget {
 /// Read first, and alone: an entry of a newer format may not be readable as
 /// anything else.
 #[derive(Deserialize)]
-struct FormatOfRecordEntry {
-    record: FormatOnly,
+struct FormatOfStateEntry {
+    #[serde(rename = "record")]
+    state: FormatOnly,
 }
 
 #[derive(Deserialize)]
@@ -297,7 +299,7 @@ impl Store {
         if zookeeper.has_always_been_held()? {
             return Ok(());
         }
-        // Before the record is read, so that no loss in between is overlooked.
+        // Before the state is read, so that no loss in between is overlooked.
         zookeeper.note_loss(false);
         let stored = self.load().inspect_err(|_| zookeeper.note_loss(true))?;
         let stored = stored.map_or(0, |stored| stored.version);
@@ -328,49 +330,49 @@ impl Store {
         }
     }
 
-    /// The newest record, if one was ever saved. One of an earlier release is converted, but only in memory.
+    /// The newest state, if one was ever saved. One of an earlier release is converted, but only in memory.
     ///
     /// # Errors
     ///
     /// When it is damaged or of a newer release.
-    pub(crate) fn load(&self) -> Result<Option<StoredRecord>, StoreError> {
-        let Some(json) = self.get(Table::Records, RECORD_KEY)? else {
+    pub(crate) fn load(&self) -> Result<Option<StoredState>, StoreError> {
+        let Some(json) = self.get(Table::Records, STATE_KEY)? else {
             return Ok(None);
         };
         let what = "the persisted state";
-        let FormatOfRecordEntry { record } = self.parse(what, &json)?;
-        self.check_format(what, record.format.into(), RECORD_FORMAT.into())?;
-        if record.format < RECORD_FORMAT {
-            return self.convert_record(&json).map(Some);
+        let FormatOfStateEntry { state } = self.parse(what, &json)?;
+        self.check_format(what, state.format.into(), STATE_FORMAT.into())?;
+        if state.format < STATE_FORMAT {
+            return self.convert_state(&json).map(Some);
         }
         self.parse(what, &json).map(Some)
     }
 
-    /// Replaces the record if the stored one still has `expected_version`
+    /// Replaces the state if the stored one still has `expected_version`
     /// (0: none was saved yet), and returns the new version.
     ///
     /// # Errors
     ///
     /// [`StoreError::Conflict`] when somebody else saved meanwhile,
     /// [`StoreError::TooLarge`], and whatever the disk says. After an error of
-    /// the disk nobody knows whether the record was saved: the process has to
+    /// the disk nobody knows whether the state was saved: the process has to
     /// start again and load.
     pub(crate) fn save(
         &self,
-        record: &Record,
+        state: &PersistedState,
         expected_version: u64,
     ) -> Result<u64, StoreError> {
-        let entry = StoredRecord {
+        let entry = StoredState {
             version: expected_version + 1,
-            record: record.clone(),
+            state: state.clone(),
         };
-        let json = self.encode("the persisted state", &entry, RECORD_LIMIT_BYTES)?;
-        self.write(Table::Records, RECORD_KEY, &json, |sealed| {
+        let json = self.encode("the persisted state", &entry, STATE_LIMIT_BYTES)?;
+        self.write(Table::Records, STATE_KEY, &json, |sealed| {
             let stored = match sealed {
                 None => 0,
                 Some(sealed) => {
                     let json = self.unseal("the persisted state", sealed)?;
-                    let entry: StoredRecord = self.parse("the persisted state", &json)?;
+                    let entry: StoredState = self.parse("the persisted state", &json)?;
                     entry.version
                 }
             };
@@ -498,7 +500,7 @@ impl Store {
         Ok(names.into_iter().map(TargetId).collect())
     }
 
-    /// A value that stands beside the record.
+    /// A value that stands beside the state.
     fn value<T: DeserializeOwned>(
         &self,
         key: &str,

@@ -1,6 +1,6 @@
 //! The last target that all members ran, to which `update cancel` returns after a failed update.
 
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Store, StoreError};

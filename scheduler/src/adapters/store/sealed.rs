@@ -1,5 +1,5 @@
 //! Values with a checksum of their own: a bit that flips on disk must not turn
-//! a record into another record that also parses.
+//! a state into another record that also parses.
 //!
 //! redb has checksums too, but looks at them only when a file was not closed
 //! properly.

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use etcd_config::GivenOptions;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, PodIndex};
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::model::record::{
-    Cluster, Duty, Enrolled, Exchange, Incarnation, Membership, Seat,
+use etcd_planner::model::state::{
+    Cluster, Duty, Enrolled, Exchange, Incarnation, Membership, Slot,
 };
 use etcd_planner::model::target::Network;
 use etcd_planner::{Model, Timestamp};
@@ -24,26 +24,26 @@ fn directory() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
-fn record(framework_id: &str) -> Record {
-    let mut record = Record::new(TargetId("t-1".into()));
-    record.framework_id = Some(FrameworkId(framework_id.into()));
-    record
+fn record(framework_id: &str) -> PersistedState {
+    let mut state = PersistedState::new(TargetId("t-1".into()));
+    state.framework_id = Some(FrameworkId(framework_id.into()));
+    state
 }
 
 #[test]
 fn what_was_saved_is_there_after_a_restart() {
     let directory = directory();
-    let record = samples::formed_record();
+    let state = samples::formed_state();
     {
         let store = Store::open(directory.path()).unwrap();
         assert_eq!(store.load().unwrap(), None);
-        assert_eq!(store.save(&record, 0).unwrap(), 1);
-        assert_eq!(store.save(&record, 1).unwrap(), 2);
+        assert_eq!(store.save(&state, 0).unwrap(), 1);
+        assert_eq!(store.save(&state, 1).unwrap(), 2);
     }
     let store = Store::open(directory.path()).unwrap();
     let stored = store.load().unwrap().unwrap();
-    assert_eq!(stored, StoredRecord { record, version: 2 });
-    assert_eq!(store.save(&stored.record, stored.version).unwrap(), 3);
+    assert_eq!(stored, StoredState { state, version: 2 });
+    assert_eq!(store.save(&stored.state, stored.version).unwrap(), 3);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn saving_over_somebody_elses_record_is_refused() {
             "{error}"
         );
     }
-    assert_eq!(store.load().unwrap().unwrap().record, record("b"));
+    assert_eq!(store.load().unwrap().unwrap().state, record("b"));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_record_over_the_limit_is_refused_and_changes_nothing() {
     let store = Store::open(directory.path()).unwrap();
     store.save(&record("a"), 0).unwrap();
     let error = store
-        .save(&record(&"x".repeat(RECORD_LIMIT_BYTES)), 1)
+        .save(&record(&"x".repeat(STATE_LIMIT_BYTES)), 1)
         .unwrap_err();
     assert!(matches!(error, StoreError::TooLarge { .. }), "{error}");
     assert_eq!(store.load().unwrap().unwrap().version, 1);
@@ -180,7 +180,7 @@ fn a_crash_at_any_time_leaves_a_store_that_opens() {
         let reopened = Store::open(left_behind.path()).unwrap();
         let stored = reopened.load().unwrap().unwrap();
         assert_eq!(stored.version, version + 1);
-        assert_eq!(stored.record, record(&format!("after {version}")));
+        assert_eq!(stored.state, record(&format!("after {version}")));
         // And it takes new records.
         reopened
             .save(&record("after the crash"), version + 1)
@@ -188,11 +188,11 @@ fn a_crash_at_any_time_leaves_a_store_that_opens() {
     }
 }
 
-/// A store with a record in it, closed, and its file.
+/// A store with a state in it, closed, and its file.
 fn saved() -> (TempDir, PathBuf) {
     let directory = directory();
     let store = Store::open(directory.path()).unwrap();
-    store.save(&samples::formed_record(), 0).unwrap();
+    store.save(&samples::formed_state(), 0).unwrap();
     store
         .put_target(
             &TargetId("t-1".into()),
@@ -263,7 +263,7 @@ fn flipped_bits_never_change_a_record() {
         match Store::open(directory.path()) {
             Ok(store) => {
                 let stored = store.load().unwrap().unwrap();
-                assert_eq!(stored.record, samples::formed_record(), "at {offset}");
+                assert_eq!(stored.state, samples::formed_state(), "at {offset}");
             }
             Err(StoreError::Damaged { .. }) => damaged += 1,
             Err(other) => panic!("at {offset}: {other}"),
@@ -289,11 +289,11 @@ fn a_flipped_bit_in_the_record_is_seen() {
     check_damaged(&directory, "a bit in the record");
 }
 
-/// Puts any bytes in the record's place, sealed as if we had written them.
+/// Puts any bytes in the state's place, sealed as if we had written them.
 fn put_raw(directory: &TempDir, json: &serde_json::Value) {
     let store = Store::open(directory.path()).unwrap();
     let json = serde_json::to_vec(json).unwrap();
-    store.put(Table::Records, RECORD_KEY, &json).unwrap();
+    store.put(Table::Records, STATE_KEY, &json).unwrap();
 }
 
 #[test]
@@ -344,9 +344,9 @@ fn format_1_stays_readable() {
     let store = Store::open(directory.path()).unwrap();
     let stored = store.load().unwrap().unwrap();
     assert_eq!(stored.version, 7);
-    let record = stored.record;
+    let state = stored.state;
     assert_eq!(
-        record.cluster,
+        state.cluster,
         Cluster::Formed(Incarnation {
             first_raft_index: None,
             token: ClusterToken("dcos-5d1c".into()),
@@ -354,10 +354,10 @@ fn format_1_stays_readable() {
             since: Timestamp(1_763_690_000_000),
         })
     );
-    let pod: &Seat = &record.seats[PodIndex(0)];
+    let pod: &Slot = &state.slots[PodIndex(0)];
     assert_eq!(
         pod.membership,
-        Membership::Founder(Enrolled {
+        Membership::InitialMember(Enrolled {
             member_id: MemberId(0xb0),
             peer_url: "http://127.0.0.2:2380".into(),
             launched: true,
@@ -368,8 +368,8 @@ fn format_1_stays_readable() {
         pod.placement.as_ref().unwrap().hostname.0,
         "agent-0.example"
     );
-    assert_eq!(record.seats.values().len(), 3);
-    assert_eq!(record.abandoned.len(), 1);
+    assert_eq!(state.slots.values().len(), 3);
+    assert_eq!(state.abandoned.len(), 1);
 }
 
 /// Frozen, too.
@@ -379,9 +379,9 @@ fn format_2_stays_readable() {
     let directory = directory();
     put_raw(&directory, &serde_json::from_str(frozen).unwrap());
     let store = Store::open(directory.path()).unwrap();
-    let record = store.load().unwrap().unwrap().record;
+    let state = store.load().unwrap().unwrap().state;
     let old = Duty::handing_over(Timestamp(1_763_690_100_000));
-    let duties: Vec<Duty> = record.seats.values().map(|it| it.duty.clone()).collect();
+    let duties: Vec<Duty> = state.slots.values().map(|it| it.duty.clone()).collect();
     let asked = Duty::Replace(old.request().unwrap());
     assert_eq!(
         duties,
@@ -398,12 +398,12 @@ fn format_2_stays_readable() {
 /// start options. It starts under the same target, and a change goes on from there.
 #[test]
 fn the_release_before_start_options_goes_on() {
-    let record = include_str!("../../../tests/samples/record-format-1.json");
+    let state = include_str!("../../../tests/samples/record-format-1.json");
     let target = include_str!("../../../tests/samples/target-format-1.json");
     let directory = directory();
-    put_raw(&directory, &serde_json::from_str(record).unwrap());
+    put_raw(&directory, &serde_json::from_str(state).unwrap());
     let store = Store::open(directory.path()).unwrap();
-    let id = store.load().unwrap().unwrap().record.target;
+    let id = store.load().unwrap().unwrap().state.target;
     store.put(Table::Targets, &id.0, target.as_bytes()).unwrap();
     drop(store);
     let store = Store::open(directory.path()).unwrap();
@@ -450,29 +450,29 @@ fn the_release_before_start_options_goes_on() {
         stored.given,
         Some(json!({"node": {"mem": 2048}, "scheduler": {"etcd_dir": "/opt/etcd"}}))
     );
-    // No member is restarted for it: each is known to run with the same recipe.
-    let recipe = as_before.recipe(etcd_launch::TlsStage::Off);
-    let launched = |pod: &&Seat| {
+    // No member is restarted for it: each is known to run with the same launch configuration.
+    let launch_config = as_before.launch_config(etcd_launch::TlsStage::Off);
+    let launched = |pod: &&Slot| {
         let launch = pod.launch.as_ref();
         launch.is_some_and(|launch| launch.target == id)
     };
     let mut pods = beginning
         .model
-        .record
-        .seats
+        .state
+        .slots
         .values()
         .filter(launched)
         .peekable();
     assert!(pods.peek().is_some());
-    assert!(pods.all(|pod| pod.wish.recipe.as_ref() == Some(&recipe)));
+    assert!(pods.all(|pod| pod.wish.launch_config.as_ref() == Some(&launch_config)));
     // Another one. What is there belongs to whom it did.
     let beginning = start(2048, 5, "etcd");
-    let Model { target, record, .. } = beginning.model;
+    let Model { target, state, .. } = beginning.model;
     assert_eq!((target.members, target.user.as_str()), (5, "etcd"));
-    assert_eq!(record.framework_user.as_deref(), Some("root"));
-    let abandoned = record.abandoned.iter().map(|place| &place.placement);
-    let of_pods = record
-        .seats
+    assert_eq!(state.framework_user.as_deref(), Some("root"));
+    let abandoned = state.abandoned.iter().map(|place| &place.placement);
+    let of_pods = state
+        .slots
         .values()
         .filter_map(|pod| pod.placement.as_ref());
     for place in of_pods.chain(abandoned) {
@@ -501,7 +501,7 @@ fn killed() -> (TempDir, PathBuf, Vec<u8>) {
 }
 
 /// Opens a file as a scheduler does that is started again and again, and says
-/// whether it was refused. An older record is never given for the newest.
+/// whether it was refused. An older state is never given for the newest.
 #[track_caller]
 fn refused_for_good(directory: &TempDir, what: &str) -> bool {
     let mut refused = false;
@@ -520,7 +520,7 @@ fn refused_for_good(directory: &TempDir, what: &str) -> bool {
     refused
 }
 
-/// redb repairs a file that was not closed properly. Going back to the record
+/// redb repairs a file that was not closed properly. Going back to the state
 /// before the newest is no repair: that one may not know of a launch.
 #[test]
 fn a_killed_schedulers_damaged_record_is_not_replaced_by_an_older_one() {

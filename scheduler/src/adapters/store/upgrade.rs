@@ -1,41 +1,41 @@
 //! Converts the state of earlier releases. The upgrade is one-way: they refuse the result.
 //!
 //! Neither backend can write several entries in one transaction. So each step is a single write that release 1.7.0
-//! still reads, and that changes nothing a second time. The record comes last, and its new format is the commit point.
+//! still reads, and that changes nothing a second time. The state comes last, and its new format is the commit point.
 //! After a kill before that, either release can start, and this one runs all steps again.
 //!
-//! Standbys and previews read the state without the lock, so the record is converted in memory until then. Targets are
+//! Standbys and previews read the state without the lock, so the state is converted in memory until then. Targets are
 //! immutable, and are always converted as they are read.
 
 mod backup_state;
 mod defaults;
 mod executors;
 mod partial_restore;
-mod record;
 mod secret_digests;
+mod state;
 mod targets;
 #[cfg(test)]
 pub(super) mod tests;
 
-use etcd_planner::model::record::RECORD_FORMAT;
+use etcd_planner::model::state::STATE_FORMAT;
 use tracing::{info, warn};
 
 pub(super) use self::targets::convert_target;
-use super::{FormatOfRecordEntry, RECORD_KEY, Store, StoreError};
+use super::{FormatOfStateEntry, STATE_KEY, Store, StoreError};
 use crate::state::clock;
 
 /// Earlier releases created this empty table. Its node in ZooKeeper is still ours to protect and delete.
 pub(super) const UNUSED_TABLE: &str = "properties";
 
 impl Store {
-    /// Whether an earlier release wrote the record, so that [`Store::upgrade`] has to precede any other write.
+    /// Whether an earlier release wrote the state, so that [`Store::upgrade`] has to precede any other write.
     pub(crate) fn needs_upgrade(&self) -> Result<bool, StoreError> {
-        let stored: Option<FormatOfRecordEntry> =
-            self.value(RECORD_KEY, "the persisted state")?;
-        Ok(stored.is_some_and(|stored| stored.record.format < RECORD_FORMAT))
+        let stored: Option<FormatOfStateEntry> =
+            self.value(STATE_KEY, "the persisted state")?;
+        Ok(stored.is_some_and(|stored| stored.state.format < STATE_FORMAT))
     }
 
-    /// Converts the state if it needs that, and returns the version of the record. The caller holds the lock.
+    /// Converts the state if it needs that, and returns the version of the state. The caller holds the lock.
     pub(crate) fn upgrade(&self) -> Result<u64, StoreError> {
         let Some(stored) = self.load()? else {
             return Ok(0);
@@ -47,7 +47,7 @@ impl Store {
         skip_if_damaged(self.upgrade_secret_digests())?;
         self.upgrade_backup_state(clock::now().0)?;
 
-        let version = self.save(&stored.record, stored.version)?;
+        let version = self.save(&stored.state, stored.version)?;
         info!("converted the state store; earlier releases cannot open it any more");
         Ok(version)
     }

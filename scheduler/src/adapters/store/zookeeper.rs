@@ -285,7 +285,7 @@ impl ZooKeeper {
             .is_ok_and(|lock| lock_of(&lock.0).is_world_writable)
     }
 
-    /// Whether this scheduler has held the lock ever since its last look at the record.
+    /// Whether this scheduler has held the lock ever since its last look at the state.
     pub(super) fn has_always_been_held(&self) -> Result<bool, StoreError> {
         self.check_term()?;
         let held = lock_of(&self.lock()?.0);
@@ -297,7 +297,7 @@ impl ZooKeeper {
         Ok(!held.was_lost)
     }
 
-    /// Whether the record must be read before it counts again.
+    /// Whether the state must be read before it counts again.
     pub(super) fn note_loss(&self, was_lost: bool) {
         if let Ok(lock) = self.lock() {
             lock_of(&lock.0).was_lost = was_lost;

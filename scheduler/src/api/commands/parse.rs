@@ -9,7 +9,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::record::{HowToReplace, NewPlace};
+use etcd_planner::model::state::{HowToReplace, NewPlace};
 
 use crate::api::refusal::Refused;
 use crate::state::commands::Command;

@@ -116,7 +116,7 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
         }
     }));
     let has_no_cluster_yet =
-        etcd_planner::awaits_backup(&facts.published.record, &facts.published.target);
+        etcd_planner::awaits_backup(&facts.published.state, &facts.published.target);
     if has_no_cluster_yet || warnings.iter().any(Warning::is_failure) {
         return conditions;
     }
@@ -148,7 +148,7 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
 /// Names the safety backup that has newer data than a recovery began with, until its keys have been restored.
 pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Condition> {
     let restore = published
-        .record
+        .state
         .restore
         .as_ref()
         .filter(|restore| restore.saved_newer_data_at.is_some())?;
@@ -185,6 +185,6 @@ pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Cond
         .is_ok_and(|merge| {
             merge.state == PartialState::Complete && merge.order.backup == safety.id
         });
-    notices::newer_data(&published.record, published.at, &safety.id)
+    notices::newer_data(&published.state, published.at, &safety.id)
         .filter(|_| !is_repeat && !is_merged)
 }

@@ -31,7 +31,7 @@ pub(super) fn explain_outage(facts: &Facts<'_>, conditions: &mut [Condition]) {
             .iter()
             .any(|(pod, fsync_ms)| disk.pod() == Some(*pod) && *fsync_ms >= STALLED_MS)
     });
-    let voters = quorum::voter_count(&facts.published.record);
+    let voters = quorum::voter_count(&facts.published.state);
     let costs_quorum = stalled.len() + quorum::majority(voters) > voters;
     for outage in conditions {
         if let Some(disk) = stalled.first().filter(|_| costs_quorum)
@@ -45,12 +45,12 @@ pub(super) fn explain_outage(facts: &Facts<'_>, conditions: &mut [Condition]) {
 }
 
 pub(super) fn slow_disks(facts: &Facts<'_>) -> Vec<Condition> {
-    let seats = &facts.published.record.seats;
+    let slots = &facts.published.state.slots;
     let slow = facts.scheduler.slow_disks.iter();
     slow.filter_map(|(pod, fsync_ms)| {
         Some(slow_disk(
             Pod(*pod),
-            &seats.get(*pod)?.placement.as_ref()?.hostname.0,
+            &slots.get(*pod)?.placement.as_ref()?.hostname.0,
             *fsync_ms,
         ))
     })

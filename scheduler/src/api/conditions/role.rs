@@ -60,17 +60,17 @@ pub(super) fn explain_quota(facts: &Facts<'_>, conditions: &mut Vec<Condition>) 
         )
     };
     for condition in conditions.iter_mut() {
-        let seat = condition
+        let slot = condition
             .pod()
-            .and_then(|pod| facts.published.record.seats.get(pod));
-        let reserved = seat.and_then(|seat| Some(&seat.placement.as_ref()?.needs));
+            .and_then(|pod| facts.published.state.slots.get(pod));
+        let reserved = slot.and_then(|slot| Some(&slot.placement.as_ref()?.needs));
         let has = match condition.code {
             Code::NoRoomToGrow | Code::NoPlaceToMove => reserved,
             Code::NoOffer
             | Code::NoSuitableOffer
             | Code::LookingElsewhere
             | Code::NotReplaced => None,
-            Code::Overdue if seat.is_some() && reserved.is_none() => None,
+            Code::Overdue if slot.is_some() && reserved.is_none() => None,
             _ => continue,
         };
         if let Some((cause, remedy)) = for_one_member(has) {

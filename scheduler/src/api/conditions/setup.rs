@@ -72,7 +72,7 @@ pub(super) fn access(facts: &Facts<'_>) -> Vec<Condition> {
 }
 
 fn encryption(facts: &Facts<'_>) -> Option<Condition> {
-    let Published { target, record, .. } = facts.published;
+    let Published { target, state, .. } = facts.published;
     if facts.options.signer() == Signer::Members {
         return Some(self_signed(facts));
     }
@@ -96,11 +96,11 @@ fn encryption(facts: &Facts<'_>) -> Option<Condition> {
             fix,
         ));
     }
-    let mut recipes = record
-        .seats
+    let mut launch_configs = state
+        .slots
         .values()
-        .filter_map(|seat| seat.launched_recipe());
-    recipes.any(|recipe| recipe.tls != TlsStage::On).then(|| {
+        .filter_map(|slot| slot.launched_launch_config());
+    launch_configs.any(|launch_config| launch_config.tls != TlsStage::On).then(|| {
         let cause = "Members still accept http. When the plan switch-tls pauses, move all clients to https first";
         risk(Code::PlaintextAccepted, cause, Action::plan(PlanCommand::Resume, PlanName::SwitchTls))
     })
@@ -108,13 +108,16 @@ fn encryption(facts: &Facts<'_>) -> Option<Condition> {
 
 /// The CA can change only while no member has certificates.
 fn self_signed(facts: &Facts<'_>) -> Condition {
-    let Published { target, record, .. } = facts.published;
+    let Published { target, state, .. } = facts.published;
     let (step, fix) = if target.tls != TlsStage::Off {
         (
             "To change to a CA, disable TLS first",
             Action::set(&[("etcd.tls_enabled", "false")]),
         )
-    } else if record.recipes().any(|recipe| recipe.tls.has_certificates()) {
+    } else if state
+        .launch_configs()
+        .any(|launch_config| launch_config.tls.has_certificates())
+    {
         (
             "When the plan switch-tls pauses, move all clients to http first",
             Action::plan(PlanCommand::Resume, PlanName::SwitchTls),
@@ -133,10 +136,10 @@ fn self_signed(facts: &Facts<'_>) -> Condition {
 }
 
 pub(super) fn availability(facts: &Facts<'_>) -> Vec<Condition> {
-    let Published { target, record, .. } = facts.published;
+    let Published { target, state, .. } = facts.published;
     let mut zones: BTreeMap<Option<&str>, Vec<PodIndex>> = BTreeMap::new();
-    for (pod, seat) in record.seats.iter().filter(|(pod, _)| !pod.is_leaving()) {
-        if let Some(place) = &seat.placement {
+    for (pod, slot) in state.slots.iter().filter(|(pod, _)| !pod.is_leaving()) {
+        if let Some(place) = &slot.placement {
             zones
                 .entry(place.domain.as_ref().map(|domain| domain.zone.as_str()))
                 .or_default()

@@ -29,8 +29,9 @@ type Fault = fn(&mut Published, &mut SchedulerFacts);
 fn findings_after(options: &Options, fault: Fault) -> Vec<Finding> {
     let mut published = samples::published(&samples::healthy_model());
     published.target = target(options, published.target.program.clone());
-    for seat in published.record.seats.values_mut() {
-        seat.wish.recipe = Some(published.target.recipe(published.target.tls));
+    for slot in published.state.slots.values_mut() {
+        slot.wish.launch_config =
+            Some(published.target.launch_config(published.target.tls));
     }
     for answer in published.probes.values_mut().flat_map(|it| &mut it.answer) {
         answer.db_size_bytes = 1500 << 20;

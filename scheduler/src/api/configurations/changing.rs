@@ -20,7 +20,7 @@ use etcd_config::{
 };
 
 use etcd_planner::Model;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 
 use super::preview;
 use crate::adapters::store::{Store, StoredTarget, option_keys};
@@ -159,14 +159,9 @@ pub(crate) async fn change(
         }
         let present = estimated.or(stored).ok_or(NotProposed::PresentUnknown)?;
         let mut proposal = propose(state, &published, &present, sent.wanted).await?;
-        binaries::change_etcd(
-            &mut proposal,
-            &state.artifacts,
-            &published.record,
-            dry_run,
-        )
-        .await?;
-        options_in_use::validate_hazards(&present, &proposal, &published.record)?;
+        binaries::change_etcd(&mut proposal, &state.artifacts, &published.state, dry_run)
+            .await?;
+        options_in_use::validate_hazards(&present, &proposal, &published.state)?;
         let options = proposal.options()?;
         let mut change = Box::pin(preview::build(
             state, &published, &proposal, &options, dry_run,
@@ -264,24 +259,24 @@ async fn propose(
             (before.as_bytes(), Combination::RollBack)
         }
     };
-    let (present, sent, record) =
-        (present.clone(), sent.to_vec(), published.record.clone());
+    let (present, sent, persisted) =
+        (present.clone(), sent.to_vec(), published.state.clone());
     let mut proposal = run_validation(move || {
         let proposal = options_in_use::propose_for(
-            Some(&record),
+            Some(&persisted),
             &started,
             &present,
             &sent,
             combination,
         )?;
-        options_in_use::validate_signer(&present, &sent, &record).map(|()| proposal)
+        options_in_use::validate_signer(&present, &sent, &persisted).map(|()| proposal)
     })
     .await?;
     let started = &state.started;
     if started.marathon.app.is_some() {
         let current = state_location::CurrentState {
             options: &started.options,
-            has_service: published.record.has_begun(),
+            has_service: published.state.has_begun(),
             has_temporary_sandbox: state.backups.context.has_temporary_sandbox(),
         };
         let warning = state_location::validate(&current, &proposal.changes)
@@ -359,9 +354,9 @@ async fn find_rollback(
     target: TargetId,
     published: &Published,
 ) -> Result<Rollback, Refusal> {
-    let (started, record) = (Arc::clone(&state.started), published.record.clone());
+    let (started, persisted) = (Arc::clone(&state.started), published.state.clone());
     from_store(state, move |store| {
-        rollback::after_failure(store, &started, &target, &record)
+        rollback::after_failure(store, &started, &target, &persisted)
     })
     .await
 }
@@ -490,7 +485,7 @@ pub(crate) async fn take(
     let before = Model::new(
         published.target_id.clone(),
         published.target.clone(),
-        published.record.clone(),
+        published.state.clone(),
     );
     let current = to.clone();
     let note = move |store: &Store| {

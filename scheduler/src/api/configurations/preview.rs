@@ -85,14 +85,14 @@ fn predict(
     if proposal.changes.is_empty() {
         return Rollout::default();
     }
-    let (target, mut record) = (&proposal.wanted.target, published.record.clone());
+    let (target, mut state) = (&proposal.wanted.target, published.state.clone());
     if restarts_scheduler {
         // To a start, the same archive at another URL is no change.
-        for recipe in record.recipes_mut() {
-            recipe.program.adopt(&target.program);
+        for launch_config in state.launch_configs_mut() {
+            launch_config.program.adopt(&target.program);
         }
     }
-    let mut model = Model::new(proposal.wanted.id(), target.clone(), record);
+    let mut model = Model::new(proposal.wanted.id(), target.clone(), state);
     // The session has the masters' region.
     model.observed.mesos = published.mesos.clone();
     let mut totals = AgentTotals::new();
@@ -129,10 +129,10 @@ fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
 fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
     let changes_members =
         !rollout.members.is_empty() || !rollout.prerequisites.is_empty();
-    let seats = published.record.seats.iter();
+    let slots = published.state.slots.iter();
     let unhealthy =
-        seats.filter(|(pod, _)| changes_members && !published.healthy.contains(pod));
-    let repairs = unhealthy.map(|(pod, seat)| match seat.wish.paused {
+        slots.filter(|(pod, _)| changes_members && !published.healthy.contains(pod));
+    let repairs = unhealthy.map(|(pod, slot)| match slot.wish.paused {
         Some(_) => format!("`debug pod resume {pod}`, since that pod is paused"),
         None => format!("{pod} to become healthy; see `status`"),
     });
@@ -149,9 +149,9 @@ fn exceeded_quota(
     wanted: &Target,
     rollout: &Rollout,
 ) -> Option<String> {
-    let seats = published.record.seats.values();
-    let reserved: Vec<_> = seats
-        .filter_map(|seat| Some(seat.placement.as_ref()?.needs))
+    let slots = published.state.slots.values();
+    let reserved: Vec<_> = slots
+        .filter_map(|slot| Some(slot.placement.as_ref()?.needs))
         .collect();
     // A successor is reserved beside the old member.
     let members = wanted.members
@@ -188,9 +188,9 @@ async fn backup_warnings(
 /// Any change gives the options of a failed update another attempt, unless it sets them back.
 fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
     rollout.members.iter().find_map(|member| {
-        let seat = published.record.seats.get(member.pod)?;
-        let failure = seat.wish.kept_back.as_ref()?;
-        let has_old_options = failure.went_back && seat.membership.has_vote();
+        let slot = published.state.slots.get(member.pod)?;
+        let failure = slot.wish.kept_back.as_ref()?;
+        let has_old_options = failure.went_back && slot.membership.has_vote();
         if !has_old_options || failure.target != published.target_id {
             return None;
         }

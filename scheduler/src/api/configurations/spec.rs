@@ -13,7 +13,7 @@ use etcd_api::pods::ResourceValue;
 use etcd_config::ServiceOptions;
 use etcd_launch::DATA_DIRECTORY;
 use etcd_planner::Target;
-use etcd_planner::model::target::{DiskWish, Network};
+use etcd_planner::model::target::{DiskRequirement, Network};
 
 /// The one kind of pods that we have, and the program that it runs.
 const ETCD: &str = "etcd";
@@ -147,9 +147,9 @@ fn resources(target: &Target, owner: &Owner) -> Vec<ResourceSpec> {
 
 fn volume(target: &Target, owner: &Owner) -> VolumeSpec {
     let (kind, profiles) = match &target.disk {
-        DiskWish::Root => ("ROOT", Vec::new()),
-        DiskWish::Path => ("PATH", Vec::new()),
-        DiskWish::Mount { profiles } => ("MOUNT", profiles.clone()),
+        DiskRequirement::Root => ("ROOT", Vec::new()),
+        DiskRequirement::Path => ("PATH", Vec::new()),
+        DiskRequirement::Mount { profiles } => ("MOUNT", profiles.clone()),
     };
     VolumeSpec::DefaultVolumeSpec {
         kind: kind.to_owned(),

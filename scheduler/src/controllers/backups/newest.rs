@@ -42,22 +42,22 @@ struct Request {
 impl Request {
     /// `None` while no list of backups is needed.
     fn of(published: &Published, recorder: RecorderStatus) -> Option<Self> {
-        let record = &published.record;
+        let state = &published.state;
         let mut conditions = published.conditions.iter();
         let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
-        let is_adopting = record.is_cluster_unknown();
+        let is_adopting = state.is_cluster_unknown();
         if outage.is_none() && !is_adopting {
             return None;
         }
-        let current = match record.cluster.incarnation() {
-            Some(cluster) if record.cluster.is_formed() && !is_adopting => {
+        let current = match state.cluster.incarnation() {
+            Some(cluster) if state.cluster.is_formed() && !is_adopting => {
                 Some(cluster.cluster_id)
             }
             _ => None,
         };
         let mut to_compare = BTreeSet::from_iter(current);
         let is_just_adopted = is_adopting
-            && record
+            && state
                 .adopted
                 .is_some_and(|at| published.at.since(at) < ADOPTION_TAKES);
         if !is_just_adopted {

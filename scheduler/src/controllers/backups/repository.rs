@@ -25,7 +25,7 @@ use etcd_backup::store::{Half, SILENT_FOR};
 use etcd_backup::{BackupError, Known, Manifest, Store, catalog};
 use etcd_config::{BackupOptions, GivenOptions};
 
-use etcd_planner::model::record::{RestoreSource, RestoreStage};
+use etcd_planner::model::state::{RestoreSource, RestoreStage};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -203,7 +203,7 @@ impl Repository {
         let listing = state.inventory.listing().clone();
         let service = Service {
             cluster: current_cluster(&published, &listing),
-            is_adopted: published.record.adopted.is_some(),
+            is_adopted: published.state.adopted.is_some(),
             is_serving: !published.healthy.is_empty(),
             history: state.history.clone(),
             keys: state.keys.clone(),
@@ -486,9 +486,9 @@ impl State {
 }
 
 fn current_cluster(published: &Published, listing: &Listing) -> Option<catalog::Cluster> {
-    let cluster = published.record.cluster.incarnation()?;
+    let cluster = published.state.cluster.incarnation()?;
     let origin = match published
-        .record
+        .state
         .restore
         .as_ref()
         .map(|restore| &restore.stage)

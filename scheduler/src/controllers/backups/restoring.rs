@@ -15,8 +15,8 @@ use etcd_planner::Timestamp;
 use etcd_planner::changes::restore::disk_space;
 use etcd_planner::health::alarms::megabytes;
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::record::RestoreSource;
-use etcd_planner::model::record::RestoreStage;
+use etcd_planner::model::state::RestoreSource;
+use etcd_planner::model::state::RestoreStage;
 use etcd_planner::{Event, Target};
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -154,7 +154,7 @@ impl RestoreChecker {
         // The pass that asks for this check is published only afterwards.
         let is_checking = published.wait_for(|published| {
             published
-                .record
+                .state
                 .restore
                 .as_ref()
                 .is_some_and(|restore| restore.stage == RestoreStage::Preparing)
@@ -164,7 +164,7 @@ impl RestoreChecker {
             .ok()?
             .ok()?
             .clone();
-        published.record.restore.as_ref()?.unchecked.as_ref()?;
+        published.state.restore.as_ref()?.unchecked.as_ref()?;
 
         job.wait_for(self.repository.look()).await.ok()?;
         let resolved = self.snapshots.resolve(id).await.ok()?;
@@ -206,10 +206,10 @@ impl RestoreChecker {
         let is_served = !published.healthy.is_empty();
         let is_there = |pod| {
             published
-                .record
-                .seats
+                .state
+                .slots
                 .get(pod)
-                .is_some_and(|seat| !seat.notes().host_gone)
+                .is_some_and(|slot| !slot.notes().host_gone)
         };
         let disks = published
             .disk_room

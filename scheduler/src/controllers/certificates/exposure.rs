@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_launch::PodIndex;
-use etcd_planner::model::record::Authority;
+use etcd_planner::model::state::Authority;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::parse_x509_certificate;
 
@@ -66,10 +66,10 @@ impl Certificates {
         let mut names = self.change(|opened| {
             opened
                 .server_names
-                .retain(|pod, _| published.record.seats.get(*pod).is_some());
+                .retain(|pod, _| published.state.slots.get(*pod).is_some());
             BTreeSet::from_iter(opened.server_names.values().cloned())
         });
-        if !published.record.authentication {
+        if !published.state.authentication {
             names.clear();
         }
         if !names.is_empty() {

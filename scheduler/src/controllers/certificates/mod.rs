@@ -3,7 +3,7 @@
 //! The scheduler has two certificate authorities: one for members among themselves, and one for
 //! the port for clients. So no client can speak as a member. An exchange of the authorities
 //! needs the next ones beside the present ones, so authorities have numbers. Which number signs
-//! what, the record says ([`etcd_planner::model::record::Authority`]).
+//! what, the state says ([`etcd_planner::model::state::Authority`]).
 //!
 //! | question | file |
 //! |---|---|
@@ -52,8 +52,8 @@ use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_config::{Options, Signer};
 use etcd_launch::certificates::Certificates as ForMember;
 use etcd_launch::{FORMAT, PodIndex, write_private};
-use etcd_planner::model::record::Authority as Numbers;
-use etcd_planner::{Record, Target};
+use etcd_planner::model::state::Authority as Numbers;
+use etcd_planner::{PersistedState, Target};
 use rcgen::KeyPair;
 use rustls::ClientConfig;
 use x509_parser::certificate::X509Certificate;
@@ -628,9 +628,9 @@ fn renew_after(certificate: &str) -> time::Duration {
 
 /// Whether members use TLS, or will.
 #[must_use]
-pub(crate) fn are_needed(target: &Target, record: &Record) -> bool {
-    let mut recipes = record.recipes();
-    target.tls.has_certificates() || recipes.any(|it| it.tls.has_certificates())
+pub(crate) fn are_needed(target: &Target, state: &PersistedState) -> bool {
+    let mut launch_configs = state.launch_configs();
+    target.tls.has_certificates() || launch_configs.any(|it| it.tls.has_certificates())
 }
 
 fn write(path: &Path, text: &str) -> Result<(), CertificateError> {

@@ -7,8 +7,8 @@ use etcd_api::summary::duration;
 use etcd_launch::PodIndex;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_launch::spec::bare_host;
-use etcd_planner::Record;
-use etcd_planner::model::record::{Authority as Numbers, Seat};
+use etcd_planner::PersistedState;
+use etcd_planner::model::state::{Authority as Numbers, Slot};
 use rcgen::{CertificateSigningRequestParams, SanType};
 use tracing::warn;
 
@@ -50,21 +50,21 @@ pub(crate) struct Wanted {
 
 impl Certificates {
     /// What an executor may have signed. It speaks from an agent. The names and addresses are
-    /// those that the record has of the pod.
+    /// those that the state has of the pod.
     ///
     /// # Errors
     ///
     /// When the executor does not run the pod, or may not have what it asks for.
     pub(crate) fn judge(
-        record: &Record,
+        state: &PersistedState,
         frame: &LaunchFrame,
         (agent, executor): (&str, &str),
         request: CertificateRequest,
     ) -> Result<Wanted, NoCertificates> {
         let runs_it = |index: &PodIndex| {
-            let launch = record.seats.get(*index).and_then(Seat::running);
+            let launch = state.slots.get(*index).and_then(Slot::running);
             launch.is_some_and(|launch| {
-                record.is_present(*index, request.generation)
+                state.is_present(*index, request.generation)
                     && launch.agent_id.0 == agent
                     && launch.executor_id.0 == executor
             })
@@ -73,7 +73,7 @@ impl Certificates {
         let own = [request.pod, request.pod.leaving()]
             .into_iter()
             .find(runs_it);
-        let pod = own.and_then(|index| record.seats.get(index));
+        let pod = own.and_then(|index| state.slots.get(index));
         let placement = pod.and_then(|pod| pod.placement.as_ref());
         let placement = placement.ok_or(NoCertificates::NotItsPod)?;
         let differ = clock::now().0.abs_diff(request.now_ms);
@@ -91,10 +91,10 @@ impl Certificates {
             "127.0.0.1".to_owned(),
         ];
         Ok(Wanted {
-            numbers: record.authority.clone(),
+            numbers: state.authority.clone(),
             reached_at,
             extra_names: pod
-                .and_then(Seat::launched_recipe)
+                .and_then(Slot::launched_launch_config)
                 .map(|it| it.tuning.extra_names.clone())
                 .unwrap_or_default(),
             executor: executor.to_owned(),

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 
 use etcd_config::Signer;
 use etcd_launch::PodIndex;
-use etcd_planner::model::record::Authority;
+use etcd_planner::model::state::Authority;
 use pem::Pem;
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -46,7 +46,7 @@ impl Certificates {
         match missing.first() {
             Some(pod) => Err(CertificateError::NotPresented(*pod)),
             None if !self.opened().self_signed.is_empty() => Ok(()),
-            None if are_needed(&now.target, &now.record) => {
+            None if are_needed(&now.target, &now.state) => {
                 Err(CertificateError::NonePresented)
             }
             None => Err(CertificateError::NoAuthority),

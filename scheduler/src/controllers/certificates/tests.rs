@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_launch::certificates::CertificateRequest;
 use etcd_launch::{PodGeneration, PodIndex};
 use etcd_planner::Timestamp;
-use etcd_planner::model::record::{Duty, Rotation, RotationStage};
+use etcd_planner::model::state::{Duty, Rotation, RotationStage};
 use rcgen::{CertificateSigningRequestParams, DnType, DnValue};
 use serde_json::{Value, json};
 
@@ -193,11 +193,11 @@ async fn certificates_that_clients_would_refuse_are_not_given_to_members() {
     assert!(refused.to_string().contains("would refuse"), "{refused}");
     // Members that run are not stopped for such certificates.
     let mut tried = trying::Tried::default();
-    let record = samples::formed_record();
-    tried.keep_up(&certificates, &record, false).await;
+    let state = samples::formed_state();
+    tried.keep_up(&certificates, &state, false).await;
     assert_eq!(tried.why, Some(refused.to_string()));
     let own = open(tempfile::tempdir().unwrap().path(), |_| {}).unwrap();
-    tried.keep_up(&own, &record, true).await;
+    tried.keep_up(&own, &state, true).await;
     assert_eq!(tried.why, None);
 }
 
@@ -269,8 +269,8 @@ fn ask(
     executor: &str,
     request: CertificateRequest,
 ) -> Result<Wanted, NoCertificates> {
-    let (record, frame) = (samples::formed_record(), samples::frame());
-    Certificates::judge(&record, &frame, (agent, executor), request)
+    let (state, frame) = (samples::formed_state(), samples::frame());
+    Certificates::judge(&state, &frame, (agent, executor), request)
 }
 
 fn has(certificate: &str, part: &[u8]) -> bool {
@@ -329,11 +329,11 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
 /// A replacement can wait for an agent for longer than certificates are valid.
 #[test]
 fn a_member_that_is_being_replaced_gets_new_certificates() {
-    let (mut record, frame) = (samples::formed_record(), samples::frame());
-    record.seats.get_mut(PodIndex(1)).unwrap().duty = Duty::handing_over(samples::NOW);
-    record.seats.insert(PodIndex(1), Default::default());
+    let (mut state, frame) = (samples::formed_state(), samples::frame());
+    state.slots.get_mut(PodIndex(1)).unwrap().duty = Duty::handing_over(samples::NOW);
+    state.slots.insert(PodIndex(1), Default::default());
     let executor = ("agent-1", "etcd__etcd__1");
-    let wanted = Certificates::judge(&record, &frame, executor, request()).unwrap();
+    let wanted = Certificates::judge(&state, &frame, executor, request()).unwrap();
     assert!(wanted.reached_at.contains(&"127.0.0.3".to_owned()));
 }
 

@@ -4,7 +4,7 @@ use std::sync::PoisonError;
 
 use etcd_api::sealed::KeptAuthorities;
 use etcd_config::Options;
-use etcd_planner::model::record::Authority;
+use etcd_planner::model::state::Authority;
 
 use super::key_file::{self, Key};
 use super::sealing::Sealing;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use etcd_config::Signer;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_launch::{FORMAT, PodGeneration, PodIndex};
-use etcd_planner::Record;
-use etcd_planner::model::record::Authority;
+use etcd_planner::PersistedState;
+use etcd_planner::model::state::Authority;
 use rcgen::KeyPair;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -35,19 +35,19 @@ impl Tried {
     pub(super) async fn keep_up(
         &mut self,
         certificates: &Certificates,
-        record: &Record,
+        state: &PersistedState,
         is_time: bool,
     ) {
-        let places = record
-            .seats
+        let places = state
+            .slots
             .values()
             .filter_map(|pod| pod.placement.as_ref());
         let mut reached_at: Vec<String> = places.map(|it| it.address.clone()).collect();
         // A name, since authorities can be limited to some. All members have this one.
         reached_at.push("localhost".to_owned());
-        let of = Some((record.authority.clone(), reached_at.clone()));
+        let of = Some((state.authority.clone(), reached_at.clone()));
         if of != self.of || (is_time && self.why.is_some()) {
-            let tried = certificates.try_for(record, reached_at).await;
+            let tried = certificates.try_for(state, reached_at).await;
             self.why = tried.err().map(|why| why.to_string());
             self.of = of;
         }
@@ -55,10 +55,10 @@ impl Tried {
 }
 
 impl Certificates {
-    /// Signs for the members of this record, and throws it away.
+    /// Signs for the members of this state, and throws it away.
     async fn try_for(
         &self,
-        record: &Record,
+        state: &PersistedState,
         reached_at: Vec<String>,
     ) -> Result<(), CertificateError> {
         if self.signer == Signer::Members {
@@ -72,7 +72,7 @@ impl Certificates {
             signing_request: authorities::request(&KeyPair::generate()?)?,
         };
         let wanted = Wanted {
-            numbers: record.authority.clone(),
+            numbers: state.authority.clone(),
             reached_at,
             extra_names: Vec::new(),
             executor: String::new(),

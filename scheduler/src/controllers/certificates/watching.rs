@@ -11,7 +11,7 @@ use etcd_config::Signer;
 use etcd_launch::PodIndex;
 use etcd_launch::spec::bare_host;
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
-use etcd_planner::model::record::Authority;
+use etcd_planner::model::state::Authority;
 use etcd_planner::words::UNKNOWN_ISSUER;
 use etcd_planner::{Event, Timestamp};
 use rustls::client::danger::{
@@ -65,7 +65,7 @@ pub(crate) async fn watch_certificates(
     let mut is_distrusted = false;
     while !results.is_closed() {
         let now = Arc::clone(&published.borrow());
-        let numbers = &now.record.authority;
+        let numbers = &now.state.authority;
         let pause = match numbers.rotation {
             Some(_) => LOOK_EVERY_IN_ROTATION,
             None => LOOK_EVERY,
@@ -77,8 +77,8 @@ pub(crate) async fn watch_certificates(
             certificates.prepare().await;
             // An exchange may have begun meanwhile.
             let now = Arc::clone(&published.borrow());
-            if are_needed(&now.target, &now.record)
-                && let Err(error) = certificates.open(&now.record.authority)
+            if are_needed(&now.target, &now.state)
+                && let Err(error) = certificates.open(&now.state.authority)
             {
                 warn!(%error, "cannot use the CAs");
             }
@@ -99,7 +99,7 @@ pub(crate) async fn watch_certificates(
                 }
             }
         }
-        let is_needed = are_needed(&now.target, &now.record);
+        let is_needed = are_needed(&now.target, &now.state);
         let mut failures = now
             .probes
             .values()
@@ -114,7 +114,7 @@ pub(crate) async fn watch_certificates(
             warn!(%error, "cannot reload etcd.tls_ca_certificate");
         }
         if is_needed && certificates.are_open() {
-            tried.keep_up(&certificates, &now.record, is_time).await;
+            tried.keep_up(&certificates, &now.state, is_time).await;
         }
         let why = certificates.cannot_sign(numbers);
         let why = why.or_else(|| tried.why.clone()).filter(|_| is_needed);
@@ -165,10 +165,10 @@ async fn look(
 }
 
 pub(super) fn members(published: &Published) -> impl Iterator<Item = Ports> {
-    published.record.seats.iter().filter_map(|(index, pod)| {
+    published.state.slots.iter().filter_map(|(index, pod)| {
         let launch = pod.running()?;
         let placement = pod.placement.as_ref()?;
-        let tls = pod.launched_recipe()?.tls;
+        let tls = pod.launched_launch_config()?.tls;
         let at = |port| (bare_host(&placement.address).to_owned(), port);
         let peers = at(placement.needs.peer_port);
         tls.has_certificates().then(|| Ports {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use etcd_config::{OptionRow, Options, Refusal, find_option};
 use etcd_launch::Sha256;
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{Archive, Programs};
 
 use super::etcd_choice::{self, Served};
@@ -67,7 +67,7 @@ fn executor_beside_us(options: &Options) -> Result<PathBuf, Unusable> {
 pub(crate) async fn change_etcd(
     proposal: &mut Proposal,
     artifacts: &Arc<Artifacts>,
-    record: &Record,
+    state: &PersistedState,
     dry_run: bool,
 ) -> Result<(), NotProposed> {
     let mut changes = proposal.changes.iter();
@@ -101,7 +101,7 @@ pub(crate) async fn change_etcd(
         },
     )
     .await;
-    let refusals = etcd_choice::judge(&served, present, record, &options);
+    let refusals = etcd_choice::judge(&served, present, state, &options);
     if !refusals.is_empty() {
         return Err(NotProposed::Refused(refusals));
     }

@@ -70,13 +70,13 @@ fn of_stops(rollout: &Rollout) -> Option<String> {
 
 /// The client addresses of some pods.
 fn addresses(published: &Published, is_listed: impl Fn(PodIndex) -> bool) -> String {
-    let seats = published
-        .record
-        .seats
+    let slots = published
+        .state
+        .slots
         .values()
-        .filter(|seat| is_listed(seat.pod));
-    seats
-        .filter_map(|seat| seat.placement.as_ref())
+        .filter(|slot| is_listed(slot.pod));
+    slots
+        .filter_map(|slot| slot.placement.as_ref())
         .map(|placement| format!("{}:{}", placement.address, placement.needs.client_port))
         .collect::<Vec<_>>()
         .join(", ")
@@ -110,7 +110,7 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
 
 /// A sentence about the members that stay and do not serve, if there are any.
 fn shrink_obstacle(published: &Published, count: u64) -> String {
-    let pods = published.record.seats.names();
+    let pods = published.state.slots.names();
     let missing: Vec<String> = pods
         .filter(|pod| u64::from(pod.0) < count && !published.healthy.contains(pod))
         .map(|pod| pod.to_string())

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use etcd_admin::{not_to_be_chosen, program};
 use etcd_config::{Options, Refusal, Value};
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{EtcdVersion, Programs};
 use etcd_planner::model::versions;
 use tracing::warn;
@@ -117,19 +117,17 @@ pub(crate) fn judge_first(served: &Served, options: &Options) -> Vec<Refusal> {
 pub(crate) fn judge(
     served: &Served,
     present: &Programs,
-    record: &Record,
+    state: &PersistedState,
     options: &Options,
 ) -> Vec<Refusal> {
     let programs = &served.programs;
     let mut reasons = Vec::from_iter(served.contradiction.clone());
-    let has_started = record
-        .seats
+    let has_started = state
+        .slots
         .values()
         .filter_map(|it| it.membership.enrolled())
         .any(|it| it.started);
-    if record.advances_raft_index()
-        && has_started
-        && programs.executor != present.executor
+    if state.advances_raft_index() && has_started && programs.executor != present.executor
     {
         reasons.push("all members must restore their data with the same executor. Restart the scheduler after the restore".to_owned());
     }
@@ -142,9 +140,9 @@ pub(crate) fn judge(
                     .to_owned(),
             ),
             Some(version) => {
-                let running: Vec<EtcdVersion> = record
-                    .recipes_in_use()
-                    .filter_map(|recipe| recipe.program.version)
+                let running: Vec<EtcdVersion> = state
+                    .launch_configs_in_use()
+                    .filter_map(|launch_config| launch_config.program.version)
                     .collect();
                 let judged = versions::judge(&running, version);
                 reasons.extend(judged.err().map(|why| why.to_string()));
@@ -341,13 +339,14 @@ mod tests {
     fn what_members_may_be_brought_to() {
         #[track_caller]
         fn check(running: &[&str], present: &str, wanted: Option<&str>, expected: &str) {
-            let mut record = samples::formed_record();
-            for (pod, version) in record.seats.values_mut().zip(running) {
-                pod.wish.recipe.as_mut().unwrap().program = programs(Some(version));
+            let mut state = samples::formed_state();
+            for (pod, version) in state.slots.values_mut().zip(running) {
+                pod.wish.launch_config.as_mut().unwrap().program =
+                    programs(Some(version));
             }
             let present = programs(Some(present));
             let options = samples::options();
-            let refusals = judge(&served(wanted), &present, &record, &options);
+            let refusals = judge(&served(wanted), &present, &state, &options);
             let found = told(&refusals);
             assert!(found.contains(expected), "{running:?} {wanted:?}: {found}");
         }

@@ -4,7 +4,7 @@
 
 use etcd_admin::known_bugs::triggered_by_auth_changes;
 use etcd_config::{Options, Refusal, Value, extra_flags};
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{EtcdVersion, Programs};
 
 /// What members run with.
@@ -25,10 +25,10 @@ impl<'a> Setup<'a> {
     }
 
     /// This setup, and those of members that it has not reached yet. A failed update must be able to return to them.
-    pub(super) fn with_members(self, record: &'a Record) -> Vec<Self> {
-        let of_members = record.recipes_in_use().map(|recipe| Setup {
-            flags: &recipe.tuning.extra_flags,
-            version: recipe.program.version,
+    pub(super) fn with_members(self, state: &'a PersistedState) -> Vec<Self> {
+        let of_members = state.launch_configs_in_use().map(|launch_config| Setup {
+            flags: &launch_config.tuning.extra_flags,
+            version: launch_config.program.version,
             ..self
         });
         of_members.chain([self]).collect()
@@ -153,20 +153,20 @@ mod tests {
 
     #[test]
     fn an_update_may_return_to_what_a_member_still_runs() {
-        let (mut options, target, mut record) = (
+        let (mut options, target, mut state) = (
             samples::options(),
             samples::target(),
-            samples::formed_record(),
+            samples::formed_state(),
         );
         options.etcd.auth_enabled = true;
-        let mut old = target.recipe(TlsStage::Off);
+        let mut old = target.launch_config(TlsStage::Off);
         old.program.version = Some(EtcdVersion::new(3, 4, 7));
         let (current, wanted) = (
             Setup::new(&options, &target.program),
             Setup::new(&options, &old.program),
         );
-        assert_eq!(introduced(&current.with_members(&record), wanted).len(), 1);
-        record.seats.get_mut(PodIndex(1)).unwrap().wish.recipe = Some(old);
-        assert_eq!(introduced(&current.with_members(&record), wanted), []);
+        assert_eq!(introduced(&current.with_members(&state), wanted).len(), 1);
+        state.slots.get_mut(PodIndex(1)).unwrap().wish.launch_config = Some(old);
+        assert_eq!(introduced(&current.with_members(&state), wanted), []);
     }
 }

@@ -21,8 +21,8 @@
 use etcd_config::load::Loaded;
 use etcd_config::{Change, GivenOptions, Options, Refusal};
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::model::record::TargetId;
-use etcd_planner::{Model, Record};
+use etcd_planner::model::state::TargetId;
+use etcd_planner::{Model, PersistedState};
 
 use crate::adapters::mesos::framework;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
@@ -78,7 +78,7 @@ impl Started {
 pub(crate) struct Beginning {
     /// What is stored, under the target that applies.
     pub(crate) model: Model,
-    /// The stored record's version.
+    /// The stored state's version.
     pub(crate) version: u64,
     /// The options that hold.
     pub(crate) options: Options,
@@ -134,11 +134,11 @@ pub(crate) fn begin(
         Verdict::Refused(errors) => upgrade_state(store, &mut found, errors)?,
         Verdict::Taken | Verdict::AsBefore => upgrade_state(store, &mut found, &[])?,
     }
-    let (mut record, so_far) = (found.record, found.target);
+    let (mut state, so_far) = (found.state, found.target);
     if let Some(so_far) = &so_far
         && let Some((options, _)) = options_of(so_far)
     {
-        framework::name_users(&mut record, &options.service.user);
+        framework::name_users(&mut state, &options.service.user);
     }
     let new_defaults = match &so_far {
         Some(so_far) => so_far.new_defaults_in(&held.options),
@@ -152,35 +152,35 @@ pub(crate) fn begin(
     if let Some(so_far) = &so_far {
         let mut target = so_far.target.clone();
         target.program = found.programs.clone();
-        let before = new_model(record.target.clone(), target, record.clone());
+        let before = new_model(state.target.clone(), target, state.clone());
         rollback::record_change(store, &before, &id)?;
     }
     if is_as_before {
-        record.rename_target(&id);
+        state.rename_target(&id);
     }
-    if record.target != id {
+    if state.target != id {
         let tls_so_far = so_far.map(|it| it.target.tls);
         let switches_tls = tls_so_far != Some(wanted.target.tls);
-        record.overrides.target_changed(switches_tls);
+        state.overrides.target_changed(switches_tls);
     }
     let user = Some(held.options.service.user.clone());
-    let is_unused = !record.has_begun() && framework::places(&record).next().is_none();
-    if is_unused && record.framework_id.is_some() && record.framework_user != user {
+    let is_unused = !state.has_begun() && framework::places(&state).next().is_none();
+    if is_unused && state.framework_id.is_some() && state.framework_user != user {
         // ACLs may refuse the first user, and Mesos refuses a known framework with another one.
-        record.framework_user = user;
-        record.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
+        state.framework_user = user;
+        state.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
     }
     // For records that name no user yet.
-    framework::name_users(&mut record, &held.options.service.user);
-    record.target = id.clone();
-    let version = match record == found.stored.record {
+    framework::name_users(&mut state, &held.options.service.user);
+    state.target = id.clone();
+    let version = match state == found.stored.state {
         true => found.stored.version,
-        false => store.save(&record, found.stored.version)?,
+        false => store.save(&state, found.stored.version)?,
     };
     if !matches!(held.verdict, Verdict::Refused(_)) {
         store.put_start_options(&started.given.to_json())?;
     }
-    let mut model = new_model(id, wanted.target, record);
+    let mut model = new_model(id, wanted.target, state);
     match held.verdict {
         Verdict::Refused(errors) => model.observed.target_errors = errors,
         _ => model.observed.set_since = set_since(started, &held.options),
@@ -233,22 +233,22 @@ fn begin_without_options(
     found: &Found,
     stored: &StoredTarget,
 ) -> Result<Beginning, BeginError> {
-    let mut record = found.record.clone();
-    tracing::warn!(target = record.target.0, "{}", unreadable::ADVICE);
+    let mut state = found.state.clone();
+    tracing::warn!(target = state.target.0, "{}", unreadable::ADVICE);
     // This writes only a target that was lost.
-    store.put_target(&record.target, stored)?;
+    store.put_target(&state.target, stored)?;
     let options = unreadable::estimate(stored, &found.started);
-    framework::name_users(&mut record, &options.service.user);
+    framework::name_users(&mut state, &options.service.user);
     let mut version = found.stored.version;
-    if record != found.stored.record {
-        version = store.save(&record, version)?;
+    if state != found.stored.state {
+        version = store.save(&state, version)?;
     }
     let mut target = stored.target.clone();
     target.program = found.programs.clone();
     if stored.has_earlier_default("etcd.reclaim_history") {
         target.keeps_history = !options.etcd.reclaim_history;
     }
-    let mut model = new_model(record.target.clone(), target, record);
+    let mut model = new_model(state.target.clone(), target, state);
     model.observed.target_errors = vec![unreadable::ADVICE.to_owned()];
     Ok(Beginning {
         model,
@@ -271,25 +271,25 @@ fn begin_first(
     let programs = served.programs.clone();
     let (id, first) = store_target(store, &started.options, &started.given, programs)?;
     store.put_start_options(&started.given.to_json())?;
-    let mut record = Record::new(id.clone());
-    framework::name_users(&mut record, &started.options.service.user);
+    let mut state = PersistedState::new(id.clone());
+    framework::name_users(&mut state, &started.options.service.user);
     let mut version = 0;
     if !started.marathon.removes_service {
         // Stored before Mesos hears of it. So a crash leaves no framework behind that
         // nobody knows.
         let framework_id = uuid::Uuid::new_v4().to_string();
-        record.framework_id = Some(FrameworkId(framework_id));
-        version = store.save(&record, version)?;
+        state.framework_id = Some(FrameworkId(framework_id));
+        version = store.save(&state, version)?;
     }
     Ok(Beginning {
-        model: new_model(id, first.target, record),
+        model: new_model(id, first.target, state),
         version,
         options: started.options.clone(),
         new_defaults: Vec::new(),
     })
 }
-fn new_model(id: TargetId, target: etcd_planner::Target, record: Record) -> Model {
-    let mut model = Model::new(id, target, record);
+fn new_model(id: TargetId, target: etcd_planner::Target, state: PersistedState) -> Model {
+    let mut model = Model::new(id, target, state);
     model.next_due = etcd_config::Schedule::next_due;
     model
 }

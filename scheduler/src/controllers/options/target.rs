@@ -8,7 +8,7 @@ use etcd_planner::Target;
 use etcd_planner::model::offer::MilliCpus;
 use etcd_planner::model::programs::Programs;
 use etcd_planner::model::target::{
-    DefragmentWhen, DiskWish, Needs, Network, VirtualNetwork,
+    DefragmentWhen, DiskRequirement, Needs, Network, VirtualNetwork,
 };
 
 pub(crate) use crate::adapters::mesos::framework::dns_domain;
@@ -126,11 +126,11 @@ fn defragment(options: &Options) -> Option<DefragmentWhen> {
     })
 }
 
-fn disk(options: &Options) -> DiskWish {
+fn disk(options: &Options) -> DiskRequirement {
     match options.node.disk_type {
-        DiskType::Root => DiskWish::Root,
-        DiskType::Path => DiskWish::Path,
-        DiskType::Mount => DiskWish::Mount {
+        DiskType::Root => DiskRequirement::Root,
+        DiskType::Path => DiskRequirement::Path,
+        DiskType::Mount => DiskRequirement::Mount {
             profiles: options.node.disk_profiles.clone(),
         },
     }

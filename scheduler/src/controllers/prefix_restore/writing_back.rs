@@ -9,7 +9,7 @@ use etcd_api::keys::{PrefixOrder, PrefixPreview, Tally};
 use etcd_keys::Database;
 use etcd_keys::restoring::{BYTES_AT_ONCE, Restore, Write};
 use etcd_planner::health::alarms::megabytes;
-use etcd_planner::model::record::RestoreStage;
+use etcd_planner::model::state::RestoreStage;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
@@ -53,10 +53,10 @@ impl PrefixRestore {
     /// Whether the cluster is still the one that the preview has seen.
     pub(crate) fn judge_cluster(&self, order: &PrefixOrder) -> Result<(), NoKeys> {
         let is_same = self.context.cluster_id() == order.cluster_id;
-        let record = &self.context.published.borrow().record;
-        let stage = record.restore.as_ref().map(|it| &it.stage);
-        let ends = record.uninstall.is_some()
-            || record.staging.is_some()
+        let state = &self.context.published.borrow().state;
+        let stage = state.restore.as_ref().map(|it| &it.stage);
+        let ends = state.uninstall.is_some()
+            || state.staging.is_some()
             || stage == Some(&RestoreStage::Preparing);
         (is_same && !ends).then_some(()).ok_or(NoKeys::OtherCluster)
     }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use etcd_api::What;
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_config::Options;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use tracing::warn;
 
 use super::context::Context;

@@ -3,7 +3,7 @@
 use aws_lc_rs::error::Unspecified;
 use etcd_api::sealed::{self, KeptAuthorities};
 use etcd_backup::store::StateCopyId;
-use etcd_planner::model::record::Authority;
+use etcd_planner::model::state::Authority;
 use serde::{Deserialize, Serialize};
 
 use crate::controllers::certificates::Key;

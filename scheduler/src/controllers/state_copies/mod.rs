@@ -123,12 +123,12 @@ impl StateCopies {
     /// Runs as long as the event loop.
     pub(crate) async fn run(self: Arc<Self>) {
         let version = |published: &Published| {
-            let record = &published.record;
+            let state = &published.state;
             (
                 published.target_id.clone(),
-                record.authority.clone(),
-                record.has_begun(),
-                record.uninstall.is_some(),
+                state.authority.clone(),
+                state.has_begun(),
+                state.uninstall.is_some(),
             )
         };
         let mut updates = self.repository.context.published.clone();
@@ -136,7 +136,7 @@ impl StateCopies {
         let mut changes = credential_file::Changes::subscribe();
         while !self.repository.context.results.is_closed() {
             let published = self.published();
-            if !published.record.has_begun() {
+            if !published.state.has_begun() {
                 self.look_for_lost_state().await;
             } else if self.is_configured() {
                 let inputs = Some((
@@ -189,11 +189,11 @@ impl StateCopies {
         })
         .await;
         let (cas, target) = read.map_err(|_| StateCopyError::Interrupted)?;
-        let (cas, record) = (cas?, &published.record);
+        let (cas, state) = (cas?, &published.state);
         let needs_cas = self.certificates.are_own()
-            && certificates::are_needed(&published.target, record);
+            && certificates::are_needed(&published.target, state);
         if needs_cas
-            && !record
+            && !state
                 .authority
                 .trusted_by_clients()
                 .iter()
@@ -203,11 +203,11 @@ impl StateCopies {
         }
         Ok(SavedState {
             masters: self.masters.clone(),
-            is_uninstalled: record.uninstall.is_some(),
+            is_uninstalled: state.uninstall.is_some(),
             options: target?
                 .and_then(|target| target.given)
                 .ok_or(StateCopyError::Interrupted)?,
-            authority: record.authority.clone(),
+            authority: state.authority.clone(),
             cas,
         })
     }

@@ -154,7 +154,7 @@ impl StateCopies {
             published.service_waiting,
             Some(WaitingReason::NotAdopted { .. })
         ) || matches!(*self.lost.borrow(), LostState::Undecided(_));
-        if published.record.has_begun() {
+        if published.state.has_begun() {
             Err(StateCopyError::HasState)
         } else if is_waiting {
             Ok(())
@@ -224,7 +224,7 @@ impl StateCopies {
             context
                 .published
                 .clone()
-                .wait_for(|published| published.record.authority == *numbers)
+                .wait_for(|published| published.state.authority == *numbers)
                 .await
                 .ok()
                 .map(drop)

@@ -18,7 +18,7 @@ use etcd_launch::verification::{DataSeen, Verified};
 use etcd_launch::{ClusterId, MemberId};
 use etcd_planner::Event;
 use etcd_planner::Timestamp;
-use etcd_planner::model::record::Cluster;
+use etcd_planner::model::state::Cluster;
 use futures_util::stream::BoxStream;
 use mesos_v1::v1;
 use tempfile::TempDir;
@@ -56,12 +56,12 @@ fn url(store: &TempDir) -> Option<String> {
 async fn published_on(etcd: &Etcd, port: u16, calendar: Timestamp) -> Published {
     let status = etcd.client.status().await.unwrap();
     let mut published = samples::published(&samples::healthy_model());
-    if let Cluster::Formed(cluster) = &mut published.record.cluster {
+    if let Cluster::Formed(cluster) = &mut published.state.cluster {
         cluster.cluster_id = ClusterId(status.cluster_id);
         cluster.since = calendar;
     }
-    for seat in published.record.seats.values_mut() {
-        let placement = seat.placement.as_mut().unwrap();
+    for slot in published.state.slots.values_mut() {
+        let placement = slot.placement.as_mut().unwrap();
         (placement.address, placement.needs.client_port) = ("127.0.0.1".into(), port);
     }
     for probe in published.probes.values_mut() {

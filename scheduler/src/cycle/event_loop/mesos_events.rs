@@ -36,7 +36,7 @@ impl EventLoop {
             } => {
                 info!(%master, %framework_id, epoch = epoch.0, "subscribed");
                 let reserver = &mut self.wiring.frame.reserver;
-                let named = self.model.record.reserved_as.as_ref();
+                let named = self.model.state.reserved_as.as_ref();
                 let named = named.map_or(&framework_id, |it| &it.0);
                 reserver.reserved_as.clone_from(named);
                 reserver.framework_id.clone_from(&framework_id);
@@ -61,12 +61,12 @@ impl EventLoop {
             }
             SessionEvent::Failed {
                 error: SubscriptionError::FrameworkRemoved,
-            } if self.model.record.uninstall.is_some() => {
+            } if self.model.state.uninstall.is_some() => {
                 info!("Mesos has removed the framework");
                 self.apply(Event::FrameworkRemoved);
             }
             SessionEvent::Failed { error } => {
-                return Err(match (error, &self.model.record.framework_id) {
+                return Err(match (error, &self.model.state.framework_id) {
                     (SubscriptionError::FrameworkRemoved, Some(id)) => {
                         self.store.put_removed_framework(id)?;
                         LoopError::FrameworkRemoved(id.0.clone())
@@ -80,10 +80,10 @@ impl EventLoop {
 
     /// The verdict needs each executor's report, and the next periodic one may take 10 s.
     pub(super) fn request_health_reports(&mut self, epoch: Epoch) {
-        let seats = self.model.record.seats.values();
-        let calls: Vec<Call> = seats
-            .filter_map(|seat| {
-                effects::message_call(seat.running()?, &SchedulerMessage::ReportHealth)
+        let slots = self.model.state.slots.values();
+        let calls: Vec<Call> = slots
+            .filter_map(|slot| {
+                effects::message_call(slot.running()?, &SchedulerMessage::ReportHealth)
                     .ok()
             })
             .collect();
@@ -178,8 +178,8 @@ impl EventLoop {
     fn note_recipient(&self, executor: &v1::ExecutorId, key: &str) {
         let mut launches = self
             .model
-            .record
-            .seats
+            .state
+            .slots
             .values()
             .filter_map(|it| it.running());
         if let Some(launch) = launches.find(|it| it.executor_id.0 == executor.value) {
@@ -210,8 +210,8 @@ impl EventLoop {
     ) {
         let (agent, executor) = (message.agent_id, message.executor_id);
         let from = (agent.value.as_str(), executor.value.as_str());
-        let (record, frame, pod) = (&self.model.record, &self.wiring.frame, request.pod);
-        let wanted = match Certificates::judge(record, frame, from, request) {
+        let (state, frame, pod) = (&self.model.state, &self.wiring.frame, request.pod);
+        let wanted = match Certificates::judge(state, frame, from, request) {
             Ok(wanted) => wanted,
             Err(error) => {
                 self.refused_certificates.note(&executor.value, pod, &error);
@@ -284,14 +284,14 @@ impl EventLoop {
                 .recipients
                 .note(&status.task_id.value, key);
         }
-        let seat = self.model.record.seats.iter().find(|(_, seat)| {
-            seat.running()
+        let slot = self.model.state.slots.iter().find(|(_, slot)| {
+            slot.running()
                 .is_some_and(|launch| launch.task_id.0 == status.task_id.value)
         });
         // Health updates are for load balancers. The planner probes members itself.
         if status.reason() == v1::task_status::Reason::TaskHealthCheckStatusUpdated {
             if let Some(((pod, _), why)) =
-                seat.zip(statuses::label(status, RESTART_REASON))
+                slot.zip(statuses::label(status, RESTART_REASON))
             {
                 self.wiring.journal.note_restart(pod, why, clock::now());
             }
@@ -305,7 +305,7 @@ impl EventLoop {
             if let Some(report) = &translated.report
                 && let Some(binaries) = &report.binaries
                 && let Some(placement) =
-                    seat.and_then(|(_, seat)| seat.placement.as_ref())
+                    slot.and_then(|(_, slot)| slot.placement.as_ref())
             {
                 let reusable = &self.wiring.files.artifacts.reusable;
                 reusable.offer(
@@ -317,7 +317,7 @@ impl EventLoop {
                     std::time::Instant::now(),
                 );
             }
-            let pod = seat.map(|(pod, _)| pod);
+            let pod = slot.map(|(pod, _)| pod);
             // Mesos has no reason of its own for this.
             if status.message().contains(FETCH_FAILED) {
                 let errors = self.wiring.backups.context.fetch_errors.borrow();

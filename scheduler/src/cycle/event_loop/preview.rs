@@ -43,7 +43,7 @@ fn first_reason(model: &Model, event: Event, pod: PodIndex) -> Option<WaitingRea
 
 #[cfg(test)]
 mod tests {
-    use etcd_planner::model::record::StopCause;
+    use etcd_planner::model::state::StopCause;
 
     use super::*;
     use crate::samples;
@@ -60,7 +60,7 @@ mod tests {
             reason.map(|reason| reason.code())
         };
         assert_eq!(first(&model), Some("stopping"));
-        let other = model.record.seats.get_mut(PodIndex(2)).unwrap();
+        let other = model.state.slots.get_mut(PodIndex(2)).unwrap();
         other.launch.as_mut().unwrap().stop_asked = Some(StopCause::Restart);
         // A member that was told to stop counts as down.
         assert_eq!(first(&model), Some("stop_would_cost_quorum"));

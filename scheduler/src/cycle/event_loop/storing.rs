@@ -1,4 +1,4 @@
-//! How the event loop keeps its record in the state store.
+//! How the event loop keeps its state in the state store.
 //!
 //! A disk can take seconds for a commit. Storing runs on a thread of its own, and while it lasts,
 //! nothing is acknowledged or begun. What comes meanwhile waits, and is stored with one commit.
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::record::Authority;
-use etcd_planner::{Record, WaitingReason};
+use etcd_planner::model::state::Authority;
+use etcd_planner::{PersistedState, WaitingReason};
 use tracing::{info, warn};
 
 use super::{EventLoop, LoopError};
@@ -27,14 +27,14 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 const IS_SLOW_AFTER: Duration = Duration::from_secs(1);
 
 impl EventLoop {
-    /// Stores a record, if it is new. `effects` are those that wait for it.
+    /// Stores a state, if it is new. `effects` are those that wait for it.
     pub(super) async fn persist(
         &mut self,
-        record: &Record,
+        state: &PersistedState,
         effects: &[&'static str],
     ) -> Result<(), LoopError> {
-        let record = &*self.model.in_calendar_time(record);
-        if *record == self.stored {
+        let state = &*self.model.in_calendar_time(state);
+        if *state == self.stored {
             return Ok(());
         }
         let points = if effects.is_empty() {
@@ -45,25 +45,25 @@ impl EventLoop {
         points
             .iter()
             .for_each(|point| failpoint::hit(Stage::BeforeStore, point));
-        self.version = self.save(record.clone()).await?;
+        self.version = self.save(state.clone()).await?;
         points
             .iter()
             .for_each(|point| failpoint::hit(Stage::AfterStore, point));
-        self.let_go_of_programs(record);
-        if record.authority != self.stored.authority {
-            self.open_authorities(&record.authority);
+        self.let_go_of_programs(state);
+        if state.authority != self.stored.authority {
+            self.open_authorities(&state.authority);
         }
-        self.stored = record.clone();
+        self.stored = state.clone();
         self.wiring.metrics.note_store_write();
         Ok(())
     }
 
-    async fn save(&mut self, record: Record) -> Result<u64, StoreError> {
+    async fn save(&mut self, state: PersistedState) -> Result<u64, StoreError> {
         let (store, version) = (Arc::clone(&self.store), self.version);
         let started = Instant::now();
         let mut saving = tokio::task::spawn_blocking(move || {
             failpoint::slow_down();
-            store.save(&record, version)
+            store.save(&state, version)
         });
         loop {
             match tokio::time::timeout(IS_SLOW_AFTER, &mut saving).await {
@@ -132,7 +132,7 @@ impl EventLoop {
             info!("the service is removed, and its state is deleted");
         }
         self.wake_at = Instant::now() + TELL_EVERY;
-        let uninstall = self.model.record.uninstall.iter();
+        let uninstall = self.model.state.uninstall.iter();
         let left_behind = uninstall
             .flat_map(|uninstall| &uninstall.left_behind)
             .cloned();
@@ -160,17 +160,19 @@ impl EventLoop {
         }
     }
 
-    /// Removes copies of programs that the record does not name any more.
-    fn let_go_of_programs(&self, record: &Record) {
-        let programs = |record: &Record| -> Vec<Programs> {
-            let recipes = record.recipes();
-            recipes.map(|recipe| recipe.program.clone()).collect()
+    /// Removes copies of programs that the state does not name any more.
+    fn let_go_of_programs(&self, state: &PersistedState) {
+        let programs = |state: &PersistedState| -> Vec<Programs> {
+            let launch_configs = state.launch_configs();
+            launch_configs
+                .map(|launch_config| launch_config.program.clone())
+                .collect()
         };
-        let mut needed = programs(record);
+        let mut needed = programs(state);
         let are_all_needed = self
             .stored
-            .recipes()
-            .all(|recipe| needed.contains(&recipe.program));
+            .launch_configs()
+            .all(|launch_config| needed.contains(&launch_config.program));
         if are_all_needed {
             return;
         }

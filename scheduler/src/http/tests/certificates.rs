@@ -24,8 +24,14 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
         model.see(pod, |it| it.certificates = Some(seen.clone()));
     }
     // The other one runs without TLS now.
-    let recipe = model.target.recipe(TlsStage::On);
-    model.record.seats.get_mut(PodIndex(1)).unwrap().wish.recipe = Some(recipe);
+    let launch_config = model.target.launch_config(TlsStage::On);
+    model
+        .state
+        .slots
+        .get_mut(PodIndex(1))
+        .unwrap()
+        .wish
+        .launch_config = Some(launch_config);
     let service = Service::of(&model);
     let status = service.ask("GET", "/v1/tls", Some(READ)).await;
     let status: TlsStatus = serde_json::from_str(&status.body).unwrap();
@@ -50,7 +56,7 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
     service
         .state
         .certificates
-        .open(&model.record.authority)
+        .open(&model.state.authority)
         .unwrap();
     assert_eq!(issue(READ).await.status, 403);
     let issued: ClientCertificate =
@@ -85,10 +91,10 @@ const UNREACHABLE: u16 = 0;
 /// A scheduler that has just started, and healthy self-signing members on these client ports.
 fn restarted_with_members_on(ports: [u16; 3], change: fn(&mut Model)) -> Service {
     let mut model = samples::healthy_model();
-    let recipe = model.target.recipe(TlsStage::On);
-    for (seat, port) in model.record.seats.values_mut().zip(ports) {
-        seat.wish.recipe = Some(recipe.clone());
-        let placement = seat.placement.as_mut().unwrap();
+    let launch_config = model.target.launch_config(TlsStage::On);
+    for (slot, port) in model.state.slots.values_mut().zip(ports) {
+        slot.wish.launch_config = Some(launch_config.clone());
+        let placement = slot.placement.as_mut().unwrap();
         placement.address = "127.0.0.1".into();
         placement.needs.client_port = port;
     }

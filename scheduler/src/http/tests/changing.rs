@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use etcd_launch::TlsStage;
 use etcd_planner::Event;
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::record::{KeptBack, TargetId};
+use etcd_planner::model::state::{KeptBack, TargetId};
 
 use super::*;
 use crate::adapters::store::StoredTarget;
@@ -123,8 +123,8 @@ impl Changing {
     /// Leaves no running member, so that no request makes the scheduler connect to a sample's address.
     fn without_tasks(self) -> Self {
         self.change_model(|model| {
-            for seat in model.record.seats.values_mut() {
-                seat.launch = None;
+            for slot in model.state.slots.values_mut() {
+                slot.launch = None;
             }
         });
         self
@@ -133,9 +133,10 @@ impl Changing {
     /// Gives all members the current target.
     fn complete_update(&self) {
         self.change_model(|model| {
-            for seat in model.record.seats.values_mut() {
-                seat.wish.recipe = Some(model.target.recipe(model.target.tls));
-                let placement = seat.placement.as_mut().unwrap();
+            for slot in model.state.slots.values_mut() {
+                slot.wish.launch_config =
+                    Some(model.target.launch_config(model.target.tls));
+                let placement = slot.placement.as_mut().unwrap();
                 placement.needs = model.target.needs;
                 placement.user = Some(model.target.user.clone());
             }
@@ -145,8 +146,8 @@ impl Changing {
     /// Has the trial refuse the current target.
     fn fail_update(&self) {
         self.change_model(|model| {
-            let seat = model.record.seats.values_mut().next().unwrap();
-            seat.wish.kept_back = Some(KeptBack {
+            let slot = model.state.slots.values_mut().next().unwrap();
+            slot.wish.kept_back = Some(KeptBack {
                 target: model.target_id.clone(),
                 why: "the trial refused it".to_owned(),
                 went_back: true,
@@ -242,7 +243,7 @@ async fn a_change_and_what_is_told_of_it() {
     let last = order[2].as_str().unwrap();
     let last: PodIndex = last.parse().unwrap();
     let model = service.model.lock().unwrap().clone();
-    let member = model.record.seats[last]
+    let member = model.state.slots[last]
         .membership
         .enrolled()
         .unwrap()
@@ -414,11 +415,12 @@ async fn one_step_back() {
     let service = Changing::new();
     // etcd-1 already has what comes next, and the others have what is there.
     let programs = service.state.artifacts.served().clone();
-    for pod in service.model.lock().unwrap().record.seats.values_mut() {
+    for pod in service.model.lock().unwrap().state.slots.values_mut() {
         let index = pod.name();
         let mut options = samples::options();
         options.etcd.heartbeat_interval.0 = if index.0 == 1 { 200 } else { 100 };
-        pod.wish.recipe = Some(target(&options, programs.clone()).recipe(TlsStage::Off));
+        pod.wish.launch_config =
+            Some(target(&options, programs.clone()).launch_config(TlsStage::Off));
     }
     let back = async |query: &str| {
         let path = format!("{TARGET}?previous=true{query}");

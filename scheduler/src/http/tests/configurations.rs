@@ -1,8 +1,8 @@
 //! `/v1/configurations`.
 
 use etcd_planner::Target;
-use etcd_planner::model::record::TargetId;
-use etcd_planner::model::target::{DiskWish, Network, VirtualNetwork};
+use etcd_planner::model::state::TargetId;
+use etcd_planner::model::target::{DiskRequirement, Network, VirtualNetwork};
 
 use super::*;
 use crate::adapters::store::StoredTarget;
@@ -33,7 +33,7 @@ fn two_targets() -> Service {
         )
         .unwrap();
     let mut old = model.target.clone();
-    old.disk = DiskWish::Mount {
+    old.disk = DiskRequirement::Mount {
         profiles: vec!["fast".into()],
     };
     old.network = Network::Virtual(VirtualNetwork {

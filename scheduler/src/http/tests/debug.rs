@@ -1,7 +1,7 @@
 //! `/v1/debug` and `/v2/debug`.
 
 use etcd_planner::model::offer::{AgentId, Hostname};
-use etcd_planner::model::record::Fate;
+use etcd_planner::model::state::Fate;
 use etcd_planner::turn::decision::{Judged, OfferOutcome};
 
 use super::*;
@@ -126,9 +126,9 @@ async fn task_statuses() {
 #[tokio::test]
 async fn reservations() {
     let mut model = samples::healthy_model();
-    let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+    let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
     let placement = pod.placement.take().unwrap();
-    model.record.abandoned.push(AbandonedPlacement {
+    model.state.abandoned.push(AbandonedPlacement {
         pod: PodIndex(1),
         placement,
         since: samples::NOW,

@@ -1,7 +1,7 @@
 //! The page for operators: what it shows, whom it lets in, and which requests it takes.
 
 use etcd_api::What;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use etcd_planner::words::Cause;
 
 use super::*;
@@ -133,7 +133,7 @@ async fn the_browser_is_told_to_run_nothing_else() {
 #[tokio::test]
 async fn names_and_reasons_are_text() {
     let mut model = samples::healthy_model();
-    let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+    let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
     pod.placement.as_mut().unwrap().hostname.0 = HTML.to_owned();
     let why = Cause::Silent(HTML.to_owned()).into();
     let waiting = BTreeMap::from([(PodIndex(1), WaitingReason::NotHealthy { why })]);

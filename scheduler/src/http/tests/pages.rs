@@ -37,7 +37,7 @@ async fn endpoints() {
     options.service.virtual_network_domain = "example.org".to_owned();
     let mut model = samples::healthy_model();
     // This member is still on the network of before.
-    let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+    let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
     pod.placement.as_mut().unwrap().network = Some(Network::Virtual(VirtualNetwork {
         name: "dcos".into(),
         labels: Vec::new(),
@@ -72,8 +72,8 @@ async fn state() {
     assert_eq!(service.get("/v1/state/properties/x").await.status, 404);
 
     let mut model = samples::healthy_model();
-    model.record.framework_id = None;
-    model.record.cluster = Cluster::Unborn;
+    model.state.framework_id = None;
+    model.state.cluster = Cluster::Unborn;
     model.observed.mesos = MesosLink::Disconnected {
         why: "no answer".into(),
     };
@@ -130,23 +130,23 @@ async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
 async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     let mut failed_update = samples::healthy_model();
     let target = failed_update.target_id.clone();
-    let seat = failed_update.record.seats.get_mut(PodIndex(1)).unwrap();
-    seat.wish.kept_back = Some(etcd_planner::model::record::KeptBack {
+    let slot = failed_update.state.slots.get_mut(PodIndex(1)).unwrap();
+    slot.wish.kept_back = Some(etcd_planner::model::state::KeptBack {
         target,
         why: "etcd exited 3 times in a row".into(),
         went_back: true,
     });
     let mut forming = samples::healthy_model();
-    let incarnation = forming.record.cluster.incarnation().unwrap().clone();
-    forming.record.cluster = Cluster::Forming(incarnation);
+    let incarnation = forming.state.cluster.incarnation().unwrap().clone();
+    forming.state.cluster = Cluster::Forming(incarnation);
     let mut without_quorum = recovering();
-    let end = without_quorum.record.seats[PodIndex(1)]
+    let end = without_quorum.state.slots[PodIndex(1)]
         .launch
         .clone()
         .unwrap()
         .end;
-    let seat = without_quorum.record.seats.get_mut(PodIndex(2)).unwrap();
-    seat.launch.as_mut().unwrap().end = end;
+    let slot = without_quorum.state.slots.get_mut(PodIndex(2)).unwrap();
+    slot.launch.as_mut().unwrap().end = end;
     without_quorum.see(PodIndex(2), |seen| {
         seen.task = None;
         seen.set_probe(None);

@@ -258,8 +258,8 @@ async fn deploy_shows_and_controls_an_update() {
     .await;
     assert_eq!(status("/v1/plans/update").await, (202, json!("PENDING")));
 
-    let seat = model.record.seats.get_mut(PodIndex(1)).unwrap();
-    seat.wish.kept_back = Some(etcd_planner::model::record::KeptBack {
+    let slot = model.state.slots.get_mut(PodIndex(1)).unwrap();
+    slot.wish.kept_back = Some(etcd_planner::model::state::KeptBack {
         target: model.target_id.clone(),
         why: "etcd exited".to_owned(),
         went_back: true,

@@ -2,7 +2,7 @@
 
 use etcd_planner::changes::pause::PauseRefusal;
 use etcd_planner::changes::replacement::{CancelRefusal, ReplaceRefusal};
-use etcd_planner::model::record::{Duty, HowToReplace, NewPlace, Paused};
+use etcd_planner::model::state::{Duty, HowToReplace, NewPlace, Paused};
 use etcd_planner::words::WouldLoseQuorum;
 
 use super::*;
@@ -251,7 +251,7 @@ async fn states_around_a_pause() {
         (false, true, "STARTING"),
     ] {
         let mut model = samples::healthy_model();
-        let pod = model.record.seats.get_mut(PodIndex(1)).unwrap();
+        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
         pod.wish.paused = wanted.then(|| Paused {
             by: "alice".into(),
             since: Timestamp(1),
@@ -265,7 +265,7 @@ async fn states_around_a_pause() {
 #[tokio::test]
 async fn a_member_that_leaves_is_found_by_its_name() {
     let mut model = samples::healthy_model();
-    model.record.seats.get_mut(PodIndex(0)).unwrap().duty =
+    model.state.slots.get_mut(PodIndex(0)).unwrap().duty =
         Duty::handing_over(samples::NOW);
     let service = Service::of(&model);
     let names = service.get("/v1/pod").await.json();

@@ -95,16 +95,13 @@ async fn compare(installation: &mut Installation, line: &str) {
         !observed.order.is_empty(),
         "{context}"
     );
-    let (record, target) = (&world.stored, Some(world.model.target_id.clone()));
+    let (state, target) = (&world.stored, Some(world.model.target_id.clone()));
     for (wait, has_happened) in [
-        ("a backup", record.snapshot != snapshot),
-        (
-            "`update resume`",
-            record.overrides.update_approved == target,
-        ),
+        ("a backup", state.snapshot != snapshot),
+        ("`update resume`", state.overrides.update_approved == target),
         (
             "`plan resume switch-tls`",
-            record.overrides.tls_approved == target,
+            state.overrides.tls_approved == target,
         ),
     ] {
         assert_eq!(

@@ -6,7 +6,7 @@ use clap::Parser;
 use etcd_api::configurations::TargetChange;
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::model::record::{EndKind, LaunchEnd};
+use etcd_planner::model::state::{EndKind, LaunchEnd};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
@@ -40,12 +40,13 @@ impl Service {
             &served,
         );
         let options_in_use::Beginning { model, version, .. } = begun.unwrap();
-        let mut record = samples::formed_record();
-        record.target = model.target_id;
-        for pod in record.seats.values_mut() {
-            pod.wish.recipe = Some(model.target.recipe(etcd_launch::TlsStage::Off));
+        let mut persisted = samples::formed_state();
+        persisted.target = model.target_id;
+        for pod in persisted.slots.values_mut() {
+            pod.wish.launch_config =
+                Some(model.target.launch_config(etcd_launch::TlsStage::Off));
         }
-        store.save(&record, version).unwrap();
+        store.save(&persisted, version).unwrap();
         service
     }
 
@@ -86,11 +87,11 @@ impl Service {
         CommandLine::try_parse_from(line).unwrap().load().unwrap()
     }
 
-    fn change_record(&self, change: impl FnOnce(&mut etcd_planner::Record)) {
+    fn change_state(&self, change: impl FnOnce(&mut etcd_planner::PersistedState)) {
         let store = Store::open(&self.directory.path().join("state")).unwrap();
         let mut stored = store.load().unwrap().unwrap();
-        change(&mut stored.record);
-        store.save(&stored.record, stored.version).unwrap();
+        change(&mut stored.state);
+        store.save(&stored.state, stored.version).unwrap();
     }
 
     async fn preview(&self, set: &[&str]) -> String {
@@ -141,9 +142,9 @@ async fn another_executor_restarts_members_though_no_option_differs() {
         ],
     );
     assert!(!told.contains("etcd: "), "{told}");
-    // Whom the record knows to be without a task is first.
-    service.change_record(|record| {
-        let pod = record.seats.get_mut(PodIndex(2)).unwrap();
+    // Whom the state knows to be without a task is first.
+    service.change_state(|state| {
+        let pod = state.slots.get_mut(PodIndex(2)).unwrap();
         pod.launch.as_mut().unwrap().end = Some(LaunchEnd {
             at: Timestamp(1),
             kind: EndKind::Failed,
@@ -217,9 +218,9 @@ async fn members_that_have_it_already_are_not_named() {
     let (executor, etcd) = start::sources(&loaded.options).unwrap();
     let programs = Artifacts::preview(&executor, &etcd).unwrap();
     let served = Served::preview(&loaded.options, programs).await;
-    service.change_record(|record| {
-        let pod = record.seats.get_mut(PodIndex(1)).unwrap();
-        pod.wish.recipe.as_mut().unwrap().program = served.programs;
+    service.change_state(|state| {
+        let pod = state.slots.get_mut(PodIndex(1)).unwrap();
+        pod.wish.launch_config.as_mut().unwrap().program = served.programs;
     });
     let told = service.preview(&[]).await;
     assert!(told.ends_with("restart: etcd-0, etcd-2\n"), "{told}");

@@ -10,9 +10,9 @@ use etcd_planner::WaitingReason;
 use etcd_planner::health::quorum;
 use etcd_planner::model::observed::TaskState;
 use etcd_planner::model::observed::{MesosLink, TaskSeen};
-use etcd_planner::model::record::{
-    Cluster, EndKind, Fate, Launch, Membership, Placement, PlacementStage, Record,
-    Restore, Seat, Stage, StopCause,
+use etcd_planner::model::state::{
+    Cluster, EndKind, Fate, Launch, Membership, PersistedState, Placement,
+    PlacementStage, Restore, Slot, Stage, StopCause,
 };
 use etcd_planner::words::Cause;
 
@@ -56,40 +56,36 @@ impl Narrator {
         after: &Published,
     ) -> Vec<NewEvent> {
         // Times are not compared anywhere, since a step of the clock changes them all.
-        if before.record.adopted.is_some() != after.record.adopted.is_some() {
+        if before.state.adopted.is_some() != after.state.adopted.is_some() {
             // Nothing else has happened to the members.
-            return vec![adopted(&after.record)];
+            return vec![adopted(&after.state)];
         }
         let mut events = Vec::new();
-        events.extend(link(&before.mesos, &after.mesos, &after.record));
-        events.extend(cluster(&before.record.cluster, &after.record.cluster));
-        let nobody = Seat::default();
-        let pods = before
-            .record
-            .seats
-            .names()
-            .chain(after.record.seats.names());
+        events.extend(link(&before.mesos, &after.mesos, &after.state));
+        events.extend(cluster(&before.state.cluster, &after.state.cluster));
+        let nobody = Slot::default();
+        let pods = before.state.slots.names().chain(after.state.slots.names());
         for index in pods.collect::<BTreeSet<PodIndex>>() {
-            let was = name_before(index, &before.record, &after.record);
-            let old = was.and_then(|was| before.record.seats.get(was));
+            let was = name_before(index, &before.state, &after.state);
+            let old = was.and_then(|was| before.state.slots.get(was));
             let pod = PodChange {
                 index,
                 was,
                 before: old.unwrap_or(&nobody),
-                after: after.record.seats.get(index).unwrap_or(&nobody),
+                after: after.state.slots.get(index).unwrap_or(&nobody),
                 asker: self.askers.get(&index.successor()),
             };
             events.extend(pod.name());
-            events.extend(pod.place(&after.record));
+            events.extend(pod.place(&after.state));
             events.extend(pod.membership(after));
             events.extend(pod.launch(after));
             events.extend(pod.status(before, after));
         }
-        events.extend(defragmented(&before.record, &after.record));
-        events.extend(reclaimed(&before.record, &after.record));
+        events.extend(defragmented(&before.state, &after.state));
+        events.extend(reclaimed(&before.state, &after.state));
         events.extend(expiring(before, after));
-        let on = after.record.authentication;
-        if before.record.authentication != on {
+        let on = after.state.authentication;
+        if before.state.authentication != on {
             events.push(NewEvent::of_service(What::UsersSwitched { on }));
         }
         events.extend(self.leader(after));
@@ -107,8 +103,8 @@ impl Narrator {
         let before = self.last_leader.replace(leader);
         (before != Some(leader)).then(|| {
             NewEvent::of_service(What::LeaderMoved {
-                from: before.map(|id| name(&after.record, id)),
-                to: name(&after.record, leader),
+                from: before.map(|id| name(&after.state, id)),
+                to: name(&after.state, leader),
             })
         })
     }
@@ -166,7 +162,7 @@ impl Narrator {
     /// A request for a pod is done once the pod is healthy again.
     fn forget_askers(&mut self, after: &Published) {
         self.askers.retain(|index, _| {
-            after.record.seats.get(*index).is_some_and(|pod| {
+            after.state.slots.get(*index).is_some_and(|pod| {
                 let stops = pod
                     .running()
                     .is_some_and(|launch| launch.stop_asked.is_some());
@@ -178,16 +174,16 @@ impl Narrator {
 
 /// What a pod does, if the code of its waiting reason stands for several things.
 fn detail_of_wait(pod: PodIndex, published: &Published) -> Option<Detail> {
-    let record = &published.record;
+    let state = &published.state;
     let reason = published.waiting.get(&pod)?;
-    let step = record
+    let step = state
         .maintenance
         .open()
         .and_then(|round| round.steps.get(&pod));
     let is_defragmenting =
         step.is_some_and(|step| matches!(step.stage, Stage::Begun { .. }));
-    let is_restoring = record.restore.as_ref().is_some_and(Restore::is_under_way);
-    let runs = record.seats.get(pod).is_some_and(Seat::runs);
+    let is_restoring = state.restore.as_ref().is_some_and(Restore::is_under_way);
+    let runs = state.slots.get(pod).is_some_and(Slot::runs);
     match reason {
         WaitingReason::Maintenance {
             what: Cause::Compacting,
@@ -203,17 +199,21 @@ fn detail_of_wait(pod: PodIndex, published: &Published) -> Option<Detail> {
 }
 
 fn has_quorum(published: &Published) -> bool {
-    let voters = quorum::voters(&published.record).len();
+    let voters = quorum::voters(&published.state).len();
     published.healthy.len() >= quorum::majority(voters)
 }
 
-fn adopted(record: &Record) -> NewEvent {
-    let pods = record.seats.names().map(|it| it.to_string()).collect();
+fn adopted(state: &PersistedState) -> NewEvent {
+    let pods = state.slots.names().map(|it| it.to_string()).collect();
     let why = "the state store was empty, and Mesos had the members or their volumes";
     NewEvent::of_service(What::ServiceAdopted { pods }).because(Some(why))
 }
 
-fn link(before: &MesosLink, after: &MesosLink, record: &Record) -> Option<NewEvent> {
+fn link(
+    before: &MesosLink,
+    after: &MesosLink,
+    state: &PersistedState,
+) -> Option<NewEvent> {
     match (before, after) {
         (MesosLink::Connected(_), MesosLink::Disconnected { why }) => {
             Some(NewEvent::of_service(What::SubscriptionLost).because(Some(why)))
@@ -224,7 +224,7 @@ fn link(before: &MesosLink, after: &MesosLink, record: &Record) -> Option<NewEve
             None
         }
         (_, MesosLink::Connected(_)) => {
-            let framework_id = record.framework_id.as_ref().map(|id| id.0.clone());
+            let framework_id = state.framework_id.as_ref().map(|id| id.0.clone());
             Some(NewEvent::of_service(What::SubscriptionGained {
                 framework_id,
             }))
@@ -235,21 +235,22 @@ fn link(before: &MesosLink, after: &MesosLink, record: &Record) -> Option<NewEve
 
 /// Whether no pod has this member any more. A member that is being replaced only changes
 /// its name, and ids of a cluster that never formed were no members.
-fn has_left(member_id: MemberId, record: &Record) -> bool {
-    let mut pods = record.seats.values();
-    record.cluster.is_formed()
+fn has_left(member_id: MemberId, state: &PersistedState) -> bool {
+    let mut pods = state.slots.values();
+    state.cluster.is_formed()
         && pods.all(|pod| pod.membership.member_id() != Some(member_id))
 }
 
 /// What the scheduler has done by itself against a growing history.
-fn reclaimed(before: &Record, after: &Record) -> Vec<NewEvent> {
-    let compacted = |record: &Record| {
-        let compaction = record.maintenance.reclaim.compaction?;
+fn reclaimed(before: &PersistedState, after: &PersistedState) -> Vec<NewEvent> {
+    let compacted = |state: &PersistedState| {
+        let compaction = state.maintenance.reclaim.compaction?;
         compaction.is_done.then_some(compaction.revision)
     };
-    let failure = |record: &Record| record.maintenance.reclaim.failures.last.clone();
-    let frees_space = |record: &Record| {
-        let round = record.maintenance.automatic_round();
+    let failure =
+        |state: &PersistedState| state.maintenance.reclaim.failures.last.clone();
+    let frees_space = |state: &PersistedState| {
+        let round = state.maintenance.automatic_round();
         round.is_some_and(|round| round.end.is_none())
     };
     let mut events = Vec::new();
@@ -273,9 +274,9 @@ fn reclaimed(before: &Record, after: &Record) -> Vec<NewEvent> {
 }
 
 /// Databases whose size after defragmentation is known.
-fn defragmented(before: &Record, after: &Record) -> Vec<NewEvent> {
-    let sizes = |record: &Record| {
-        let round = record.maintenance.round.iter();
+fn defragmented(before: &PersistedState, after: &PersistedState) -> Vec<NewEvent> {
+    let sizes = |state: &PersistedState| {
+        let round = state.maintenance.round.iter();
         let steps = round.flat_map(|round| &round.steps);
         let done = steps.filter_map(|(pod, step)| match step.stage {
             Stage::Done {
@@ -346,13 +347,17 @@ fn cluster(before: &Cluster, after: &Cluster) -> Option<NewEvent> {
 
 /// The earlier name of a pod; none for a new one. While a member is replaced, the old one
 /// is called `-leaving`, and gets its name back if the replacement is cancelled.
-fn name_before(index: PodIndex, before: &Record, after: &Record) -> Option<PodIndex> {
+fn name_before(
+    index: PodIndex,
+    before: &PersistedState,
+    after: &PersistedState,
+) -> Option<PodIndex> {
     let successor = index.successor();
-    let goes_on = |record: &Record| record.seats.has(successor.leaving());
+    let goes_on = |state: &PersistedState| state.slots.has(successor.leaving());
     let is_renamed = goes_on(after) && !goes_on(before);
-    let member = |record: &Record, index: PodIndex| {
-        record
-            .seats
+    let member = |state: &PersistedState, index: PodIndex| {
+        state
+            .slots
             .get(index)
             .and_then(|pod| pod.membership.member_id())
     };
@@ -375,8 +380,8 @@ struct PodChange<'a> {
     index: PodIndex,
     /// Its name in the first state, if it existed then.
     was: Option<PodIndex>,
-    before: &'a Seat,
-    after: &'a Seat,
+    before: &'a Slot,
+    after: &'a Slot,
     asker: Option<&'a Actor>,
 }
 
@@ -393,7 +398,7 @@ impl PodChange<'_> {
         Some(leaves.by(self.asker.cloned()))
     }
 
-    fn place(&self, record: &Record) -> Vec<NewEvent> {
+    fn place(&self, state: &PersistedState) -> Vec<NewEvent> {
         let (old, new) = (&self.before.placement, &self.after.placement);
         let id = |place: &Option<Placement>| {
             place.as_ref().map(|place| place.reservation_id.clone())
@@ -401,7 +406,7 @@ impl PodChange<'_> {
         if id(old) == id(new) {
             return Vec::new();
         }
-        let lost = old.as_ref().map(|place| self.place_lost(place, record));
+        let lost = old.as_ref().map(|place| self.place_lost(place, state));
         let chosen = new.as_ref().map(|place| {
             self.event(What::PlacementChosen {
                 agent_id: place.agent_id.0.clone(),
@@ -412,10 +417,10 @@ impl PodChange<'_> {
     }
 
     /// A reservation that no offer ever showed has failed.
-    fn place_lost(&self, place: &Placement, record: &Record) -> NewEvent {
+    fn place_lost(&self, place: &Placement, state: &PersistedState) -> NewEvent {
         let agent_id = place.agent_id.0.clone();
         let host = place.hostname.0.clone();
-        let left = record
+        let left = state
             .abandoned
             .iter()
             .find(|left| left.placement.reservation_id == place.reservation_id);
@@ -424,7 +429,7 @@ impl PodChange<'_> {
                 && left.placement.stage == PlacementStage::Confirmed
         });
         let left = left.map(|left| &left.why);
-        let avoided = record.avoided.get(&place.agent_id);
+        let avoided = state.avoided.get(&place.agent_id);
         if matches!(place.stage, PlacementStage::Requested(_)) {
             let why = avoided.map(|avoided| &avoided.why).or(left);
             self.event(What::ReservationFailed { agent_id, host })
@@ -440,19 +445,19 @@ impl PodChange<'_> {
     }
 
     fn membership(&self, after: &Published) -> Vec<NewEvent> {
-        let record = &after.record;
+        let state = &after.state;
         let (old, new) = (&self.before.membership, &self.after.membership);
         let mut events = Vec::new();
         let id = |id: &MemberId| id.to_string();
-        // A member that was started again without a record has id 0 until it answers.
+        // A member that was started again without a state has id 0 until it answers.
         if let Some(member_id) = old.member_id().filter(|id| id.0 != 0)
-            && has_left(member_id, record)
+            && has_left(member_id, state)
         {
             let member_id = id(&member_id);
             events.push(self.event(What::MemberRemoved { member_id }));
         }
         match new {
-            Membership::Founder(enrolled) | Membership::Learner(enrolled)
+            Membership::InitialMember(enrolled) | Membership::Learner(enrolled)
                 if old.member_id() != Some(enrolled.member_id) =>
             {
                 let member_id = id(&enrolled.member_id);
@@ -504,7 +509,7 @@ impl PodChange<'_> {
             let task_id = task_id.clone();
             let stops = self.event(What::StopAsked { task_id });
             let was_compared =
-                cause == StopCause::Pause && after.record.is_cluster_unknown();
+                cause == StopCause::Pause && after.state.is_cluster_unknown();
             let stops = stops.because(Some(if was_compared {
                 "the volumes are compared before etcd starts"
             } else {
@@ -597,9 +602,9 @@ fn said<'a>(words: &'a str, reported: Option<&str>) -> Option<&'a str> {
 }
 
 /// The pod of a member, or the id of a member that no pod has.
-fn name(record: &Record, member_id: MemberId) -> String {
-    record
-        .seats
+fn name(state: &PersistedState, member_id: MemberId) -> String {
+    state
+        .slots
         .iter()
         .find(|(_, pod)| pod.membership.member_id() == Some(member_id))
         .map_or_else(|| member_id.to_string(), |(index, _)| index.to_string())

@@ -3,7 +3,7 @@
 use etcd_launch::{Phase, Report};
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen, TaskState};
 use etcd_planner::model::offer::{ReservationId, TaskId};
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     AbandonedPlacement, AvoidedAgent, Duty, EndKind, Enrolled, Fate, LaunchEnd,
 };
 use etcd_planner::{Model, WaitingReason};
@@ -53,11 +53,11 @@ fn check(change: impl FnOnce(&mut Model), expected: &[&str]) {
     assert_eq!(lines(narrator.tell(&after, &after)), [""; 0], "told twice");
 }
 
-fn pod(model: &mut Model) -> &mut etcd_planner::model::record::Seat {
-    model.record.seats.get_mut(ONE).unwrap()
+fn pod(model: &mut Model) -> &mut etcd_planner::model::state::Slot {
+    model.state.slots.get_mut(ONE).unwrap()
 }
 
-fn launch(model: &mut Model) -> &mut etcd_planner::model::record::Launch {
+fn launch(model: &mut Model) -> &mut etcd_planner::model::state::Launch {
     pod(model).launch.as_mut().unwrap()
 }
 
@@ -93,11 +93,11 @@ fn mesos() {
 
 #[test]
 fn clusters() {
-    use etcd_planner::model::record::Cluster;
-    let change = |to: fn(etcd_planner::model::record::Incarnation) -> Cluster| {
+    use etcd_planner::model::state::Cluster;
+    let change = |to: fn(etcd_planner::model::state::Incarnation) -> Cluster| {
         move |model: &mut Model| {
-            let incarnation = model.record.cluster.incarnation().unwrap().clone();
-            model.record.cluster = to(incarnation);
+            let incarnation = model.state.cluster.incarnation().unwrap().clone();
+            model.state.cluster = to(incarnation);
         }
     };
     check(change(Cluster::Forming), &["cluster c1 is being formed"]);
@@ -114,12 +114,11 @@ fn clusters() {
 #[test]
 fn a_step_of_the_clock_is_no_event() {
     let mut model = samples::healthy_model();
-    model.record.adopted = Some(samples::NOW);
+    model.state.adopted = Some(samples::NOW);
     let before = samples::published(&model);
     let tomorrow = samples::NOW.plus(std::time::Duration::from_secs(86_400));
-    model.record.adopted = Some(tomorrow);
-    if let etcd_planner::model::record::Cluster::Formed(cluster) =
-        &mut model.record.cluster
+    model.state.adopted = Some(tomorrow);
+    if let etcd_planner::model::state::Cluster::Formed(cluster) = &mut model.state.cluster
     {
         cluster.since = tomorrow;
     }
@@ -128,14 +127,14 @@ fn a_step_of_the_clock_is_no_event() {
 
 #[test]
 fn places() {
-    use etcd_planner::model::record::PlacementStage;
+    use etcd_planner::model::state::PlacementStage;
     check(
         |model| {
             let place = pod(model).placement.as_mut().unwrap();
             let old = place.clone();
             place.reservation_id = ReservationId("another".into());
             place.hostname.0 = "agent-9.example".into();
-            model.record.abandoned.push(AbandonedPlacement {
+            model.state.abandoned.push(AbandonedPlacement {
                 pod: ONE,
                 placement: old,
                 since: samples::NOW,
@@ -163,7 +162,7 @@ fn places() {
         until: samples::NOW,
         why: "the agent could not create the volume: read-only".into(),
     };
-    model.record.avoided.insert(agent_id, avoided);
+    model.state.avoided.insert(agent_id, avoided);
     let told = narrator().tell(&before, &samples::published(&model));
     assert_eq!(
         lines(told),
@@ -176,7 +175,7 @@ fn places() {
 
 #[test]
 fn members() {
-    use etcd_planner::model::record::Membership;
+    use etcd_planner::model::state::Membership;
     let to = |membership: Membership| {
         move |model: &mut Model| {
             if matches!(membership, Membership::Learner(_)) {
@@ -277,7 +276,7 @@ fn tasks() {
 /// From the wish to the healthy member, with the one who asked.
 #[test]
 fn a_restart_and_who_asked_for_it() {
-    use etcd_planner::model::record::StopCause;
+    use etcd_planner::model::state::StopCause;
     let log = Arc::new(EventLog::starting("0.1.0", samples::NOW));
     let mut journal = Journal::new(Arc::clone(&log));
     journal.narrator = narrator();
@@ -420,9 +419,9 @@ fn a_service_is_ready_once_it_has_a_quorum() {
 fn a_member_that_goes_on_under_another_name_is_neither_lost_nor_new() {
     check(
         |model| {
-            model.record.seats.get_mut(ONE).unwrap().duty =
+            model.state.slots.get_mut(ONE).unwrap().duty =
                 Duty::handing_over(samples::NOW);
-            model.record.seats.insert(ONE, Default::default());
+            model.state.slots.insert(ONE, Default::default());
         },
         &["etcd-1 gets a new member; the old member is now etcd-1-leaving"],
     );
@@ -463,7 +462,7 @@ fn sentences_of_wait(model: &Model, reason: WaitingReason) -> Vec<String> {
 
 #[test]
 fn a_member_in_maintenance_is_defragmenting_only_once_that_has_begun() {
-    use etcd_planner::model::record::{Round, Stage, Step};
+    use etcd_planner::model::state::{Round, Stage, Step};
     use etcd_planner::words::Cause;
     let texts = |stage: Stage, what: Cause| {
         let mut model = samples::healthy_model();
@@ -471,7 +470,7 @@ fn a_member_in_maintenance_is_defragmenting_only_once_that_has_begun() {
             stage,
             ..Step::default()
         };
-        model.record.maintenance.round = Some(Round {
+        model.state.maintenance.round = Some(Round {
             since: samples::NOW,
             by: "alice".into(),
             space: None,
@@ -509,7 +508,7 @@ fn a_member_that_stops_for_a_restore_says_so() {
     let restore = serde_json::json!({
         "what": "backup 1", "by": "alice", "since": samples::NOW, "stage": "Preparing",
     });
-    model.record.restore = Some(serde_json::from_value(restore).unwrap());
+    model.state.restore = Some(serde_json::from_value(restore).unwrap());
     assert_eq!(
         sentences_of_wait(&model, reason()),
         ["etcd-1 is stopping for a restore"]
@@ -521,7 +520,7 @@ fn the_volume_of_a_removed_pod_is_retained() {
     let mut model = samples::healthy_model();
     let before = samples::published(&model);
     let placement = pod(&mut model).placement.take().unwrap();
-    model.record.abandoned.push(AbandonedPlacement {
+    model.state.abandoned.push(AbandonedPlacement {
         pod: ONE,
         placement,
         since: samples::NOW,
@@ -591,11 +590,11 @@ fn an_agent_that_registers_again_repeats_no_crash() {
 
 #[test]
 fn each_automatic_act_against_history_is_one_event() {
-    use etcd_planner::model::record::{AutomaticRound, Compaction, Maintenance, Round};
+    use etcd_planner::model::state::{AutomaticRound, Compaction, Maintenance, Round};
     let mut model = samples::healthy_model();
     let mut texts = |change: &dyn Fn(&mut Maintenance)| {
         let before = samples::published(&model);
-        change(&mut model.record.maintenance);
+        change(&mut model.state.maintenance);
         let events = Narrator::default().tell(&before, &samples::published(&model));
         let events = events
             .into_iter()

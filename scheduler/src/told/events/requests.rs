@@ -9,7 +9,7 @@ use etcd_api::events::What;
 use etcd_conditions::Code;
 use etcd_launch::PodIndex;
 use etcd_planner::model::overrides::PlanName;
-use etcd_planner::model::record::{Seat, Stage};
+use etcd_planner::model::state::{Slot, Stage};
 
 use super::NewEvent;
 use crate::state::published::Published;
@@ -98,27 +98,27 @@ impl Requests {
 pub(crate) fn has_work(now: &Published) -> bool {
     let mut plans = now.plans.iter();
     plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
-        || now.record.seats.values().any(Seat::is_to_be_replaced)
+        || now.state.slots.values().any(Slot::is_to_be_replaced)
         || now.pods().iter().any(|pod| is_defragmented(*pod, now))
 }
 
 fn is_at_rest(pod: PodIndex, now: &Published) -> bool {
-    let seats = &now.record.seats;
-    let is_done = seats.get(pod).is_none_or(|seat| {
-        let stops = seat.running().is_some_and(|it| it.stop_asked.is_some());
-        let wish = &seat.wish;
+    let slots = &now.state.slots;
+    let is_done = slots.get(pod).is_none_or(|slot| {
+        let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
+        let wish = &slot.wish;
         let is_asked = wish.restart_asked || wish.paused.is_some();
-        now.healthy.contains(&pod) && !stops && !is_asked && !seat.is_to_be_replaced()
+        now.healthy.contains(&pod) && !stops && !is_asked && !slot.is_to_be_replaced()
     });
     is_done
-        && !seats.has(pod.leaving())
+        && !slots.has(pod.leaving())
         && !now.waiting.contains_key(&pod)
         && !is_defragmented(pod, now)
 }
 
 /// Whether the pod's database waits for its defragmentation, or for its new size.
 fn is_defragmented(pod: PodIndex, now: &Published) -> bool {
-    let maintenance = &now.record.maintenance;
+    let maintenance = &now.state.maintenance;
     let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
     steps.any(|(index, step)| {
         *index == pod

@@ -7,7 +7,7 @@ use super::{is_on, is_on_its_way, leaves_agent, pods_on};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, Hostname, ReservationId};
-use crate::model::record::{Record, Seat};
+use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Turn;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
@@ -101,13 +101,13 @@ impl HostNeeded {
 ///
 /// What is in the way, or not known.
 pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
-    let record = &model.record;
-    if let Some(pod) = pods_on(record, host).first() {
-        return Err(why_there(*pod, &record.seats[*pod]));
+    let state = &model.state;
+    if let Some(pod) = pods_on(state, host).first() {
+        return Err(why_there(*pod, &state.slots[*pod]));
     }
-    let mut old = record.abandoned.iter();
+    let mut old = state.abandoned.iter();
     if let Some(old) = old.find(|old| is_on(&old.placement, host)) {
-        return Err(match record.kept_for_operator().any(|it| it == old) {
+        return Err(match state.kept_for_operator().any(|it| it == old) {
             true => HostNeeded::HasKeptVolume(old.pod),
             false => HostNeeded::HasOldVolume(old.pod),
         });
@@ -116,7 +116,7 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
     let turn = Turn {
         now: model.clock,
         entropy: 0,
-        identify_founders: |_, _| Err(String::new()),
+        identify_initial_members: |_, _| Err(String::new()),
     };
     match not_healthy(&Draft::new(&assess(model), &turn)) {
         Some(why) => Err(HostNeeded::OthersNotHealthy(why)),
@@ -124,23 +124,23 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
     }
 }
 
-fn why_there(index: PodIndex, seat: &Seat) -> HostNeeded {
+fn why_there(index: PodIndex, slot: &Slot) -> HostNeeded {
     let name = index.successor();
-    if leaves_agent(index, seat) || seat.notes().host_gone {
+    if leaves_agent(index, slot) || slot.notes().host_gone {
         HostNeeded::Moves {
             pod: name,
             why: None,
         }
-    } else if seat.wish.paused.is_some() {
+    } else if slot.wish.paused.is_some() {
         HostNeeded::HasStopped(name)
-    } else if let Some(why) = seat.duty.given_up().cloned() {
+    } else if let Some(why) = slot.duty.given_up().cloned() {
         HostNeeded::NotMoved { pod: name, why }
     } else {
         HostNeeded::HasMember(name)
     }
 }
 
-/// The master lists what is reserved on its agents. The record alone proves nothing: it may have
+/// The master lists what is reserved on its agents. The state alone proves nothing: it may have
 /// been lost once.
 fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     if model.session().is_none() {
@@ -172,13 +172,13 @@ fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded
 
 /// Why the members could not do without another host now.
 fn not_healthy(draft: &Draft<'_>) -> Option<Cause> {
-    let record: &Record = &draft.record;
-    if !record.cluster.is_formed() {
-        return Some(Cause::FoundersForm);
+    let state: &PersistedState = &draft.state;
+    if !state.cluster.is_formed() {
+        return Some(Cause::ClusterIsForming);
     }
-    let votes = |pod: &PodIndex| record.seats.get(*pod).is_some_and(Seat::votes);
-    let mut seats = record.seats.iter();
-    let busy = seats.find(|(index, pod)| is_on_its_way(*index, pod));
+    let votes = |pod: &PodIndex| state.slots.get(*pod).is_some_and(Slot::votes);
+    let mut slots = state.slots.iter();
+    let busy = slots.find(|(index, pod)| is_on_its_way(*index, pod));
     let busy = busy.map(|(index, _)| Cause::JoiningOrLeaving(index.successor()));
     busy.or_else(|| {
         draft

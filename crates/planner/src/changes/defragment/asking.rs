@@ -9,8 +9,8 @@ use crate::health::quorum;
 use crate::model::Model;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::{
-    Failures, FreeSpace, MaintenanceRequest, Record, Round, Stage, Step,
+use crate::model::state::{
+    Failures, FreeSpace, MaintenanceRequest, PersistedState, Round, Stage, Step,
 };
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;
@@ -18,18 +18,18 @@ use crate::procedure::Procedure;
 pub(crate) struct Plan;
 
 impl Procedure for Plan {
-    fn is_idle(&self, record: &Record) -> bool {
-        record.maintenance.round.is_none()
+    fn is_idle(&self, state: &PersistedState) -> bool {
+        state.maintenance.round.is_none()
     }
 
     /// It restarts no pod.
     fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
-        let (record, now) = (&mut model.record, model.clock);
+        let (state, now) = (&mut model.state, model.clock);
         let (part, by) = (&command.part, &command.by);
         match command.verb {
             PlanVerb::Restart => {
-                begin_anew(record, part, by, now);
-                record.overrides.resume(part);
+                begin_anew(state, part, by, now);
+                state.overrides.resume(part);
             }
             PlanVerb::Start => {
                 let request = MaintenanceRequest {
@@ -37,12 +37,12 @@ impl Procedure for Plan {
                     keep_revisions: None,
                     by: by.clone(),
                 };
-                ask(record, &request, now);
-                record.overrides.plan_completed(part.plan);
+                ask(state, &request, now);
+                state.overrides.plan_completed(part.plan);
             }
-            PlanVerb::Stop => stop(record),
+            PlanVerb::Stop => stop(state),
             PlanVerb::ForceComplete if part.step.is_none() => {
-                stop(record);
+                stop(state);
                 return false;
             }
             PlanVerb::ForceComplete | PlanVerb::Interrupt | PlanVerb::Continue => {
@@ -54,7 +54,7 @@ impl Procedure for Plan {
 
     /// Why the newest round has failed.
     fn errors(&self, model: &Model) -> Vec<String> {
-        let round = model.record.maintenance.round.as_ref();
+        let round = model.state.maintenance.round.as_ref();
         let end = round.and_then(|round| round.end.as_ref());
         end.and_then(|end| end.why.clone()).into_iter().collect()
     }
@@ -83,14 +83,14 @@ pub fn judge(
     model: &Model,
     request: &MaintenanceRequest,
 ) -> Result<(), MaintenanceRefusal> {
-    if !is_formed(&model.record) {
+    if !is_formed(&model.state) {
         return Err(MaintenanceRefusal::NotFormed);
     }
     match request.pod {
         Some(_) if request.keep_revisions.is_some() => {
             Err(MaintenanceRefusal::SpaceIsOfAll)
         }
-        Some(pod) if !quorum::voters(&model.record).contains(&pod) => {
+        Some(pod) if !quorum::voters(&model.state).contains(&pod) => {
             Err(MaintenanceRefusal::NoVoter(pod))
         }
         _ => Ok(()),
@@ -99,8 +99,12 @@ pub fn judge(
 
 /// Begins a round, or adds to the present one. A defragmentation that has begun is always
 /// finished.
-pub(crate) fn ask(record: &mut Record, request: &MaintenanceRequest, now: Timestamp) {
-    let voters = quorum::voters(record);
+pub(crate) fn ask(
+    state: &mut PersistedState,
+    request: &MaintenanceRequest,
+    now: Timestamp,
+) {
+    let voters = quorum::voters(state);
     let asked = voters
         .into_iter()
         .filter(|voter| request.pod.is_none_or(|pod| pod == *voter));
@@ -112,12 +116,12 @@ pub(crate) fn ask(record: &mut Record, request: &MaintenanceRequest, now: Timest
         failures: Failures::default(),
     });
     for index in steps.keys() {
-        record.overrides.forced.remove(&ForcedStep {
+        state.overrides.forced.remove(&ForcedStep {
             plan: PlanName::Maintenance,
             pod: *index,
         });
     }
-    if let Some(open) = record.maintenance.round.take() {
+    if let Some(open) = state.maintenance.round.take() {
         // The last round may have failed while etcd was still defragmenting.
         let is_open = open.end.is_none();
         for (index, step) in open.steps {
@@ -130,7 +134,7 @@ pub(crate) fn ask(record: &mut Record, request: &MaintenanceRequest, now: Timest
         }
         space = space.or(open.space.filter(|_| is_open));
     }
-    record.maintenance.round = Some(Round {
+    state.maintenance.round = Some(Round {
         since: now,
         by: request.by.clone(),
         space,
@@ -140,8 +144,8 @@ pub(crate) fn ask(record: &mut Record, request: &MaintenanceRequest, now: Timest
 }
 
 /// Repeats the newest round, or a part of it.
-fn begin_anew(record: &mut Record, part: &PlanPart, by: &str, now: Timestamp) {
-    let last = record.maintenance.round.as_ref();
+fn begin_anew(state: &mut PersistedState, part: &PlanPart, by: &str, now: Timestamp) {
+    let last = state.maintenance.round.as_ref();
     let keep_revisions = last
         .and_then(|round| round.space.as_ref())
         .map(|space| space.keep_revisions)
@@ -154,22 +158,22 @@ fn begin_anew(record: &mut Record, part: &PlanPart, by: &str, now: Timestamp) {
         keep_revisions,
         by: by.to_owned(),
     };
-    ask(record, &request, now);
-    if let (Some(only), Some(round)) = (only, &mut record.maintenance.round) {
+    ask(state, &request, now);
+    if let (Some(only), Some(round)) = (only, &mut state.maintenance.round) {
         round.steps.retain(|index, _| only.contains(index));
     }
 }
 
 /// Ends the round after the member that is being defragmented. The other steps are skipped, and stay in the round as
-/// its record of what was left undone.
-fn stop(record: &mut Record) {
-    let Some(round) = record.maintenance.open_mut() else {
+/// its state of what was left undone.
+fn stop(state: &mut PersistedState) {
+    let Some(round) = state.maintenance.open_mut() else {
         return;
     };
     round.space = None;
     for (pod, step) in &round.steps {
         if step.stage == Stage::Pending {
-            record.overrides.forced.insert(ForcedStep {
+            state.overrides.forced.insert(ForcedStep {
                 plan: PlanName::Maintenance,
                 pod: *pod,
             });

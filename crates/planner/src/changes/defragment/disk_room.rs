@@ -45,7 +45,7 @@ pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
 /// Records the free disk space that an executor reports. Ignores executors of earlier
 /// launches.
 pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
-    if let Some(index) = model.record.seat_of_executor(report.pod, report.generation) {
+    if let Some(index) = model.state.slot_of_executor(report.pod, report.generation) {
         let before = model.seen(index).disk_room;
         let has_no_log = report.log_end == Some(LogPosition::default());
         let log_end = report.log_end.filter(|_| !has_no_log);
@@ -64,9 +64,9 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
         if log_end.is_some() {
             crate::changes::agents::note_returned(model, index);
         }
-        let seat = model.record.seats.get_mut(index);
-        if let Some(launch) = seat.and_then(|seat| seat.launch.as_mut()) {
-            // If the record was lost, Mesos tells only that the task runs.
+        let slot = model.state.slots.get_mut(index);
+        if let Some(launch) = slot.and_then(|slot| slot.launch.as_mut()) {
+            // If the state was lost, Mesos tells only that the task runs.
             launch.paused |= report.is_paused;
         }
     }

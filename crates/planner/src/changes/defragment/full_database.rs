@@ -11,7 +11,7 @@ use super::{end, has_to_wait, say, step, wait_for};
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::alarm::AlarmKind;
 use crate::model::effect::{CompactionScope, Effect};
-use crate::model::record::Stage;
+use crate::model::state::Stage;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -25,7 +25,7 @@ const ROOM_IS_STEADY_AFTER: Duration = Duration::from_secs(3);
 const ROOM_IS_AWAITED_FOR: Duration = Duration::from_secs(60);
 
 pub(super) fn is_compacted(draft: &Draft<'_>) -> bool {
-    let round = draft.record.maintenance.open();
+    let round = draft.state.maintenance.open();
     let space = round.and_then(|round| round.space.as_ref());
     space.is_none_or(|space| space.compacted.is_some())
 }
@@ -33,7 +33,7 @@ pub(super) fn is_compacted(draft: &Draft<'_>) -> bool {
 /// Asks etcd to compact old revisions.
 pub(super) fn compact(draft: &mut Draft<'_>, first: PodIndex) {
     wait_for(draft, first);
-    let Some(round) = draft.record.maintenance.open() else {
+    let Some(round) = draft.state.maintenance.open() else {
         return;
     };
     let Some(space) = round.space.clone() else {
@@ -53,7 +53,7 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: PodIndex) {
         let scope = CompactionScope::Round {
             since,
             keep_revisions: space.keep_revisions,
-            is_automatic: draft.record.maintenance.automatic_round().is_some(),
+            is_automatic: draft.state.maintenance.automatic_round().is_some(),
         };
         draft.effects.push(Effect::Compact { scope });
         say(draft, first, Cause::Compacting);
@@ -63,13 +63,13 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: PodIndex) {
 /// Until when to wait for etcd to remove compacted revisions. `None` if there is nothing
 /// to wait for.
 pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
-    let space = draft.record.maintenance.open()?.space.as_ref()?;
+    let space = draft.state.maintenance.open()?.space.as_ref()?;
     let compacted = space.compacted?;
     let now = draft.now();
     if now.since(compacted) >= ROOM_IS_AWAITED_FOR {
         return None;
     }
-    let voters = quorum::voters(&draft.record)
+    let voters = quorum::voters(&draft.state)
         .into_iter()
         .filter(|voter| draft.status(*voter).is_serving());
     let since = voters.map(|voter| {
@@ -84,7 +84,7 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
 /// first, once every database has room. The round stays open for `absent` members, but the alarm does not.
 pub(super) fn finish(draft: &mut Draft<'_>, absent: &[PodIndex]) {
     let wants_space = draft
-        .record
+        .state
         .maintenance
         .open()
         .is_some_and(|round| round.space.is_some());
@@ -94,7 +94,7 @@ pub(super) fn finish(draft: &mut Draft<'_>, absent: &[PodIndex]) {
     }
     let raised = alarms::of_members(draft.model, &AlarmKind::NoSpace);
     let mut large = None;
-    let mut voters = quorum::voters(&draft.record);
+    let mut voters = quorum::voters(&draft.state);
     voters.retain(|voter| !absent.contains(voter));
     if voters.is_empty() {
         return;
@@ -110,8 +110,12 @@ pub(super) fn finish(draft: &mut Draft<'_>, absent: &[PodIndex]) {
             say_alarms_wait(draft, index);
             return;
         };
-        let seat = draft.seat(index);
-        let tuning = seat.wish.recipe.as_ref().map(|recipe| &recipe.tuning);
+        let slot = draft.slot(index);
+        let tuning = slot
+            .wish
+            .launch_config
+            .as_ref()
+            .map(|launch_config| &launch_config.tuning);
         let quota = tuning.map_or(u64::MAX, |tuning| tuning.quota_backend_bytes);
         if answer.db_size_bytes > quota / 100 * alarms::ROOMY_BELOW_PERCENT {
             large.get_or_insert_with(|| alarms::fullness(index, answer, quota));

@@ -11,7 +11,7 @@ use crate::changes::{self, decommission, upgrade};
 use crate::health::{alarms, defragmenting, member_list};
 use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Failures, Stage};
+use crate::model::state::{Failures, Stage};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -78,8 +78,8 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
             "waiting until the current membership change is finished"
         ));
     }
-    let surplus = decommission::surplus(&draft.record, &draft.model.target);
-    let overrides = &draft.record.overrides;
+    let surplus = decommission::surplus(&draft.state, &draft.model.target);
+    let overrides = &draft.state.overrides;
     let mut leaving = surplus.into_iter().filter(|index| {
         let held = overrides.interruption_over(PlanName::Decommission, *index);
         held.is_none()
@@ -87,17 +87,17 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     if let Some(leaving) = leaving.next() {
         return Some(Cause::Leaving(leaving));
     }
-    for index in draft.wanted_pods().chain(draft.seat_names()) {
-        let Some(seat) = draft.record.seats.get(index) else {
+    for index in draft.wanted_pods().chain(draft.slot_names()) {
+        let Some(slot) = draft.state.slots.get(index) else {
             return Some(Cause::NotVoter(index));
         };
-        if seat.wish.restart_asked || seat.is_to_be_replaced() || seat.is_told_to_stop() {
+        if slot.wish.restart_asked || slot.is_to_be_replaced() || slot.is_told_to_stop() {
             return Some(Cause::Restarting(index));
         }
-        if seat.wish.paused.is_some() {
+        if slot.wish.paused.is_some() {
             return Some(Cause::Paused(index));
         }
-        if index.is_leaving() || !seat.votes() {
+        if index.is_leaving() || !slot.votes() {
             return Some(Cause::JoiningOrLeaving(index));
         }
     }
@@ -108,7 +108,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
 
 /// A member that was defragmented, or may have been, and has not served since.
 fn not_back(draft: &Draft<'_>, next: PodIndex, absent: &[PodIndex]) -> Option<Cause> {
-    let round = draft.record.maintenance.open()?;
+    let round = draft.state.maintenance.open()?;
     for (index, step) in &round.steps {
         // One that has failed under its own defragmentation still keeps the others from theirs.
         if absent.contains(index)

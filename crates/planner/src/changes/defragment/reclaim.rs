@@ -12,11 +12,11 @@ use crate::model::Model;
 use crate::model::alarm::AlarmKind;
 use crate::model::effect::{CompactionScope, Effect, Outcome};
 use crate::model::overrides::PlanName;
-use crate::model::record::{
-    AutomaticRound, Compaction, Failures, MaintenanceRequest, Reclaim, Record, Restore,
-    Round, Stage, back_off,
-};
 use crate::model::revisions::HistoryReading;
+use crate::model::state::{
+    AutomaticRound, Compaction, Failures, MaintenanceRequest, PersistedState, Reclaim,
+    Restore, Round, Stage, back_off,
+};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -34,12 +34,12 @@ const ROUND_SEEN_WITHIN: Duration = Duration::from_secs(60);
 
 /// Compacts history, or begins a round that frees space, if the policy says so.
 pub(super) fn advance(draft: &mut Draft<'_>) {
-    if !is_formed(&draft.record) {
+    if !is_formed(&draft.state) {
         return;
     }
     if draft.model.target.keeps_history {
         // No readings come meanwhile, so a later one cannot tell when a compaction was.
-        draft.record.maintenance.reclaim.oldest_revision = None;
+        draft.state.maintenance.reclaim.oldest_revision = None;
     }
     track_compaction(draft);
     track_round(draft);
@@ -49,7 +49,7 @@ pub(super) fn advance(draft: &mut Draft<'_>) {
             revision,
             next_from,
         }) => {
-            draft.record.maintenance.reclaim.compaction = Some(Compaction {
+            draft.state.maintenance.reclaim.compaction = Some(Compaction {
                 revision,
                 next_from,
                 is_done: false,
@@ -69,8 +69,8 @@ fn begin_round(draft: &mut Draft<'_>) {
         keep_revisions: Some(0),
         by: BY_OPTION.to_owned(),
     };
-    ask(&mut draft.record, &request, now);
-    let reclaim = &mut draft.record.maintenance.reclaim;
+    ask(&mut draft.state, &request, now);
+    let reclaim = &mut draft.state.maintenance.reclaim;
     reclaim.round = Some(AutomaticRound {
         since: now,
         count: reclaim.round.map_or(0, |last| last.count) + 1,
@@ -83,18 +83,18 @@ fn begin_round(draft: &mut Draft<'_>) {
 
 fn facts(draft: &Draft<'_>) -> Facts {
     let (model, now) = (draft.model, draft.now());
-    let reclaim = &draft.record.maintenance.reclaim;
-    let restore = draft.record.restore.as_ref();
+    let reclaim = &draft.state.maintenance.reclaim;
+    let restore = draft.state.restore.as_ref();
     let raised = alarms::raised(model);
     let alarm = alarm(draft);
     // A round can wait for a member for days after its compaction, while the history grows again.
-    let open = draft.record.maintenance.open();
+    let open = draft.state.maintenance.open();
     let space = open.and_then(|round| round.space.as_ref());
     let is_left_to_round =
         space.is_some_and(|it| it.compacted.is_none() || alarm.is_some());
     let is_busy = is_compacting(model)
         || is_left_to_round
-        || defragmenting::busy(model, &draft.record, now).is_some()
+        || defragmenting::busy(model, &draft.state, now).is_some()
         || restore.is_some_and(Restore::is_under_way)
         || raised.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
     Facts {
@@ -117,7 +117,7 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
     let limit = roomy_bytes(model);
     let mut readings = model.all_readings();
     let newest = model.observed.revisions.latest().map(|(_, it)| it.newest);
-    let last = draft.record.maintenance.reclaim.round;
+    let last = draft.state.maintenance.reclaim.round;
     Some(Alarm {
         fits_quota: readings.all(|(_, it)| it.db_size_bytes() <= limit),
         failed_round: last.map(|last| FailedRound {
@@ -132,7 +132,7 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
 fn database(draft: &Draft<'_>) -> Option<Database> {
     let (log, now) = (&draft.model.observed.revisions, draft.now());
     let (at, reading) = log.latest()?;
-    if now.since(at) > READING_COUNTS_FOR || !is_of_cluster(&draft.record, &reading) {
+    if now.since(at) > READING_COUNTS_FOR || !is_of_cluster(&draft.state, &reading) {
         return None;
     }
     let (in_use, quota) = fullest(draft.model)?;
@@ -150,11 +150,11 @@ fn database(draft: &Draft<'_>) -> Option<Database> {
 
 /// The bytes in use and the quota of the voter that is closest to its quota.
 fn fullest(model: &Model) -> Option<(u64, u64)> {
-    let voters = quorum::voters(&model.record).into_iter();
+    let voters = quorum::voters(&model.state).into_iter();
     let sizes = voters.filter_map(|pod| {
-        let recipe = model.record.seats.get(pod)?.launched_recipe()?;
+        let launch_config = model.state.slots.get(pod)?.launched_launch_config()?;
         let in_use = model.readings(pod)?.db_size_in_use_bytes();
-        Some((in_use, recipe.tuning.quota_backend_bytes))
+        Some((in_use, launch_config.tuning.quota_backend_bytes))
     });
     sizes.max_by_key(|(in_use, quota)| in_use.saturating_mul(1000) / quota.max(&1))
 }
@@ -164,8 +164,8 @@ fn roomy_bytes(model: &Model) -> u64 {
     model.target.tuning.quota_backend_bytes / 100 * alarms::ROOMY_BELOW_PERCENT
 }
 
-fn is_of_cluster(record: &Record, reading: &HistoryReading) -> bool {
-    let cluster = record.cluster.incarnation();
+fn is_of_cluster(state: &PersistedState, reading: &HistoryReading) -> bool {
+    let cluster = state.cluster.incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == reading.cluster_id)
 }
 
@@ -175,7 +175,7 @@ pub(super) fn is_compacting(model: &Model) -> bool {
 
 /// Records how far the data in use has fallen since the last compaction.
 fn track_compaction(draft: &mut Draft<'_>) {
-    let Some(last) = &mut draft.record.maintenance.reclaim.compaction else {
+    let Some(last) = &mut draft.state.maintenance.reclaim.compaction else {
         return;
     };
     let Some((in_use, quota)) = fullest(draft.model) else {
@@ -193,7 +193,7 @@ fn track_compaction(draft: &mut Draft<'_>) {
 /// Records how the automatic round has ended, and withdraws it if its reason ends before it has deleted anything.
 fn track_round(draft: &mut Draft<'_>) {
     let model = draft.model;
-    let maintenance = &mut draft.record.maintenance;
+    let maintenance = &mut draft.state.maintenance;
     let Some(mut automatic) = maintenance.reclaim.round else {
         return;
     };
@@ -214,7 +214,7 @@ fn track_round(draft: &mut Draft<'_>) {
             is_settled |= has_made_space(round, roomy_bytes(model));
         } else if !has_begun && (is_alarm_gone || model.target.keeps_history) {
             maintenance.round = None;
-            draft.record.overrides.plan_completed(PlanName::Maintenance);
+            draft.state.overrides.plan_completed(PlanName::Maintenance);
             is_settled = true;
         } else {
             is_settled &= !is_uncompacted;
@@ -236,13 +236,13 @@ pub(crate) fn record_reading(
 ) {
     let now = model.clock;
     let is_current = now.since(began) <= READING_COUNTS_FOR;
-    if !is_current || !is_of_cluster(&model.record, &reading) {
+    if !is_current || !is_of_cluster(&model.state, &reading) {
         return;
     }
     let in_use = fullest(model).map(|(in_use, _)| in_use);
     model.observed.revisions.record(now, reading, in_use);
 
-    let maintenance = &mut model.record.maintenance;
+    let maintenance = &mut model.state.maintenance;
     let is_by_round = maintenance
         .round
         .as_ref()

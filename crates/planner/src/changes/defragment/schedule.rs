@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::is_formed;
 use crate::health::quorum;
-use crate::model::record::{Round, Step};
+use crate::model::state::{Round, Step};
 use crate::model::target::DefragmentWhen;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -21,14 +21,14 @@ const SKIPPED_AFTER: Duration = Duration::from_secs(3600);
 /// Begins a round if one is due and would free enough room.
 pub(super) fn begin_round(draft: &mut Draft<'_>) {
     let Some(when) = draft.model.target.defragment else {
-        draft.record.maintenance.looked = None;
+        draft.state.maintenance.looked = None;
         return;
     };
-    if !is_formed(&draft.record) {
+    if !is_formed(&draft.state) {
         return;
     }
     let now = draft.now();
-    let looked = *draft.record.maintenance.looked.get_or_insert(now);
+    let looked = *draft.state.maintenance.looked.get_or_insert(now);
     let schedule = draft.model.target.defragment_schedule.as_deref();
     let (looked, calendar) = (draft.model.to_calendar(looked), draft.calendar());
     let missed = calendar.0.saturating_sub(SKIPPED_AFTER.as_secs() * 1000);
@@ -43,10 +43,10 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
         draft.wake_in(due.since(calendar));
         return;
     }
-    if draft.record.maintenance.open().is_some() {
+    if draft.state.maintenance.open().is_some() {
         return;
     }
-    let voters = quorum::voters(&draft.record);
+    let voters = quorum::voters(&draft.state);
     let mut steps = std::collections::BTreeMap::new();
     for index in &voters {
         // If a member's size is unknown, the check is repeated later.
@@ -57,9 +57,9 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
             steps.insert(*index, Step::default());
         }
     }
-    draft.record.maintenance.looked = Some(now);
+    draft.state.maintenance.looked = Some(now);
     if !steps.is_empty() {
-        draft.record.maintenance.round = Some(Round {
+        draft.state.maintenance.round = Some(Round {
             since: now,
             by: schedule.map_or(BY_SCHEDULE, |_| BY_CRON).to_owned(),
             space: None,

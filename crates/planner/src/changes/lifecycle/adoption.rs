@@ -1,7 +1,7 @@
-//! Takes over a service that runs without its record, because the state store was lost.
+//! Takes over a service that runs without its state, because the state store was lost.
 //!
 //! Mesos knows the framework, its tasks and its places. etcd knows the members. Together they
-//! are enough for a new record, and nothing is restarted. Two things stay unknown:
+//! are enough for a new state, and nothing is restarted. Two things stay unknown:
 //!
 //! * **The options of running members.** They count as the present ones until the next launch.
 //! * **Who was in an old place before.** The executor sets any data aside that it finds there.
@@ -27,15 +27,15 @@ use crate::model::offer::{Hostname, Offer};
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::programs::EtcdVersion;
-use crate::model::record::{
-    AbandonedPlacement, Enrolled, Fate, Launch, Membership, Placement, Record, Seat,
-    Seats, TargetId,
+use crate::model::state::{
+    AbandonedPlacement, Enrolled, Fate, Launch, Membership, PersistedState, Placement,
+    Slot, Slots, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::words::Cause;
 
-/// The record of a service that was found.
+/// The state of a service that was found.
 ///
 /// # Errors
 ///
@@ -45,7 +45,7 @@ pub fn adopt(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<Record, NotAdopted> {
+) -> Result<PersistedState, NotAdopted> {
     if newest_answer(&found.answers)?.is_none() {
         validate_volumes(found, target)?;
     }
@@ -68,8 +68,8 @@ fn validate_volumes(found: &Found, target: &Target) -> Result<(), NotAdopted> {
     })
 }
 
-/// The record of a service that was found, however few of its volumes are left. An operator has to ask for this: see
-/// [`Record::may_adopt_minority`].
+/// The state of a service that was found, however few of its volumes are left. An operator has to ask for this: see
+/// [`PersistedState::may_adopt_minority`].
 ///
 /// # Errors
 ///
@@ -78,30 +78,30 @@ pub fn adopt_remaining(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<Record, NotAdopted> {
+) -> Result<PersistedState, NotAdopted> {
     judge_version(&found.answers, target)?;
-    let record = match newest_answer(&found.answers)? {
+    let state = match newest_answer(&found.answers)? {
         Some(newest) => take_over(found, newest, (target_id, target), now)?,
         None => without_quorum(found, (target_id, target), now),
     };
-    let last = record.seats.names().map(|index| index.successor().0).max();
+    let last = state.slots.names().map(|index| index.successor().0).max();
     let count = last.map_or(0, |last| last + 1);
     match count > target.members && !target.allow_scale_in {
         // The number of members is odd.
         true => Err(NotAdopted::MoreMembers(count | 1)),
-        false => Ok(record),
+        false => Ok(state),
     }
 }
 
-/// The record of the members that a quorum has named.
+/// The state of the members that a quorum has named.
 fn take_over(
     found: &Found,
     newest: &MemberAnswer,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<Record, NotAdopted> {
-    let mut record = begin(found, (target_id, target), now);
-    transition::apply(&mut record, Input::MembersNamed(newest.cluster_id, now));
+) -> Result<PersistedState, NotAdopted> {
+    let mut state = begin(found, (target_id, target), now);
+    transition::apply(&mut state, Input::MembersNamed(newest.cluster_id, now));
     // Of a pod's places on unreachable agents, the first is taken for its member's. A replaced host's task is older.
     let mut places: Vec<PlaceFound> =
         found.places.iter().cloned().map(without_notes).collect();
@@ -113,14 +113,14 @@ fn take_over(
                 .map(|task| task.since),
         )
     });
-    seat_members(&mut record, newest, places, now, |member, place| {
+    assign_slots(&mut state, newest, places, now, |member, place| {
         let task = place.as_ref().and_then(|place| task_in(found, place));
-        seat(member, place, task, (target_id, target), now)
+        slot(member, place, task, (target_id, target), now)
     });
     let mut answering = found.answers.iter().map(|answer| answer.member_id);
-    match answering.any(|id| lacks_task(&record, newest, id)) {
+    match answering.any(|id| lacks_task(&state, newest, id)) {
         true => Err(NotAdopted::PlacesUnknown),
-        false => Ok(record),
+        false => Ok(state),
     }
 }
 
@@ -130,68 +130,68 @@ fn without_notes(mut place: PlaceFound) -> PlaceFound {
     place
 }
 
-/// Gives each member that a quorum has named the seat at its address. The other places are left over.
-fn seat_members(
-    record: &mut Record,
+/// Gives each member that a quorum has named the slot at its address. The other places are left over.
+fn assign_slots(
+    state: &mut PersistedState,
     answer: &MemberAnswer,
     mut places: Vec<PlaceFound>,
     now: Timestamp,
-    seat_of: impl Fn(&MemberSeen, Option<PlaceFound>) -> Seat,
+    slot_of: impl Fn(&MemberSeen, Option<PlaceFound>) -> Slot,
 ) {
-    let mut members: BTreeMap<PodIndex, Vec<Seat>> = BTreeMap::new();
+    let mut members: BTreeMap<PodIndex, Vec<Slot>> = BTreeMap::new();
     for member in &answer.members {
         let named = PodIndex::of_task_name(&member.name);
         let place = take_place(&mut places, member, named);
         // A member without either was added by hand.
         if let Some(pod) = place.as_ref().map(|place| place.pod).or(named) {
-            members.entry(pod).or_default().push(seat_of(member, place));
+            members.entry(pod).or_default().push(slot_of(member, place));
         }
     }
-    record.seats = Seats::default();
+    state.slots = Slots::default();
     for (pod, members) in members {
-        enter(record, pod, members, now);
+        enter(state, pod, members, now);
     }
-    record.abandoned = places.into_iter().map(|it| left_over(it, now)).collect();
+    state.abandoned = places.into_iter().map(|it| left_over(it, now)).collect();
 }
 
-/// Whether a member that answers has no task in the record. Its task would be killed.
-fn lacks_task(record: &Record, list: &MemberAnswer, id: MemberId) -> bool {
-    let has_it = |seat: &Seat| seat.membership.member_id() == Some(id) && seat.runs();
-    list.members.iter().any(|it| it.member_id == id) && !record.seats.values().any(has_it)
+/// Whether a member that answers has no task in the state. Its task would be killed.
+fn lacks_task(state: &PersistedState, list: &MemberAnswer, id: MemberId) -> bool {
+    let has_it = |slot: &Slot| slot.membership.member_id() == Some(id) && slot.runs();
+    list.members.iter().any(|it| it.member_id == id) && !state.slots.values().any(has_it)
 }
 
 fn begin(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Record {
-    let mut record = Record::new(target_id.clone());
-    record.framework_id = Some(found.framework_id.clone());
-    record.framework_user = Some(found.framework_user.clone());
-    record.reserved_as.clone_from(&found.reserved_as);
-    record.adopted = Some(now);
+) -> PersistedState {
+    let mut state = PersistedState::new(target_id.clone());
+    state.framework_id = Some(found.framework_id.clone());
+    state.framework_user = Some(found.framework_user.clone());
+    state.reserved_as.clone_from(&found.reserved_as);
+    state.adopted = Some(now);
     for place in &found.places {
-        record.mark_unread(&place.placement.reservation_id);
+        state.mark_unread(&place.placement.reservation_id);
     }
-    record.authentication_in_doubt = target.tls.has_certificates();
-    transition::apply(&mut record, Input::VolumesFound(now));
-    record
+    state.authentication_in_doubt = target.tls.has_certificates();
+    transition::apply(&mut state, Input::VolumesFound(now));
+    state
 }
 
 /// The ID of a member that has not told it yet.
 const UNKNOWN_MEMBER: MemberId = MemberId(0);
 
-/// The record of a service without a quorum. Each pod's slot gets the volume that was used last, as far as Mesos
+/// The state of a service without a quorum. Each pod's slot gets the volume that was used last, as far as Mesos
 /// knows. Its other volumes are retained, and so count as no voters, until they have been read.
 fn without_quorum(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Record {
-    let mut record = begin(found, (target_id, target), now);
+) -> PersistedState {
+    let mut state = begin(found, (target_id, target), now);
     // During a restore, no member of the old cluster runs any more.
     if let Some(answer) = found.answers.first() {
-        transition::apply(&mut record, Input::Select(answer.cluster_id));
+        transition::apply(&mut state, Input::Select(answer.cluster_id));
     }
 
     let is_reachable = |place: &PlaceFound| !place.placement.address.is_empty();
@@ -202,68 +202,68 @@ fn without_quorum(
     });
     for place in places {
         let task = task_in(found, place);
-        let mut seat = unknown_seat(place.clone(), task, (target_id, target), now);
+        let mut slot = unknown_slot(place.clone(), task, (target_id, target), now);
         // An etcd that has answered may serve clients. One that starts may found a new cluster.
         if task.is_none_or(|task| !task.has_answered) {
-            seat.wish.paused = comparison::pause(now);
+            slot.wish.paused = comparison::pause(now);
         }
         // A member that was being replaced runs beside its successor.
         let runs_too = task.is_some() && is_reachable(place);
-        if !record.seats.has(place.pod) {
-            record.seats.insert(place.pod, seat);
-        } else if runs_too && !record.seats.has(place.pod.leaving()) {
-            record.seats.insert(place.pod, seat.into_predecessor(now));
+        if !state.slots.has(place.pod) {
+            state.slots.insert(place.pod, slot);
+        } else if runs_too && !state.slots.has(place.pod.leaving()) {
+            state.slots.insert(place.pod, slot.into_predecessor(now));
         } else {
-            retain(&mut record, place.clone(), now);
+            retain(&mut state, place.clone(), now);
         }
     }
     for pod in (0..target.members).map(PodIndex) {
-        if !record.seats.has(pod) {
-            record.seats.insert(pod, seat_without_volume());
+        if !state.slots.has(pod) {
+            state.slots.insert(pod, slot_without_volume());
         }
     }
-    record
+    state
 }
 
 /// The slot of a pod that has no volume of the cluster that is adopted.
-pub(super) fn seat_without_volume() -> Seat {
-    Seat {
+pub(super) fn slot_without_volume() -> Slot {
+    Slot {
         generation: PodGeneration(1),
         membership: without_place(UNKNOWN_MEMBER),
         deployed: true,
-        ..Seat::default()
+        ..Slot::default()
     }
 }
 
 /// Keeps a volume that has no slot, and whose data nobody has saved.
-pub(super) fn retain(record: &mut Record, mut place: PlaceFound, now: Timestamp) {
+pub(super) fn retain(state: &mut PersistedState, mut place: PlaceFound, now: Timestamp) {
     place.placement.keep_host_gone();
-    record.mark_unread(&place.placement.reservation_id);
-    record.abandoned.push(AbandonedPlacement {
+    state.mark_unread(&place.placement.reservation_id);
+    state.abandoned.push(AbandonedPlacement {
         fate: Fate::KeepForOperator,
         ..left_over(place, now)
     });
 }
 
-/// Retains the service's volumes that the record lacks, if they may have the newest data: their agents were away during an
+/// Retains the service's volumes that the state lacks, if they may have the newest data: their agents were away during an
 /// adoption, or the cluster has no quorum and the state may be older than they are.
 pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
-    let record = &model.record;
-    if !record.has_begun() || record.uninstall.is_some() {
+    let state = &model.state;
+    if !state.has_begun() || state.uninstall.is_some() {
         return;
     }
     places.retain(|place| {
         let id = &place.placement.reservation_id;
-        !record.has_reservation(id)
+        !state.has_reservation(id)
             && !model.inventory.known_reservations.contains(id)
             && !place.placement.volume_id.0.is_empty()
     });
     // A volume that a newer member runs on is the evidence that the state is out of date.
-    let may_be_in_use = record.known_cluster().is_some()
+    let may_be_in_use = state.known_cluster().is_some()
         && (other_clusters::awaits_list(model)
             || newer_members::tasks(model).next().is_some());
     let are_taken = !may_be_in_use
-        && (record.adopted.is_some()
+        && (state.adopted.is_some()
             || idle::is_outage_lasting(model)
                 && other_clusters::hold(&assess(model)).is_none());
     model.inventory.has_unknown_volumes = !places.is_empty() && !are_taken;
@@ -271,23 +271,23 @@ pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
         return;
     }
     for place in places {
-        retain(&mut model.record, place, model.clock);
+        retain(&mut model.state, place, model.clock);
         model.inventory.grown_at = model.clock;
         // An offer may have shown it first. Those that stay unknown are offered again.
         model.observed.unknown_reservations.clear();
     }
 }
 
-/// Remembers the record's reservations, so that one that was just released does not count as unknown.
+/// Remembers the state's reservations, so that one that was just released does not count as unknown.
 pub(crate) fn record_pass(model: &mut Model) {
-    let record = &model.record;
+    let state = &model.state;
     let known = &mut model.inventory.known_reservations;
-    let in_slots = record
-        .seats
+    let in_slots = state
+        .slots
         .values()
-        .filter_map(|seat| seat.placement.as_ref());
+        .filter_map(|slot| slot.placement.as_ref());
     for placement in
-        in_slots.chain(record.abandoned.iter().map(|former| &former.placement))
+        in_slots.chain(state.abandoned.iter().map(|former| &former.placement))
     {
         // One that is only known by its task has not been released: its agent was never seen.
         if !placement.volume_id.0.is_empty() && !known.contains(&placement.reservation_id)
@@ -304,18 +304,18 @@ pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> boo
         Some(NotAdopted::VolumesMissing { .. })
     );
     lacks_volumes
-        && !model.record.has_begun()
+        && !model.state.has_begun()
         && command.verb == PlanVerb::Start
         && command.part == PlanPart::plan(PlanName::Recovery)
 }
 
-/// The seat of whichever member the volume names.
-pub(super) fn unknown_seat(
+/// The slot of whichever member the volume names.
+pub(super) fn unknown_slot(
     place: PlaceFound,
     task: Option<&TaskFound>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Seat {
+) -> Slot {
     let (address, port) = (&place.placement.address, place.placement.needs.peer_port);
     let member = MemberSeen {
         member_id: UNKNOWN_MEMBER,
@@ -323,7 +323,7 @@ pub(super) fn unknown_seat(
         peer_urls: vec![format!("{}://{address}:{port}", target.tls.peer_scheme())],
         is_learner: false,
     };
-    seat(&member, Some(place), task, (target_id, target), now)
+    slot(&member, Some(place), task, (target_id, target), now)
 }
 
 /// A member that can never start again.
@@ -341,19 +341,19 @@ pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
         };
         let own = agents.values().flat_map(|agent| agent.reservations.keys());
         let own = own.filter_map(|of| of.id.clone());
-        model.record.shown_as_left.extend(own);
+        model.state.shown_as_left.extend(own);
     }
     model.observed.not_adopted = Some(why);
 }
 
 /// Learns from the first member with a quorum who all members are, if they have started again.
 pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Timestamp) {
-    let old = &model.record;
+    let old = &model.state;
     if !old.is_adopting() || !answer.linearizable {
         return;
     }
     let places = old
-        .seats
+        .slots
         .values()
         .filter_map(|it| Some((it.pod, it.placement.clone()?)));
     let left = old
@@ -365,68 +365,70 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         .map(|(pod, placement)| without_notes(PlaceFound { pod, placement }));
     let mut learned = old.clone();
     transition::apply(&mut learned, Input::MembersNamed(answer.cluster_id, now));
-    seat_members(
+    assign_slots(
         &mut learned,
         answer,
         places.collect(),
         now,
         |member, place| {
             let target = (&model.target_id, &model.target);
-            with_launch_of(old, seat(member, place, None, target, now))
+            with_launch_of(old, slot(member, place, None, target, now))
         },
     );
     if lacks_task(&learned, answer, answer.member_id) {
         return;
     }
     // A running member's report lists only what it has set aside, and not its own data.
-    for seat in old.seats.values() {
-        let is_of_other_cluster = seat
+    for slot in old.slots.values() {
+        let is_of_other_cluster = slot
             .notes()
             .holds
             .is_some_and(|holds| holds.cluster_id != answer.cluster_id);
-        if let Some(placement) = seat.placement.as_ref().filter(|_| is_of_other_cluster) {
+        if let Some(placement) = slot.placement.as_ref().filter(|_| is_of_other_cluster) {
             learned.mark_unread(&placement.reservation_id);
         }
     }
     // Former members have started, too. Mesos has told of their tasks before.
     let strays = &mut model.observed.stray_tasks;
-    for launch in old.seats.values().filter_map(Seat::running) {
-        let mut kept = learned.seats.values().filter_map(Seat::running);
+    for launch in old.slots.values().filter_map(Slot::running) {
+        let mut kept = learned.slots.values().filter_map(Slot::running);
         if kept.all(|kept| kept.task_id != launch.task_id) {
             strays.insert(launch.task_id.clone(), launch.agent_id.clone());
         }
     }
     // What those tasks still report must not count for a later launch of their pod.
-    for (pod, seat) in old.seats.iter() {
-        if model.target.wants(pod) && !pod.is_leaving() && !learned.seats.has(pod) {
-            learned.seats.insert(
+    for (pod, slot) in old.slots.iter() {
+        if model.target.wants(pod) && !pod.is_leaving() && !learned.slots.has(pod) {
+            learned.slots.insert(
                 pod,
-                Seat {
-                    generation: seat.generation,
-                    ..Seat::default()
+                Slot {
+                    generation: slot.generation,
+                    ..Slot::default()
                 },
             );
         }
     }
-    model.record = learned;
+    model.state = learned;
 }
 
-/// The seat of a member that is known now, with what was launched there before.
-fn with_launch_of(old: &Record, mut seat: Seat) -> Seat {
+/// The slot of a member that is known now, with what was launched there before.
+fn with_launch_of(old: &PersistedState, mut slot: Slot) -> Slot {
     // The target may have changed since.
-    seat.wish.recipe = old.recipes_in_use().next().cloned();
-    let id = seat.placement.as_ref().map(|it| &it.reservation_id);
-    let is_same = |it: &&Seat| id.is_some() && old.reservation_of(it.name()) == id;
-    if let Some(before) = old.seats.values().find(is_same) {
-        let member_id = seat.membership.member_id();
-        if let Some(enrolled) = seat.membership.enrolled_mut() {
+    slot.wish.launch_config = old.launch_configs_in_use().next().cloned();
+    let id = slot.placement.as_ref().map(|it| &it.reservation_id);
+    let is_same = |it: &&Slot| id.is_some() && old.reservation_of(it.name()) == id;
+    if let Some(before) = old.slots.values().find(is_same) {
+        let member_id = slot.membership.member_id();
+        if let Some(enrolled) = slot.membership.enrolled_mut() {
             enrolled.launched = before.runs();
         }
-        seat.generation = before.generation;
-        seat.wish.recipe.clone_from(&before.wish.recipe);
-        seat.launch = before.launch.clone().map(|it| Launch { member_id, ..it });
+        slot.generation = before.generation;
+        slot.wish
+            .launch_config
+            .clone_from(&before.wish.launch_config);
+        slot.launch = before.launch.clone().map(|it| Launch { member_id, ..it });
     }
-    seat
+    slot
 }
 
 /// The newest answer that a quorum has confirmed.
@@ -489,13 +491,13 @@ fn task_in<'f>(found: &'f Found, place: &PlaceFound) -> Option<&'f TaskFound> {
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
 
-fn seat(
+fn slot(
     member: &MemberSeen,
     place: Option<PlaceFound>,
     task: Option<&TaskFound>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Seat {
+) -> Slot {
     let enrolled = Enrolled {
         member_id: member.member_id,
         peer_url: member.peer_urls.first().cloned().unwrap_or_default(),
@@ -523,7 +525,7 @@ fn seat(
         stop_asked: None,
         end: None,
     });
-    let mut seat = Seat {
+    let mut slot = Slot {
         generation,
         membership: match member.is_learner {
             _ if place.is_none() => without_place(member.member_id),
@@ -533,23 +535,28 @@ fn seat(
         placement: place.map(|place| place.placement),
         launch,
         deployed: true,
-        ..Seat::default()
+        ..Slot::default()
     };
-    seat.wish.recipe = Some(target.recipe(tls));
-    seat.note(|place| place.was_used = !member.is_learner);
-    seat
+    slot.wish.launch_config = Some(target.launch_config(tls));
+    slot.note(|place| place.was_used = !member.is_learner);
+    slot
 }
 
 /// Of two members of a pod, the newer one is replacing the older one.
-fn enter(record: &mut Record, index: PodIndex, mut members: Vec<Seat>, now: Timestamp) {
-    let since = |seat: &Seat| seat.running().map(|launch| launch.issued);
-    members.sort_by_key(|seat| (!seat.votes(), since(seat)));
+fn enter(
+    state: &mut PersistedState,
+    index: PodIndex,
+    mut members: Vec<Slot>,
+    now: Timestamp,
+) {
+    let since = |slot: &Slot| slot.running().map(|launch| launch.issued);
+    members.sort_by_key(|slot| (!slot.votes(), since(slot)));
     let newest = members.pop();
     if let Some(old) = members.pop() {
-        record.seats.insert(index, old.into_predecessor(now));
+        state.slots.insert(index, old.into_predecessor(now));
     }
     if let Some(newest) = newest {
-        record.seats.insert(index, newest);
+        state.slots.insert(index, newest);
     }
 }
 
@@ -563,8 +570,8 @@ fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
 }
 
 /// Learns from offers what was not known of places on lost agents.
-pub(crate) fn complete_places(record: &mut Record, offers: &[Offer]) {
-    if record.adopted.is_none() {
+pub(crate) fn complete_places(state: &mut PersistedState, offers: &[Offer]) {
+    if state.adopted.is_none() {
         return;
     }
     let complete = |placement: &mut Placement| {
@@ -581,9 +588,9 @@ pub(crate) fn complete_places(record: &mut Record, offers: &[Offer]) {
             placement.domain.clone_from(&offer.domain);
         }
     };
-    let of_pods = record.seats.values_mut();
-    let of_pods = of_pods.filter_map(|seat| seat.placement.as_mut());
-    let old = record.abandoned.iter_mut().map(|old| &mut old.placement);
+    let of_pods = state.slots.values_mut();
+    let of_pods = of_pods.filter_map(|slot| slot.placement.as_mut());
+    let old = state.abandoned.iter_mut().map(|old| &mut old.placement);
     let unknown = |placement: &&mut Placement| placement.volume_id.0.is_empty();
     of_pods.chain(old).filter(unknown).for_each(complete);
 }

@@ -16,7 +16,7 @@ use crate::health::quorum_loss::{self, Outage};
 use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::{Lifecycle, VolumeFault};
+use crate::model::state::{Lifecycle, VolumeFault};
 
 const WAITING_FOR_MEMBERS: &str =
     "Waiting up to 1 min to see which member has the newest data";
@@ -29,7 +29,7 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
     let outage = quorum_loss::total_loss(model, remedies)
         .or_else(|| quorum_loss::unplanned_outage(model, remedies))?;
     if matches!(outage, Outage::NoQuorum { .. })
-        && model.record.lifecycle() == Lifecycle::Adopting
+        && model.state.lifecycle() == Lifecycle::Adopting
     {
         return Some(of_adoption(model).unwrap_or(outage));
     }
@@ -39,7 +39,7 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
 /// Why an adoption starts no volume. `None` if its members are only down, like those of any other cluster.
 fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
     let ranking = copies::rank(model);
-    let is_selected = transition::selected_cluster(&model.record).is_some();
+    let is_selected = transition::selected_cluster(&model.state).is_some();
     let doubt = match selection::select(model, &ranking) {
         Selection::Start { held_back, .. } if is_selected => held_back?,
         Selection::Pending if is_selected => return None,
@@ -99,8 +99,8 @@ fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
     let (gone, others): (Vec<_>, Vec<_>) =
         ranking.iter().partition(|copy| copy.access == Access::Gone);
     let is_unused = others.into_iter().all(has_had_no_leader)
-        && gone.len() < quorum::majority(quorum::voter_count(&model.record));
-    if !model.record.is_adopting() || !is_unused {
+        && gone.len() < quorum::majority(quorum::voter_count(&model.state));
+    if !model.state.is_adopting() || !is_unused {
         return None;
     }
     let uninstall = Action::Uninstall {
@@ -129,7 +129,7 @@ fn newest<'r>(
     let rivals = || ranking.iter().filter(may_be_newer);
 
     // A scheduler that has its state knows that a pod's former volumes have nothing that its member lacks.
-    let counts_retained = model.record.known_cluster().is_none();
+    let counts_retained = model.state.known_cluster().is_none();
     let unreachable = rivals().filter(|copy| copy.access == Access::Unreachable);
     let mut unreachable = unreachable.filter_map(KnownCopy::volume);
     if let Some(volume) =
@@ -237,7 +237,7 @@ pub(super) fn command(
                 without_saving,
             };
             // The members that are left may be too few for a complete safety backup.
-            let has_member = model.record.cluster.is_formed()
+            let has_member = model.state.cluster.is_formed()
                 && ranking.iter().any(|copy| {
                     copy.access == Access::Readable
                         && copy.in_place().is_some_and(|volume| !volume.is_retained)
@@ -267,14 +267,14 @@ pub(super) fn command(
 
 fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Remedy> {
     let is_current = |copy: &KnownCopy| {
-        let current = model.record.known_cluster();
+        let current = model.state.known_cluster();
         current.is_none() || copy.cluster == current
     };
     let has_volume = ranking
         .iter()
         .any(|copy| copy.access == Access::Readable && copy.volume().is_some());
     // Nobody is advised to go back to a backup of a cluster that an operator has replaced, or to repeat a failed restore.
-    let is_repetition = model.record.lifecycle().lacks_source() && !has_volume;
+    let is_repetition = model.state.lifecycle().lacks_source() && !has_volume;
     let best =
         best.filter(|copy| copy.volume().is_some() || is_current(copy) && !is_repetition);
 
@@ -327,7 +327,7 @@ fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
         without_saving,
     };
     Ok(match backup_comparison::validate(model, None) {
-        _ if model.record.lifecycle().lacks_source() => {
+        _ if model.state.lifecycle().lacks_source() => {
             Remedy::command("It waits for a backup. Start", restore(ANY_BACKUP))
         }
         Err(Uncertainty::Unreadable(why)) => Remedy::command(
@@ -357,7 +357,7 @@ fn save_deleted_files(model: &Model) -> Option<Remedy> {
 /// A damaged WAL leaves the database readable, but only the next executor on that volume reads it.
 fn damaged_volume(model: &Model) -> Option<Remedy> {
     let is_damaged =
-        |pod: &PodIndex| model.record.volume_fault(*pod) == Some(VolumeFault::Damaged);
+        |pod: &PodIndex| model.state.volume_fault(*pod) == Some(VolumeFault::Damaged);
     let pod = model.pods().find(is_damaged)?;
     Some(Remedy::manual(format!(
         "The damaged volume of {pod} may have newer data. What is readable becomes a safety backup, which `status` then names"

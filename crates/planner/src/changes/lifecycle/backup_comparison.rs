@@ -34,7 +34,7 @@ pub(super) fn validate<'m>(
         StoredBackups::Unreadable(why) => return Err(Uncertainty::Unreadable(why)),
         StoredBackups::Listed(backups) => backups,
     };
-    let current = model.record.known_cluster();
+    let current = model.state.known_cluster();
     let volume = best.filter(|copy| copy.volume().is_some());
     let compared = [current, volume.and_then(|copy| copy.cluster)];
     for backup in backups {

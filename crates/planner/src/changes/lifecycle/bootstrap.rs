@@ -5,7 +5,7 @@
 
 use etcd_config::DeployStrategy;
 use etcd_launch::{
-    ClusterId, ClusterToken, Founder, Phase, PodIndex, SupersededIdentity,
+    ClusterId, ClusterToken, InitialMember, Phase, PodIndex, SupersededIdentity,
 };
 
 use super::rebuild;
@@ -15,8 +15,8 @@ use crate::health::{quorum, quorum_loss};
 use crate::members::giving_up;
 use crate::model::finding::Reason;
 use crate::model::overrides::PlanName;
-use crate::model::record::{
-    Cluster, Enrolled, Incarnation, Membership, RestoreSource, Seat, StopCause,
+use crate::model::state::{
+    Cluster, Enrolled, Incarnation, Membership, RestoreSource, Slot, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -27,11 +27,11 @@ const RAFT_ENTRIES_PER_MS: u64 = 100;
 
 /// Chooses the initial members and their IDs, once each of them has a reservation.
 pub(crate) fn begin(draft: &mut Draft<'_>) {
-    if draft.record.cluster != Cluster::Unborn {
+    if draft.state.cluster != Cluster::Unborn {
         return;
     }
-    if draft.record.lifecycle().lacks_source() {
-        for pod in draft.seat_names() {
+    if draft.state.lifecycle().lacks_source() {
+        for pod in draft.slot_names() {
             let why = "it waits for a restore or a reseed".to_owned();
             draft.wait(pod, WaitingReason::AbandoningBirth { why });
         }
@@ -41,36 +41,39 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
     if pods.is_empty() || is_held(draft, &pods) || lacks_reservations(draft, &pods) {
         return;
     }
-    if rebuild::awaits_backup(&draft.record, &draft.model.target) {
+    if rebuild::awaits_backup(&draft.state, &draft.model.target) {
         return rebuild::check_backup(draft, &pods);
     }
 
-    let founders = as_founders(draft, &pods);
-    let (token, first_raft_index) = match take_staged(draft, &founders) {
+    let initial_members = as_initial_members(draft, &pods);
+    let (token, first_raft_index) = match take_staged(draft, &initial_members) {
         Some(staged) => staged,
         None => (new_token(draft), first_raft_index(draft)),
     };
-    let (cluster_id, member_ids) = match (draft.turn.identify_founders)(&token, &founders)
-    {
-        Ok(ids) => ids,
-        Err(why) => {
-            for pod in pods {
-                let why =
-                    cause!("the ids of the initial members cannot be computed: {why}");
-                draft.wait(pod, WaitingReason::MembershipUnsettled { why });
+    let (cluster_id, member_ids) =
+        match (draft.turn.identify_initial_members)(&token, &initial_members) {
+            Ok(ids) => ids,
+            Err(why) => {
+                for pod in pods {
+                    let why = cause!(
+                        "the ids of the initial members cannot be computed: {why}"
+                    );
+                    draft.wait(pod, WaitingReason::MembershipUnsettled { why });
+                }
+                return;
             }
-            return;
-        }
-    };
-    for ((pod, founder), member_id) in pods.into_iter().zip(founders).zip(member_ids) {
-        let seat = draft.seat_mut(pod);
+        };
+    for ((pod, initial_member), member_id) in
+        pods.into_iter().zip(initial_members).zip(member_ids)
+    {
+        let slot = draft.slot_mut(pod);
         // The cluster may form before this member is launched, and must not give it its former scheme.
-        if let Some(recipe) = &mut seat.wish.recipe {
-            recipe.tls = recipe.tls.at_peer_url(&founder.peer_url);
+        if let Some(launch_config) = &mut slot.wish.launch_config {
+            launch_config.tls = launch_config.tls.at_peer_url(&initial_member.peer_url);
         }
-        seat.membership = Membership::Founder(Enrolled {
+        slot.membership = Membership::InitialMember(Enrolled {
             member_id,
-            peer_url: founder.peer_url,
+            peer_url: initial_member.peer_url,
             launched: false,
             started: false,
         });
@@ -81,21 +84,22 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
         cluster_id,
         since: draft.now(),
     };
-    transition::apply(&mut draft.record, Input::Bootstrap(cluster));
+    transition::apply(&mut draft.state, Input::Bootstrap(cluster));
 }
 
 /// The token and first raft index of the staged data. They are used once, and only if members that have to restore
 /// by themselves get the same data.
 fn take_staged(
     draft: &mut Draft<'_>,
-    founders: &[Founder],
+    initial_members: &[InitialMember],
 ) -> Option<(ClusterToken, Option<u64>)> {
-    let staged = draft.record.staging.take()?;
+    let staged = draft.state.staging.take()?;
     let etcd = &draft.model.target.program;
-    let seats = draft.record.seats.values();
-    let mut recipes = seats.filter_map(|seat| seat.wish.recipe.as_ref());
-    let has_same_etcd = recipes.all(|recipe| recipe.program.has_same_etcd(etcd));
-    (staged.founders == founders && has_same_etcd)
+    let slots = draft.state.slots.values();
+    let mut launch_configs = slots.filter_map(|slot| slot.wish.launch_config.as_ref());
+    let has_same_etcd =
+        launch_configs.all(|launch_config| launch_config.program.has_same_etcd(etcd));
+    (staged.initial_members == initial_members && has_same_etcd)
         .then_some((staged.token, staged.first_raft_index))
 }
 
@@ -104,20 +108,23 @@ pub(crate) fn new_token(draft: &mut Draft<'_>) -> ClusterToken {
     ClusterToken(format!("{}-{random}", draft.model.target.token_prefix))
 }
 
-pub(crate) fn as_founders(draft: &Draft<'_>, pods: &[PodIndex]) -> Vec<Founder> {
-    let founder = |pod: &PodIndex| {
-        Some(Founder {
+pub(crate) fn as_initial_members(
+    draft: &Draft<'_>,
+    pods: &[PodIndex],
+) -> Vec<InitialMember> {
+    let initial_member = |pod: &PodIndex| {
+        Some(InitialMember {
             name: pod.task_name(),
             peer_url: draft.peer_url(*pod)?,
         })
     };
-    pods.iter().filter_map(founder).collect()
+    pods.iter().filter_map(initial_member).collect()
 }
 
 pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
     let target = &draft.model.target;
     // Staging begins before the source has passed its check.
-    let is_restored = draft.record.is_restoring() || target.restore_from.is_some();
+    let is_restored = draft.state.is_restoring() || target.restore_from.is_some();
     // Authentication needs client certificates.
     let may_have_tokens = is_restored && target.tuning.client_cert_auth;
     may_have_tokens.then_some(draft.calendar().0 * RAFT_ENTRIES_PER_MS)
@@ -125,8 +132,8 @@ pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
 
 /// The pods that form the cluster. The others join later as learners.
 fn initial_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
-    match draft.record.restore_source() {
-        Some(RestoreSource::Member { pod, .. }) if draft.record.seats.has(*pod) => {
+    match draft.state.restore_source() {
+        Some(RestoreSource::Member { pod, .. }) if draft.state.slots.has(*pod) => {
             vec![*pod]
         }
         Some(RestoreSource::Member { .. }) => Vec::new(),
@@ -156,10 +163,10 @@ fn deployed_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
         | DeployStrategy::ParallelCanary => 1,
     };
     let takes_part = |pod: &PodIndex| {
-        let seat = draft.seat(*pod);
-        let cannot_restore = fetches_snapshot && seat.wish.paused.is_some();
-        let is_skipped = seat.placement.is_none()
-            && draft.record.overrides.is_forced(PlanName::Deploy, *pod);
+        let slot = draft.slot(*pod);
+        let cannot_restore = fetches_snapshot && slot.wish.paused.is_some();
+        let is_skipped = slot.placement.is_none()
+            && draft.state.overrides.is_forced(PlanName::Deploy, *pod);
         !cannot_restore && !is_skipped
     };
     let pods = draft.wanted_pods().filter(takes_part);
@@ -171,16 +178,16 @@ fn deployed_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
 fn restoring_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
     let target = &draft.model.target;
     let can_begin = |pod: &PodIndex| {
-        let seat = draft.seat(*pod);
-        seat.placement.is_some()
-            && seat.wish.paused.is_none()
-            && plan_order::obstacle(&draft.record, target, *pod).is_none()
+        let slot = draft.slot(*pod);
+        slot.placement.is_some()
+            && slot.wish.paused.is_none()
+            && plan_order::obstacle(&draft.state, target, *pod).is_none()
     };
     let mut pods: Vec<PodIndex> = draft.wanted_pods().filter(can_begin).collect();
     // As in growth, a sole voter gets a second only together with a third.
     if let [first, second] = pods[..]
-        && draft.seat(first).deployed
-        && !draft.seat(second).deployed
+        && draft.slot(first).deployed
+        && !draft.slot(second).deployed
     {
         pods.pop();
     }
@@ -191,15 +198,15 @@ fn restoring_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
 fn is_held(draft: &mut Draft<'_>, pods: &[PodIndex]) -> bool {
     // The member whose data is left comes first, whatever the order of the plan is.
     let is_reseed = matches!(
-        draft.record.restore_source(),
+        draft.state.restore_source(),
         Some(RestoreSource::Member { .. })
     );
     let mut held = Vec::new();
     for &pod in pods {
         let obstacle = if is_reseed {
-            plan_order::obstacle_to_repair(&draft.record, pod)
+            plan_order::obstacle_to_repair(&draft.state, pod)
         } else {
-            plan_order::obstacle(&draft.record, &draft.model.target, pod)
+            plan_order::obstacle(&draft.state, &draft.model.target, pod)
         };
         if let Some(reason) = obstacle {
             draft.wait(pod, reason);
@@ -211,7 +218,7 @@ fn is_held(draft: &mut Draft<'_>, pods: &[PodIndex]) -> bool {
 
 fn lacks_reservations(draft: &mut Draft<'_>, pods: &[PodIndex]) -> bool {
     let mut unplaced = pods.to_vec();
-    unplaced.retain(|pod| draft.seat(*pod).placement.is_none());
+    unplaced.retain(|pod| draft.slot(*pod).placement.is_none());
     wait_for(draft, pods, &unplaced)
 }
 
@@ -222,14 +229,14 @@ fn wait_for(draft: &mut Draft<'_>, pods: &[PodIndex], late: &[PodIndex]) -> bool
     }
     for &pod in pods {
         let pods = late.to_vec();
-        draft.wait(pod, WaitingReason::OtherFounders { pods });
+        draft.wait(pod, WaitingReason::OtherInitialMembers { pods });
     }
     true
 }
 
 /// Records the cluster as formed as soon as one of its members proves a quorum.
 pub(crate) fn observe_quorum(draft: &mut Draft<'_>) {
-    let Cluster::Forming(cluster) = &draft.record.cluster else {
+    let Cluster::Forming(cluster) = &draft.state.cluster else {
         return;
     };
     let mut pods = draft.model.pods();
@@ -252,9 +259,9 @@ fn proven_cluster(draft: &Draft<'_>, pod: PodIndex) -> Option<ClusterId> {
 
 /// From now on a lost initial member is like any lost member: it is removed, and another one joins.
 fn record_formed(draft: &mut Draft<'_>) {
-    transition::apply(&mut draft.record, Input::Quorum);
-    for pod in draft.seat_names() {
-        if is_lost(draft.seat(pod)) {
+    transition::apply(&mut draft.state, Input::Quorum);
+    for pod in draft.slot_names() {
+        if is_lost(draft.slot(pod)) {
             let why = why_lost(draft, pod);
             giving_up::lose_member(draft, pod, &why);
         }
@@ -263,10 +270,10 @@ fn record_formed(draft: &mut Draft<'_>) {
 
 /// Decides what becomes of a forming cluster whose initial members are lost, or have other addresses.
 pub(crate) fn review_attempt(draft: &mut Draft<'_>) {
-    if matches!(draft.record.cluster, Cluster::Forming(_)) {
+    if matches!(draft.state.cluster, Cluster::Forming(_)) {
         review_lost_members(draft);
     }
-    if matches!(draft.record.cluster, Cluster::Forming(_)) {
+    if matches!(draft.state.cluster, Cluster::Forming(_)) {
         review_moved_members(draft);
     }
 }
@@ -276,26 +283,26 @@ pub(crate) fn review_attempt(draft: &mut Draft<'_>) {
 /// The cluster may have formed, and taken writes, while no scheduler ran. It is given up only if too few members have
 /// ever started for that, or too few are left.
 fn review_lost_members(draft: &mut Draft<'_>) {
-    let seats = draft.record.seats.values();
-    let members: Vec<&Seat> = seats
-        .filter(|seat| seat.membership.enrolled().is_some())
+    let slots = draft.state.slots.values();
+    let members: Vec<&Slot> = slots
+        .filter(|slot| slot.membership.enrolled().is_some())
         .collect();
-    let lost = members.iter().filter(|seat| is_lost(seat));
-    let lost: Vec<PodIndex> = lost.map(|seat| seat.name()).collect();
+    let lost = members.iter().filter(|slot| is_lost(slot));
+    let lost: Vec<PodIndex> = lost.map(|slot| slot.name()).collect();
     let Some(&first_lost) = lost.first() else {
         return;
     };
 
     let majority = quorum::majority(members.len());
-    let started = members.iter().filter(|seat| may_have_started(seat)).count();
+    let started = members.iter().filter(|slot| may_have_started(slot)).count();
     let left = members.len() - lost.len();
     if started < majority || left < majority {
         let why = format!("{first_lost}: {}", why_lost(draft, first_lost));
-        transition::apply(&mut draft.record, Input::Abandon(why));
+        transition::apply(&mut draft.state, Input::Abandon(why));
         return;
     }
     for pod in lost {
-        let why = Cause::FoundersForm;
+        let why = Cause::ClusterIsForming;
         draft.wait(pod, WaitingReason::RemovalBlocked { why });
     }
 }
@@ -303,51 +310,51 @@ fn review_lost_members(draft: &mut Draft<'_>) {
 /// Members whose hosts have moved may never meet. If a majority was launched, the cluster may have formed unseen,
 /// and is then treated like any other after such a move.
 fn review_moved_members(draft: &mut Draft<'_>) {
-    let record = &draft.record;
-    if !record.seats.values().any(Seat::has_moved) {
+    let state = &draft.state;
+    if !state.slots.values().any(Slot::has_moved) {
         return;
     }
-    let voters = quorum::voters(record);
-    let left = voters.iter().filter(|pod| !is_lost(&record.seats[**pod]));
-    let are_scattered = quorum_loss::are_scattered(record, &left.collect::<Vec<_>>());
-    let seats = record.seats.values();
-    let members = seats.filter_map(|seat| seat.membership.enrolled());
+    let voters = quorum::voters(state);
+    let left = voters.iter().filter(|pod| !is_lost(&state.slots[**pod]));
+    let are_scattered = quorum_loss::are_scattered(state, &left.collect::<Vec<_>>());
+    let slots = state.slots.values();
+    let members = slots.filter_map(|slot| slot.membership.enrolled());
     let launched = members.filter(|member| member.launched).count();
 
     if launched == 0 || are_scattered && launched < quorum::majority(voters.len()) {
         let why = cause!("a host has another address than before").into();
-        transition::apply(&mut draft.record, Input::Abandon(why));
+        transition::apply(&mut draft.state, Input::Abandon(why));
     } else if are_scattered {
         record_formed(draft);
     }
 }
 
-fn is_lost(seat: &Seat) -> bool {
-    matches!(seat.membership, Membership::Founder(_)) && seat.placement.is_none()
+fn is_lost(slot: &Slot) -> bool {
+    matches!(slot.membership, Membership::InitialMember(_)) && slot.placement.is_none()
 }
 
 fn why_lost(draft: &Draft<'_>, pod: PodIndex) -> String {
-    let mut former = draft.record.abandoned.iter();
+    let mut former = draft.state.abandoned.iter();
     match former.rfind(|former| former.pod == pod) {
         Some(former) => former.why.clone(),
         None => Cause::PlaceGone.into(),
     }
 }
 
-fn may_have_started(seat: &Seat) -> bool {
-    let member = seat.membership.enrolled();
-    seat.runs() || member.is_some_and(|member| member.started)
+fn may_have_started(slot: &Slot) -> bool {
+    let member = slot.membership.enrolled();
+    slot.runs() || member.is_some_and(|member| member.started)
 }
 
 /// Stops the members of a cluster that is given up. Once none runs, their IDs are retired and there is no cluster.
 pub(crate) fn stop_members(draft: &mut Draft<'_>) {
-    let Cluster::Abandoning { incarnation, why } = draft.record.cluster.clone() else {
+    let Cluster::Abandoning { incarnation, why } = draft.state.cluster.clone() else {
         return;
     };
     let mut is_any_running = false;
-    for pod in draft.seat_names() {
+    for pod in draft.slot_names() {
         draft.wait(pod, WaitingReason::AbandoningBirth { why: why.clone() });
-        if draft.seat(pod).runs() {
+        if draft.slot(pod).runs() {
             is_any_running = true;
             stopping::stop_at_once(draft, pod, StopCause::AbandonedBirth);
         }
@@ -356,24 +363,24 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
         return;
     }
 
-    for seat in draft.record.seats.values_mut() {
-        if let Some(member_id) = seat.membership.member_id() {
-            seat.superseded.insert(SupersededIdentity {
+    for slot in draft.state.slots.values_mut() {
+        if let Some(member_id) = slot.membership.member_id() {
+            slot.superseded.insert(SupersededIdentity {
                 cluster_id: incarnation.cluster_id,
                 member_id,
             });
         }
-        if seat.is_being_compared() {
-            seat.wish.paused = None;
+        if slot.is_being_compared() {
+            slot.wish.paused = None;
         }
-        seat.note(|notes| notes.holds = None);
-        seat.membership = Membership::Absent;
-        seat.launch = None;
-        seat.generation = seat.generation.next();
+        slot.note(|notes| notes.holds = None);
+        slot.membership = Membership::Absent;
+        slot.launch = None;
+        slot.generation = slot.generation.next();
     }
-    transition::apply(&mut draft.record, Input::AllStopped);
-    draft.record.unmanaged.clear();
+    transition::apply(&mut draft.state, Input::AllStopped);
+    draft.state.unmanaged.clear();
     // Restored data has its own setting of whether authentication is enabled.
-    draft.record.authentication_in_doubt |= draft.record.restore.is_some();
+    draft.state.authentication_in_doubt |= draft.state.restore.is_some();
     draft.waiting.clear();
 }

@@ -9,7 +9,7 @@ use super::selection::{self, Doubt, Selection};
 use crate::changes::agents;
 use crate::copies::{self, Access, KnownCopy, Location, Ranking};
 use crate::model::Model;
-use crate::model::record::Lifecycle;
+use crate::model::state::Lifecycle;
 
 /// Adds the ranking to the condition of an outage.
 ///
@@ -25,7 +25,7 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
         )
     });
     let is_choice = is_recovery_advised
-        || match model.record.lifecycle() {
+        || match model.state.lifecycle() {
             Lifecycle::AwaitingSource(_) => true,
             Lifecycle::Adopting => match selection::select(model, &ranking) {
                 Selection::Doubt(doubt) => doubt != Doubt::NoReadableVolume,

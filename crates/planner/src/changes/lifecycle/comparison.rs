@@ -13,7 +13,7 @@ use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::finding::Reason;
 use crate::model::observed::TaskState;
-use crate::model::record::{Holds, Initiator, Paused, Seat, StopCause};
+use crate::model::state::{Holds, Initiator, Paused, Slot, StopCause};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -27,21 +27,21 @@ pub(super) fn pause(since: Timestamp) -> Option<Paused> {
 ///
 /// The note outlasts the task, and keeps the time of the last start from before this adoption.
 pub(crate) fn record_clusters(model: &mut Model) {
-    if !model.record.is_adopting() {
+    if !model.state.is_adopting() {
         return;
     }
     for pod in model.pods().collect::<Vec<_>>() {
         let is_compared = model
-            .record
-            .seats
+            .state
+            .slots
             .get(pod)
-            .is_some_and(Seat::is_being_compared);
+            .is_some_and(Slot::is_being_compared);
         if is_compared && model.phase(pod) == Some(&Phase::Paused) {
             slots::retain_memberless(model, pod);
             continue;
         }
         let reported = model.phase(pod).and_then(readers::member_in_place);
-        let noted = model.record.seats[pod].notes().holds;
+        let noted = model.state.slots[pod].notes().holds;
         let answered = model
             .readings(pod)
             .filter(|answer| {
@@ -54,40 +54,40 @@ pub(crate) fn record_clusters(model: &mut Model) {
                 members: None,
             });
         let holds = reported.map(|(_, holds)| holds).or(answered);
-        if let Some(seat) = model.record.seats.get_mut(pod)
+        if let Some(slot) = model.state.slots.get_mut(pod)
             && holds.is_some()
         {
-            seat.note(|notes| notes.holds = holds);
+            slot.note(|notes| notes.holds = holds);
         }
     }
 }
 
 /// Takes the next step of an adoption without a quorum.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
-    if !draft.record.is_adopting() {
+    if !draft.state.is_adopting() {
         return;
     }
     let ranking = copies::rank(draft.model);
-    for pod in draft.seat_names() {
-        let seat = draft.seat(pod);
+    for pod in draft.slot_names() {
+        let slot = draft.slot(pod);
         // A reseed has chosen this volume, and was withdrawn.
-        if seat.membership.is_lost()
-            && seat.placement.is_some()
-            && !draft.record.is_restoring()
+        if slot.membership.is_lost()
+            && slot.placement.is_some()
+            && !draft.state.is_restoring()
         {
             slots::retain_adopted(draft, pod);
             continue;
         }
         slots::complete_peer_url(draft, pod);
         if needs_reading(draft, &ranking, pod) {
-            draft.seat_mut(pod).wish.paused = pause(draft.now());
+            draft.slot_mut(pod).wish.paused = pause(draft.now());
         }
-        if draft.seat(pod).is_being_compared() {
+        if draft.slot(pod).is_being_compared() {
             restart_for_report(draft, pod);
         }
     }
     // An operator has chosen, and no other etcd may start meanwhile.
-    if draft.record.is_restoring() {
+    if draft.state.is_restoring() {
         return;
     }
     match selection::select(draft.model, &ranking) {
@@ -96,8 +96,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         Selection::Start {
             cluster, volumes, ..
         } => {
-            transition::apply(&mut draft.record, Input::Select(cluster));
-            let pods = draft.seat_names().into_iter();
+            transition::apply(&mut draft.state, Input::Select(cluster));
+            let pods = draft.slot_names().into_iter();
             for pod in pods.filter(|pod| !pod.is_leaving()) {
                 let own = volumes
                     .iter()
@@ -110,15 +110,15 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 
 /// Whether a member that was found running has to be read after all.
 fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: PodIndex) -> bool {
-    let seat = draft.seat(pod);
-    let is_as_found = seat.launch.as_ref().is_some_and(|launch| {
-        !launch.paused && Some(launch.issued) <= draft.record.adopted
+    let slot = draft.slot(pod);
+    let is_as_found = slot.launch.as_ref().is_some_and(|launch| {
+        !launch.paused && Some(launch.issued) <= draft.state.adopted
     });
-    if !is_as_found || seat.wish.paused.is_some() {
+    if !is_as_found || slot.wish.paused.is_some() {
         return false;
     }
     // Its host may have been off since before a restore.
-    if !seat.runs() {
+    if !slot.runs() {
         return true;
     }
     // An etcd that was started without a quorum never names its cluster. It serves nobody, so a stop costs nothing.
@@ -128,7 +128,7 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: PodIndex) -> bool {
             && copy.access == Access::Readable
     });
     has_rival
-        && seat.notes().holds.is_none()
+        && slot.notes().holds.is_none()
         && draft.model.finding(pod).reason == Reason::Unresponsive
 }
 
@@ -137,14 +137,14 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: PodIndex) -> bool {
 fn restart_for_report(draft: &mut Draft<'_>, pod: PodIndex) {
     let executor = &draft.model.target.program.executor;
     let mut has_other_executor = false;
-    if let Some(recipe) = &mut draft.seat_mut(pod).wish.recipe {
-        has_other_executor = recipe.program.executor != *executor;
-        recipe.program.executor.clone_from(executor);
+    if let Some(launch_config) = &mut draft.slot_mut(pod).wish.launch_config {
+        has_other_executor = launch_config.program.executor != *executor;
+        launch_config.program.executor.clone_from(executor);
     }
     let task = draft.model.task(pod);
     let is_silent = task
         .is_some_and(|task| task.state == TaskState::Running && task.report.is_none());
-    let Some(launch) = draft.seat(pod).running() else {
+    let Some(launch) = draft.slot(pod).running() else {
         return;
     };
     if !launch.paused || is_silent || has_other_executor {
@@ -160,10 +160,10 @@ fn start_pod(
     selected: Vec<&Volume>,
 ) {
     let selected = &selected[..selected.len().min(2)];
-    let is_selected = |slot| {
+    let is_selected = |name| {
         selected
             .iter()
-            .any(|volume| !volume.is_retained && volume.pod == slot)
+            .any(|volume| !volume.is_retained && volume.pod == name)
     };
     let waiting: Vec<&Volume> = selected
         .iter()
@@ -171,46 +171,46 @@ fn start_pod(
         .filter(|volume| volume.is_retained)
         .collect();
 
-    for slot in [pod, pod.leaving()] {
-        let Some(seat) = draft
-            .record
-            .seats
-            .get(slot)
-            .filter(|seat| seat.is_being_compared())
+    for name in [pod, pod.leaving()] {
+        let Some(slot) = draft
+            .state
+            .slots
+            .get(name)
+            .filter(|slot| slot.is_being_compared())
         else {
             continue;
         };
-        let is_of_other_cluster = seat
+        let is_of_other_cluster = slot
             .notes()
             .holds
             .is_some_and(|holds| holds.cluster_id != cluster);
-        if is_selected(slot) {
-            let seat = draft.seat_mut(slot);
-            seat.wish.paused = None;
-            seat.note(|notes| notes.host_gone = false);
-            stopping::stop_at_once(draft, slot, StopCause::Pause);
+        if is_selected(name) {
+            let slot = draft.slot_mut(name);
+            slot.wish.paused = None;
+            slot.note(|notes| notes.host_gone = false);
+            stopping::stop_at_once(draft, name, StopCause::Pause);
         } else if is_of_other_cluster
-            || !waiting.is_empty() && !is_being_read(draft, seat)
+            || !waiting.is_empty() && !is_being_read(draft, slot)
         {
-            vacate(draft, slot);
+            vacate(draft, name);
         }
     }
     // The second slot is only for a pod whose first one has a member of this cluster.
-    if draft.seat(pod).is_being_compared() {
+    if draft.slot(pod).is_being_compared() {
         return;
     }
     for volume in waiting {
-        slots::seat_adopted(draft, pod, &volume.reservation);
+        slots::assign_adopted(draft, pod, &volume.reservation);
     }
 }
 
 /// Whether a task is on its way to report the volume in this slot.
-fn is_being_read(draft: &Draft<'_>, seat: &Seat) -> bool {
-    seat.runs()
-        && !quorum_loss::is_host_away(draft.model, seat.name())
+fn is_being_read(draft: &Draft<'_>, slot: &Slot) -> bool {
+    slot.runs()
+        && !quorum_loss::is_host_away(draft.model, slot.name())
         && draft
             .model
-            .phase(seat.name())
+            .phase(slot.name())
             .and_then(readers::member_in_place)
             .is_none()
 }

@@ -7,56 +7,56 @@ use etcd_launch::PodIndex;
 use super::rollback;
 use crate::health::{links, quorum, quorum_loss};
 use crate::members::giving_up;
-use crate::model::record::{Lifecycle, Seat, SwitchStep};
+use crate::model::state::{Lifecycle, Slot, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Whether an operator has declared the pod's host to be off, with `--fenced` or `agent gone`.
-pub(crate) fn is_fenced(fenced: &[PodIndex], seat: &Seat) -> bool {
-    seat.notes().host_gone || fenced.contains(&seat.name())
+pub(crate) fn is_fenced(fenced: &[PodIndex], slot: &Slot) -> bool {
+    slot.notes().host_gone || fenced.contains(&slot.name())
 }
 
 /// Ends the wait for tasks that cannot confirm their stop. One that returns is killed as a stray task.
 pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
     let is_stopping = matches!(
-        draft.record.lifecycle(),
+        draft.state.lifecycle(),
         Lifecycle::Switching(SwitchStep::Stopping)
             | Lifecycle::RollingBack(SwitchStep::Stopping)
     );
-    let Some(restore) = draft.record.restore.as_ref().filter(|_| is_stopping) else {
+    let Some(restore) = draft.state.restore.as_ref().filter(|_| is_stopping) else {
         return;
     };
     let (fenced, others): (Vec<PodIndex>, Vec<PodIndex>) =
-        draft.record.seats.names().partition(|pod| {
-            is_fenced(&restore.fenced, draft.seat(*pod)) && is_silent(draft, *pod)
+        draft.state.slots.names().partition(|pod| {
+            is_fenced(&restore.fenced, draft.slot(*pod)) && is_silent(draft, *pod)
         });
     let running: Vec<PodIndex> = others
         .into_iter()
-        .filter(|pod| draft.seat(*pod).runs())
+        .filter(|pod| draft.slot(*pod).runs())
         .collect();
     // A minority commits nothing. Of a cluster that has served, it could still answer reads with the replaced data.
-    let are_harmless = !rollback::can_resume(&draft.record)
-        && running.len() < quorum::majority(quorum::voter_count(&draft.record))
+    let are_harmless = !rollback::can_resume(&draft.state)
+        && running.len() < quorum::majority(quorum::voter_count(&draft.state))
         && running.iter().all(|pod| !draft.is_reachable(*pod));
     if !running.is_empty() && !are_harmless {
         return;
     }
     for pod in running.iter().chain(&fenced) {
-        draft.seat_mut(*pod).launch = None;
+        draft.slot_mut(*pod).launch = None;
     }
     for pod in fenced {
         giving_up::abandon_placement(draft, pod, "an operator has fenced it");
     }
     // The declaration was about those hosts, and not about the next ones of these pods.
-    if let Some(restore) = &mut draft.record.restore {
+    if let Some(restore) = &mut draft.state.restore {
         restore.fenced.clear();
     }
 }
 
 /// Mesos needs minutes to notice a lost host. A fenced pod that is still heard of stops like any other.
 fn is_silent(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let (model, seat) = (draft.model, draft.seat(pod));
-    let is_unheard = seat.runs()
-        && seat.is_told_to_stop()
+    let (model, slot) = (draft.model, draft.slot(pod));
+    let is_unheard = slot.runs()
+        && slot.is_told_to_stop()
         && !links::is_reporting(model, pod)
         && !model.responds(pod);
     is_unheard || quorum_loss::is_host_away(model, pod)

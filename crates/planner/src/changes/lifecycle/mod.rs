@@ -1,6 +1,6 @@
 //! The life of the cluster: which data it starts from, and when. One state machine owns that decision.
 //!
-//! The states are in `model/record/lifecycle.rs`, and [`transition`] alone changes them.
+//! The states are in `model/state/lifecycle.rs`, and [`transition`] alone changes them.
 //!
 //! # Guarantees
 //!
@@ -21,7 +21,7 @@
 //! 1. **Absent.** A scheduler without state first looks for an earlier service. If there is none, [`bootstrap`] chooses
 //!    the initial members, and the service is **bootstrapping** until one of them proves a quorum. With
 //!    `backup.restore_from=latest`, [`rebuild`] begins a restore instead.
-//! 2. **Adopting.** If there is one, [`adoption`] rebuilds the record. Without a quorum to ask, [`comparison`] and
+//! 2. **Adopting.** If there is one, [`adoption`] rebuilds the state. Without a quorum to ask, [`comparison`] and
 //!    [`readers`] have the volumes read, and [`selection`] decides which may start. In doubt, an operator chooses.
 //! 3. **Running.** Members come and go, and other modules look after them. If no quorum can return, [`advice`] names
 //!    the newest copy.
@@ -51,7 +51,7 @@ pub(crate) mod transition;
 
 use crate::changes::restore::{jobs, saving, staging};
 use crate::health::quorum_loss;
-use crate::model::record::{Lifecycle, Source, SwitchStep};
+use crate::model::state::{Lifecycle, Source, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Takes the next step of a restore, a reseed or a rollback.
@@ -61,7 +61,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         draft.service_waiting = Some(outage.reason());
     }
     staging::forget_unneeded(draft);
-    saving::record_reseed(&mut draft.record);
+    saving::record_reseed(&mut draft.state);
     take_step(draft);
     // The step may have begun the stop, and without running tasks that ends in this pass.
     fencing::leave_absent_hosts(draft);
@@ -72,10 +72,10 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 }
 
 fn take_step(draft: &mut Draft<'_>) {
-    let Some(restore) = draft.record.restore.clone() else {
+    let Some(restore) = draft.state.restore.clone() else {
         return;
     };
-    match draft.record.lifecycle() {
+    match draft.state.lifecycle() {
         Lifecycle::Staging(_, Source::Unchecked) | Lifecycle::CheckingSource(_) => {
             switching::check_backup(draft, &restore)
         }

@@ -1,6 +1,6 @@
 //! Reader tasks: executors that report and export what is on an idle volume, and never start etcd on it.
 //!
-//! A reader uses the volume's own reservation. It is not in the record, since nothing depends on it: after a restart of
+//! A reader uses the volume's own reservation. It is not in the state, since nothing depends on it: after a restart of
 //! the scheduler it is killed like any stray task, and another one is launched if it is still needed.
 
 use std::collections::BTreeSet;
@@ -21,8 +21,8 @@ use crate::model::event::{TaskStatus, TaskVerdict};
 use crate::model::inventory::{Reader, ReaderTask};
 use crate::model::observed::TaskState;
 use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
-use crate::model::record::{Failures, Holds, Placement};
 use crate::model::retained::VolumeState;
+use crate::model::state::{Failures, Holds, Placement};
 use crate::turn::draft::Draft;
 
 /// A reader has nothing to finish, so it needs no time to stop.
@@ -48,7 +48,7 @@ fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
             .is_some_and(VolumeState::needs_reader);
         is_requested || are_all_wanted && !is_read
     };
-    idle::volumes(&model.record, inventory)
+    idle::volumes(&model.state, inventory)
         .filter(is_wanted)
         .collect()
 }
@@ -80,7 +80,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         let pod = volume.pod;
         let is_idle = |now: IdleVolume<'_>| now.placement == volume.placement;
         // This pass may have given the volume to a member.
-        if !idle::volumes(&draft.record, &model.inventory).any(is_idle)
+        if !idle::volumes(&draft.state, &model.inventory).any(is_idle)
             || draft.accepts.contains_key(&pod)
             || draft.accept_in_flight(pod)
         {
@@ -299,7 +299,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         return;
     }
     let id_of = |volume: IdleVolume<'_>| volume.placement.reservation_id.clone();
-    let idle: BTreeSet<ReservationId> = idle::volumes(&model.record, &model.inventory)
+    let idle: BTreeSet<ReservationId> = idle::volumes(&model.state, &model.inventory)
         .map(id_of)
         .collect();
     let wanted: BTreeSet<ReservationId> = wanted(model).into_iter().map(id_of).collect();

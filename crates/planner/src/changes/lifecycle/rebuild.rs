@@ -12,7 +12,7 @@ use etcd_launch::PodIndex;
 use super::transition::{self, Input, Request};
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::record::{Initiator, Lifecycle, Record, RestoreSource};
+use crate::model::state::{Initiator, Lifecycle, PersistedState, RestoreSource};
 use crate::model::target::Target;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -21,8 +21,8 @@ const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(15);
 
 /// Whether the first cluster has to wait for a backup.
 #[must_use]
-pub fn awaits_backup(record: &Record, target: &Target) -> bool {
-    target.restores_latest() && record.lifecycle() == Lifecycle::Absent
+pub fn awaits_backup(state: &PersistedState, target: &Target) -> bool {
+    target.restores_latest() && state.lifecycle() == Lifecycle::Absent
 }
 
 /// Has the scheduler look for the newest backup and check it, and says why these initial members wait.
@@ -59,7 +59,7 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[PodIndex]) {
 
 /// Takes in the result of that check, unless the service has stopped waiting for it.
 pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, String>) {
-    if !awaits_backup(&model.record, &model.target) {
+    if !awaits_backup(&model.state, &model.target) {
         return;
     }
     let source = match result {
@@ -76,6 +76,6 @@ pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, Stri
         ..Request::default()
     };
     let backup = LATEST_BACKUP.to_owned();
-    transition::apply(&mut model.record, Input::RequestRestore(backup, request));
-    transition::apply(&mut model.record, Input::SourceChecked(source));
+    transition::apply(&mut model.state, Input::RequestRestore(backup, request));
+    transition::apply(&mut model.state, Input::SourceChecked(source));
 }

@@ -14,7 +14,7 @@ use crate::changes::restore::staging::Verdict;
 use crate::copies::{self, Access, KnownCopy, Ranking, idle};
 use crate::health::links;
 use crate::model::Model;
-use crate::model::record::{Record, Restore, RestoreSource};
+use crate::model::state::{PersistedState, Restore, RestoreSource};
 use crate::turn::draft::Draft;
 
 /// An executor has reported whether its etcd has loaded the data within this time.
@@ -28,7 +28,7 @@ pub(crate) fn source<'r>(
     ranking: &'r Ranking,
     pod: PodIndex,
 ) -> Option<&'r KnownCopy> {
-    if !idle::are_candidates(model) || !model.record.seats.has(pod) {
+    if !idle::are_candidates(model) || !model.state.slots.has(pod) {
         return None;
     }
     ranking.iter().find(|copy| {
@@ -41,7 +41,7 @@ pub(crate) fn source<'r>(
 
 /// Whether an adoption holds volumes back, so that the members that run may be of a replaced cluster.
 pub(crate) fn is_choice_open(model: &Model) -> bool {
-    model.record.is_adopting()
+    model.state.is_adopting()
         && matches!(
             selection::select(model, &copies::rank(model)),
             Selection::Doubt(_)
@@ -52,35 +52,35 @@ pub(crate) fn is_choice_open(model: &Model) -> bool {
 pub(crate) fn request(model: &mut Model, pod: PodIndex, request: Request) {
     let ranking = copies::rank(model);
     let copy = source(model, &ranking, pod);
-    let Some(identity) = record_request(&mut model.record, pod, copy, request) else {
+    let Some(identity) = record_request(&mut model.state, pod, copy, request) else {
         return;
     };
     let Some(volume) = copy.and_then(KnownCopy::volume) else {
         return;
     };
     if volume.is_retained {
-        slots::seat_source(model, pod, &volume.reservation);
+        slots::assign_source(model, pod, &volume.reservation);
     }
     // After an adoption, the stop makes all data in a slot that of a former member.
-    if !model.record.is_adopting() {
-        slots::supersede(&mut model.record, pod, identity);
+    if !model.state.is_adopting() {
+        slots::supersede(&mut model.state, pod, identity);
     }
 }
 
 /// Records a reseed from this copy, or else from the pod's member. Returns whose data that is.
 pub(super) fn record_request(
-    record: &mut Record,
+    state: &mut PersistedState,
     pod: PodIndex,
     copy: Option<&KnownCopy>,
     request: Request,
 ) -> Option<SupersededIdentity> {
-    let identity = copy.and_then(KnownCopy::owner).or(record.ids_of(pod))?;
+    let identity = copy.and_then(KnownCopy::owner).or(state.ids_of(pod))?;
     let source = RestoreSource::Member { pod, identity };
-    if !transition::apply(record, Input::RequestReseed(source, request)) {
+    if !transition::apply(state, Input::RequestReseed(source, request)) {
         return None;
     }
     if pod.is_leaving() {
-        replacement::cancel(record, pod.successor());
+        replacement::cancel(state, pod.successor());
     }
     Some(identity)
 }
@@ -88,20 +88,20 @@ pub(super) fn record_request(
 /// A last look at the source before the members stop. Its etcd may not have loaded the data yet, or its executor may
 /// not have reported to this scheduler.
 pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
-    let (model, record) = (draft.model, &draft.record);
+    let (model, state) = (draft.model, &draft.state);
     let Some(&RestoreSource::Member { pod, identity }) = restore.source() else {
         return Verdict::Stop;
     };
-    if record.ids_of(pod) != Some(identity) {
+    if state.ids_of(pod) != Some(identity) {
         return Verdict::Stop;
     }
-    if record.volume_fault(pod).is_some() || links::is_data_deleted(model, pod) {
+    if state.volume_fault(pod).is_some() || links::is_data_deleted(model, pod) {
         return Verdict::Fail(RestoreRefusal::DataUnusable(pod).to_string());
     }
 
     let report = links::report(model, pod);
     let is_loaded = report.is_some_and(|(_, report)| !report.links.outgoing.is_empty());
-    let launched = record.seats[pod].running().map(|launch| launch.issued);
+    let launched = state.slots[pod].running().map(|launch| launch.issued);
     let since = launched.max(model.session().map(|session| session.since));
     let is_early = since.is_some_and(|since| draft.now().since(since) < LOADED_WITHIN);
     if is_early && !is_loaded {

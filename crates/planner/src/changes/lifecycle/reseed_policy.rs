@@ -11,7 +11,7 @@ use crate::changes::restore::{judge_member, judge_unsaved};
 use crate::copies::{self, Access, KnownCopy, Location, Ranking, idle};
 use crate::health::{other_clusters, quorum};
 use crate::model::Model;
-use crate::model::record::{Initiator, Record, Seat, VolumeFault};
+use crate::model::state::{Initiator, PersistedState, Slot, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -24,14 +24,14 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     };
     let is_over =
         |since: Option<Timestamp>| since.is_some_and(|since| now >= since.plus(delay));
-    if quorum_may_return(&draft.record) || !is_over(model.observed.without_quorum_since) {
+    if quorum_may_return(&draft.state) || !is_over(model.observed.without_quorum_since) {
         return;
     }
     if other_clusters::hold(model).is_some() {
         return;
     }
     let ranking = copies::rank(model);
-    if model.record.is_adopting() {
+    if model.state.is_adopting() {
         let selection = selection::select(model, &ranking);
         let has_one_choice = matches!(
             selection,
@@ -77,14 +77,14 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     });
     match newer_backup {
         None => {
-            reseed::record_request(&mut draft.record, pod, Some(copy), request);
+            reseed::record_request(&mut draft.state, pod, Some(copy), request);
         }
-        Some(id) if !has_failed(&draft.record) && judge_unsaved(model, &[]).is_ok() => {
+        Some(id) if !has_failed(&draft.state) && judge_unsaved(model, &[]).is_ok() => {
             let request = Request {
                 without_saving: true,
                 ..request
             };
-            switching::request_restore(&mut draft.record, id, request);
+            switching::request_restore(&mut draft.state, id, request);
         }
         Some(_) => {}
     }
@@ -103,20 +103,20 @@ fn may_miss_writes(model: &Model, ranking: &Ranking, survivor: &KnownCopy) -> bo
         }
         _ => false,
     };
-    model.record.known_cluster().is_some()
+    model.state.known_cluster().is_some()
         && (idle::are_some_unknown(model)
             || ranking.iter().filter(is_retained).any(is_in_the_way))
 }
 
 /// Whether a majority may still have its data. Those members may come back with newer writes.
-fn quorum_may_return(record: &Record) -> bool {
-    let has_data = |seat: &&Seat| {
-        seat.votes()
-            && !seat.notes().host_gone
-            && record.volume_fault(seat.name()) != Some(VolumeFault::Missing)
+fn quorum_may_return(state: &PersistedState) -> bool {
+    let has_data = |slot: &&Slot| {
+        slot.votes()
+            && !slot.notes().host_gone
+            && state.volume_fault(slot.name()) != Some(VolumeFault::Missing)
     };
-    let with_data = record.seats.values().filter(has_data).count();
-    with_data >= quorum::majority(quorum::voters(record).len())
+    let with_data = state.slots.values().filter(has_data).count();
+    with_data >= quorum::majority(quorum::voters(state).len())
 }
 
 /// An etcd that was started without a quorum never answers, but its WAL shows that it stands still.
@@ -128,8 +128,8 @@ fn standing_since(model: &Model, pod: PodIndex) -> Option<Timestamp> {
 }
 
 /// After the policy's own restore has failed, an operator has to look.
-fn has_failed(record: &Record) -> bool {
-    record.restore.as_ref().is_some_and(|restore| {
+fn has_failed(state: &PersistedState) -> bool {
+    state.restore.as_ref().is_some_and(|restore| {
         restore.lacks_source()
             && Initiator::parse(&restore.by) == Some(Initiator::ReseedPolicy)
     })

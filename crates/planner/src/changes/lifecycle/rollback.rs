@@ -18,43 +18,42 @@ use crate::copies;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::record::{
-    Cluster, Membership, Record, Restore, RestoreSource, RestoreStage, Seat, SwitchStep,
+use crate::model::state::{
+    Cluster, Membership, PersistedState, Restore, RestoreSource, RestoreStage, Slot,
+    SwitchStep,
 };
 use crate::turn::draft::Draft;
 
 /// Returns whether there was anything to roll back. `why` becomes the plan's error.
-pub(crate) fn begin(record: &mut Record, why: &str) -> bool {
-    let Some(restore) = &record.restore else {
+pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
+    let Some(restore) = &state.restore else {
         return false;
     };
     if restore.stage == RestoreStage::Complete {
         return false;
     }
-    if record.cluster.is_formed() {
-        return transition::apply(record, Input::Cancel);
+    if state.cluster.is_formed() {
+        return transition::apply(state, Input::Cancel);
     }
-    if can_resume(record) {
-        resume(record, why);
+    if can_resume(state) {
+        resume(state, why);
         return true;
     }
-    match next_source(record, restore) {
-        Some(source) => {
-            transition::apply(record, Input::RollBack(source, why.to_owned()))
-        }
+    match next_source(state, restore) {
+        Some(source) => transition::apply(state, Input::RollBack(source, why.to_owned())),
         None => false,
     }
 }
 
 /// Whether a cluster that has served is stopping. No executor touches its data until all members have stopped.
-pub(super) fn can_resume(record: &Record) -> bool {
+pub(super) fn can_resume(state: &PersistedState) -> bool {
     let (Cluster::Abandoning { incarnation, .. }, Some(restore)) =
-        (&record.cluster, &record.restore)
+        (&state.cluster, &state.restore)
     else {
         return false;
     };
     let id = incarnation.cluster_id;
-    record
+    state
         .replaced
         .iter()
         .any(|data| data.cluster_id == id && data.replaced_by.is_some())
@@ -64,29 +63,29 @@ pub(super) fn can_resume(record: &Record) -> bool {
             .any(|source| cluster_of(source) == Some(id))
 }
 
-fn resume(record: &mut Record, why: &str) {
-    let stopping = record
+fn resume(state: &mut PersistedState, why: &str) {
+    let stopping = state
         .cluster
         .incarnation()
         .map(|cluster| cluster.cluster_id);
-    record
+    state
         .replaced
         .pop_if(|data| Some(data.cluster_id) == stopping);
-    transition::apply(record, Input::Resume(record.current(), why.to_owned()));
-    for seat in record.seats.values_mut() {
-        if seat.placement.is_none()
-            && let Some(member) = seat.membership.enrolled()
+    transition::apply(state, Input::Resume(state.current(), why.to_owned()));
+    for slot in state.slots.values_mut() {
+        if slot.placement.is_none()
+            && let Some(member) = slot.membership.enrolled()
         {
-            seat.membership = Membership::lost(member.member_id, "its agent is gone");
+            slot.membership = Membership::lost(member.member_id, "its agent is gone");
         }
     }
 }
 
 /// The best former data. If the members already begin with former data and fail, it is the turn of another member's.
-fn next_source(record: &Record, restore: &Restore) -> Option<RestoreSource> {
+fn next_source(state: &PersistedState, restore: &Restore) -> Option<RestoreSource> {
     let current = restore.source();
     let has_former_data = current.is_some_and(|source| restore.before.contains(source));
-    let has_failed = record.seats.values().any(|seat| seat.failures.in_a_row > 0);
+    let has_failed = state.slots.values().any(|slot| slot.failures.in_a_row > 0);
     if has_former_data && !has_failed {
         return None;
     }
@@ -100,7 +99,7 @@ fn next_source(record: &Record, restore: &Restore) -> Option<RestoreSource> {
 /// place that it had before the stop.
 pub(crate) fn rank_sources(model: &mut Model) {
     let Some(restore) = model
-        .record
+        .state
         .restore
         .as_ref()
         .filter(|restore| restore.is_under_way())
@@ -118,14 +117,14 @@ pub(crate) fn rank_sources(model: &mut Model) {
             .position?;
         Some((end.term, end.index))
     };
-    let sources = [restore.before.clone(), late_sources(&model.record, restore)].concat();
+    let sources = [restore.before.clone(), late_sources(&model.state, restore)].concat();
     let (mut reported, unreported): (Vec<_>, Vec<_>) = sources
         .iter()
         .cloned()
         .partition(|source| end_of(source).is_some());
     reported.sort_by_key(|source| Reverse(end_of(source)));
 
-    let has_all_writes = model.record.replaced.iter().any(|entry| {
+    let has_all_writes = model.state.replaced.iter().any(|entry| {
         let is_of_entry =
             |source: &RestoreSource| cluster_of(source) == Some(entry.cluster_id);
         reported.iter().any(is_of_entry) && reported.len() >= entry.copies_to_read()
@@ -140,15 +139,15 @@ pub(crate) fn rank_sources(model: &mut Model) {
         };
         sources.iter().filter_map(in_turn).collect()
     };
-    if let Some(restore) = &mut model.record.restore {
+    if let Some(restore) = &mut model.state.restore {
         restore.before = ranked;
     }
 }
 
 /// The voters that were silent at the stop, and whose executors have since reported an intact copy.
-fn late_sources(record: &Record, restore: &Restore) -> Vec<RestoreSource> {
+fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<RestoreSource> {
     let mut sources = Vec::new();
-    for entry in &record.replaced {
+    for entry in &state.replaced {
         if restore
             .before
             .iter()
@@ -164,9 +163,9 @@ fn late_sources(record: &Record, restore: &Restore) -> Vec<RestoreSource> {
             let kept = entry
                 .kept(copy)
                 .filter(|kept| !kept.lacks_wal && kept.log_end.index >= copy.reached);
-            let mut pods = record.seats.names();
-            let pod = pods
-                .find(|pod| record.reservation_of(*pod) == Some(&copy.reservation_id));
+            let mut pods = state.slots.names();
+            let pod =
+                pods.find(|pod| state.reservation_of(*pod) == Some(&copy.reservation_id));
             if let Some((pod, kept)) = pod.zip(kept) {
                 sources.push(RestoreSource::Member {
                     pod,
@@ -195,29 +194,29 @@ fn pod_of(source: &RestoreSource) -> Option<PodIndex> {
 
 /// Chooses another member's data if the source has lost its volume, or a rollback would wait for its host.
 pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
-    if draft.record.cluster.is_formed() {
+    if draft.state.cluster.is_formed() {
         return;
     }
     // The next volume of a pod that has lost its own will be empty.
-    let seats = draft.record.seats.values();
-    let placed: Vec<PodIndex> = seats
-        .filter(|seat| seat.placement.is_some())
-        .map(Seat::name)
+    let slots = draft.state.slots.values();
+    let placed: Vec<PodIndex> = slots
+        .filter(|slot| slot.placement.is_some())
+        .map(Slot::name)
         .collect();
-    if let Some(restore) = &mut draft.record.restore {
+    if let Some(restore) = &mut draft.state.restore {
         let has_volume = |pod| placed.contains(&pod);
         restore
             .before
             .retain(|source| pod_of(source).is_some_and(has_volume));
     }
     if let Some(input) = better_source(draft) {
-        transition::apply(&mut draft.record, input);
+        transition::apply(&mut draft.state, input);
     }
 }
 
 fn better_source(draft: &Draft<'_>) -> Option<Input> {
-    let (model, record) = (draft.model, &draft.record);
-    let restore = record.restore.as_ref()?;
+    let (model, state) = (draft.model, &draft.state);
+    let restore = state.restore.as_ref()?;
     let pod = pod_of(restore.source()?)?;
     let is_up = |pod| !quorum_loss::is_host_away(model, pod);
     let reachable: Vec<&RestoreSource> = restore
@@ -226,17 +225,17 @@ fn better_source(draft: &Draft<'_>) -> Option<Input> {
         .filter(|source| pod_of(source).is_some_and(is_up))
         .collect();
     // With fewer, the absent hosts may have the only copies of a write.
-    let has_all_writes = record.replaced.iter().any(|data| {
-        saving::is_source(record, data) && reachable.len() >= data.copies_to_read()
+    let has_all_writes = state.replaced.iter().any(|data| {
+        saving::is_source(state, data) && reachable.len() >= data.copies_to_read()
     });
-    let may_have_served = record.lifecycle().step() == Some(SwitchStep::Starting)
-        && record
-            .seats
+    let may_have_served = state.lifecycle().step() == Some(SwitchStep::Starting)
+        && state
+            .slots
             .get(pod)
-            .is_some_and(|seat| seat.launch.is_some());
+            .is_some_and(|slot| slot.launch.is_some());
     let is_awaited =
         restore.is_rollback() && !is_up(pod) && has_all_writes && !may_have_served;
-    if record.reservation_of(pod).is_some() && !is_awaited {
+    if state.reservation_of(pod).is_some() && !is_awaited {
         return None;
     }
     let next = reachable.first().copied().filter(|_| has_all_writes);
@@ -247,15 +246,15 @@ fn better_source(draft: &Draft<'_>) -> Option<Input> {
 }
 
 /// For a restore that waits for a member's stop, if the other members can serve without that one.
-pub(crate) fn remedy(model: &Model, seat: &Seat) -> Option<Remedy> {
-    let record = &model.record;
+pub(crate) fn remedy(model: &Model, slot: &Slot) -> Option<Remedy> {
+    let state = &model.state;
     let is_awaited =
-        seat.runs() && !fencing::is_fenced(&record.restore.as_ref()?.fenced, seat);
-    let usable = quorum::voters(record).into_iter().filter(|pod| {
-        record.may_have_data(*pod) && !quorum_loss::is_host_away(model, *pod)
+        slot.runs() && !fencing::is_fenced(&state.restore.as_ref()?.fenced, slot);
+    let usable = quorum::voters(state).into_iter().filter(|pod| {
+        state.may_have_data(*pod) && !quorum_loss::is_host_away(model, *pod)
     });
-    let has_majority = usable.count() >= quorum::majority(quorum::voter_count(record));
-    (is_awaited && can_resume(record) && has_majority).then(|| {
+    let has_majority = usable.count() >= quorum::majority(quorum::voter_count(state));
+    (is_awaited && can_resume(state) && has_majority).then(|| {
         Remedy::command(
             "The restore waits for this member to stop. To serve the previous data without it, run",
             Action::plan(PlanCommand::Stop, PlanName::Restore),

@@ -16,7 +16,7 @@ use crate::health::{other_clusters, quorum};
 use crate::model::Model;
 use crate::model::inventory::StoredBackups;
 use crate::model::offer::ReservationId;
-use crate::model::record::VolumeFault;
+use crate::model::state::VolumeFault;
 
 /// Volumes and backups that have not been read after this time are no longer waited for.
 pub(super) const ALL_WITHIN: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ pub(super) enum Doubt {
 }
 
 pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
-    let selected = transition::selected_cluster(&model.record);
+    let selected = transition::selected_cluster(&model.state);
     let may_wait = model.clock < deadline(model);
     let is_pending = |copy: &KnownCopy| {
         let is_of_other = selected
@@ -122,11 +122,11 @@ fn later_cluster(ranking: &Ranking, cluster: ClusterId) -> Option<ClusterId> {
 
 /// Whether an unfinished adoption may still start a member on a volume, now or when more hosts are back.
 pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
-    if !model.record.is_adopting() {
+    if !model.state.is_adopting() {
         return false;
     }
     let ranking = copies::rank(model);
-    let selected = transition::selected_cluster(&model.record);
+    let selected = transition::selected_cluster(&model.state);
     let may_be_selected = |cluster: ClusterId| {
         selected.is_none_or(|selected| selected == cluster)
             && later_cluster(&ranking, cluster).is_none()
@@ -138,7 +138,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
         let is_damaged =
             copy.position.is_some() && matches!(copy.access, Access::Unreadable(_));
         volume.reservation == *reservation
-            && model.record.seats.has(volume.pod)
+            && model.state.slots.has(volume.pod)
             && !is_damaged
             && copy.cluster.is_none_or(may_be_selected)
     })
@@ -146,7 +146,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
 
 /// The end of the wait for evidence. It begins again whenever more may be read.
 pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
-    let adopted = model.record.adopted.unwrap_or_default();
+    let adopted = model.state.adopted.unwrap_or_default();
     adopted.max(model.inventory.grown_at).plus(ALL_WITHIN)
 }
 
@@ -170,18 +170,18 @@ fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
 /// A task that names its cluster is in the ranking, where a later cluster holds back all volumes, also after its hosts
 /// were declared gone. One of the same cluster is only that of a member that was replaced.
 fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool {
-    let record = &model.record;
+    let state = &model.state;
     let has_had_task = |other: &Volume| {
         if other.is_retained {
             // A slot has the volume of the pod's last task. The master knows a volume on an unreachable agent only by
             // its task, and not its ID.
             volume.is_retained
-                && record.abandoned.iter().any(|former| {
+                && state.abandoned.iter().any(|former| {
                     former.placement.reservation_id == other.reservation
                         && former.placement.volume_id.0.is_empty()
                 })
         } else {
-            record.seats[other.pod].launch.is_some()
+            state.slots[other.pod].launch.is_some()
         }
     };
     ranking.iter().any(|copy| {
@@ -211,7 +211,7 @@ fn is_majority(
     let read = readable().filter_map(|copy| Some(copy.in_place()?.pod));
     let empty = model
         .pods()
-        .filter(|pod| model.record.volume_fault(*pod) == Some(VolumeFault::Missing));
+        .filter(|pod| model.state.volume_fault(*pod) == Some(VolumeFault::Missing));
     let accounted: BTreeSet<PodIndex> =
         read.chain(empty).map(PodIndex::successor).collect();
 

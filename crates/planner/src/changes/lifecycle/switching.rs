@@ -13,10 +13,10 @@ use crate::changes::restore::staging::{self, Verdict};
 use crate::changes::restore::{self, disk_space, saving};
 use crate::copies::{self, Access};
 use crate::health::quorum;
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::effect::Effect;
-use crate::model::record::{
-    Failures, Record, ReplacedData, Restore, RestoreSource, Seat,
+use crate::model::state::{
+    Failures, PersistedState, ReplacedData, Restore, RestoreSource, Slot,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -25,17 +25,21 @@ use crate::turn::draft::Draft;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Records the request to restore a backup.
-pub(crate) fn request_restore(record: &mut Record, backup: String, request: Request) {
-    transition::apply(record, Input::RequestRestore(backup, request));
+pub(crate) fn request_restore(
+    state: &mut PersistedState,
+    backup: String,
+    request: Request,
+) {
+    transition::apply(state, Input::RequestRestore(backup, request));
 }
 
 /// Takes in the result of a backup's check. `since` names the restore, since another one may have overtaken it.
 pub(crate) fn record_check(
-    record: &mut Record,
+    state: &mut PersistedState,
     since: Timestamp,
     result: Result<RestoreSource, String>,
 ) {
-    let is_awaited = record
+    let is_awaited = state
         .restore
         .as_ref()
         .is_some_and(|restore| restore.since == since && restore.awaits_check());
@@ -44,9 +48,9 @@ pub(crate) fn record_check(
     }
     let input = match result {
         Ok(source) => Input::SourceChecked(source),
-        Err(why) => transition::rejection(record, why),
+        Err(why) => transition::rejection(state, why),
     };
-    transition::apply(record, input);
+    transition::apply(state, input);
 }
 
 /// Has the scheduler check the backup, while the executors already stage it.
@@ -58,7 +62,7 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     if draft.model.is_in_flight(is_check) {
         return;
     }
-    let is_formed = draft.record.cluster.is_formed();
+    let is_formed = draft.state.cluster.is_formed();
     draft.effects.push(Effect::PrepareRestore {
         backup: restore.what.clone(),
         must_save: restore.deletes_old,
@@ -70,26 +74,26 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     let has_lost_all = is_formed
         && preview::safety_backup(draft.model, &restore.fenced)
             == SafetyBackup::Impossible;
-    if let Some(stored) = &mut draft.record.restore {
+    if let Some(stored) = &mut draft.state.restore {
         stored.unchecked = has_lost_all.then(|| restore.what.clone());
     }
 }
 
 /// Stops the members for other data, unless something is in the way. Nothing has changed until then.
 pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
-    let awaits_reconciliation = |seat: &Seat| {
-        seat.runs()
-            && draft.model.task(seat.name()).is_none()
-            && !fencing::is_fenced(&restore.fenced, seat)
+    let awaits_reconciliation = |slot: &Slot| {
+        slot.runs()
+            && draft.model.task(slot.name()).is_none()
+            && !fencing::is_fenced(&restore.fenced, slot)
     };
-    if draft.record.seats.values().any(awaits_reconciliation) {
+    if draft.state.slots.values().any(awaits_reconciliation) {
         return;
     }
-    let is_formed = draft.record.cluster.is_formed();
+    let is_formed = draft.state.cluster.is_formed();
     let have_returned = is_formed && judging::who_serves(draft.model).is_some();
     if restore.unchecked.is_some() && have_returned {
         // Serving members must not stop for a backup that nobody has read.
-        transition::apply(&mut draft.record, Input::CheckAgain);
+        transition::apply(&mut draft.state, Input::CheckAgain);
         return;
     }
     let Some(replaced) = saving::of_current_cluster(draft, restore) else {
@@ -103,7 +107,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     match validate(draft, restore, data, gets_safety_backup) {
         Verdict::Wait => {}
         Verdict::Fail(why) => {
-            transition::apply(&mut draft.record, Input::Fail(why));
+            transition::apply(&mut draft.state, Input::Fail(why));
         }
         Verdict::Stop => match awaited_member(draft, restore, data) {
             Some(pod) if !is_saved => {
@@ -143,7 +147,7 @@ fn validate(
         }
         failure @ Verdict::Fail(_) => return failure,
     }
-    if !draft.record.cluster.is_formed() {
+    if !draft.state.cluster.is_formed() {
         return Verdict::Stop;
     }
     if let Err(refusal) = judging::validate_stop(draft.model, &restore.fenced, data) {
@@ -167,7 +171,7 @@ fn awaited_member(
     if let Some(pod) = judging::may_bring_quorum_back(draft, restore) {
         return Some(pod);
     }
-    let may_serve = draft.record.cluster.is_formed()
+    let may_serve = draft.state.cluster.is_formed()
         && data != CurrentData::Reseeded
         && judging::nobody_is_served(draft.model, &restore.fenced).is_err();
     if !may_serve {
@@ -182,18 +186,18 @@ fn stop(
     replaced: ReplacedData,
     is_saved: bool,
 ) {
-    let before = if draft.record.cluster.is_formed() {
+    let before = if draft.state.cluster.is_formed() {
         data_from_before(draft)
     } else {
         restore.before.clone()
     };
-    if let Some(stored) = &mut draft.record.restore {
+    if let Some(stored) = &mut draft.state.restore {
         (stored.before, stored.is_saved) = (before, is_saved);
     }
     saving::record_stop(draft, replaced, restore);
-    transition::apply(&mut draft.record, Input::StopMembers);
-    for seat in draft.record.seats.values_mut() {
-        seat.failures = Failures::default();
+    transition::apply(&mut draft.state, Input::StopMembers);
+    for slot in draft.state.slots.values_mut() {
+        slot.failures = Failures::default();
     }
 }
 
@@ -202,16 +206,16 @@ fn stop(
 /// Writes go on until the stop, so this order holds only until the executors report where each WAL ends. Of equals,
 /// the first pod comes last: it may have to delete its data to begin the new cluster.
 fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
-    let (model, record) = (draft.model, &draft.record);
+    let (model, state) = (draft.model, &draft.state);
     let ranking = copies::rank(model);
-    let reseeded = match record.restore_source() {
+    let reseeded = match state.restore_source() {
         Some(RestoreSource::Member { identity, .. }) => Some(identity.cluster_id),
         _ => None,
     };
     let newest = ranking
         .iter()
         .find_map(|copy| copy.in_place().and(copy.cluster));
-    let cluster = record.known_cluster().or(reseeded).or(newest);
+    let cluster = state.known_cluster().or(reseeded).or(newest);
 
     let mut members = Vec::new();
     for copy in ranking.iter().filter(|copy| copy.cluster == cluster) {
@@ -221,11 +225,11 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
         let pod = volume.pod;
         // Pods that leave the service are forgotten when their members have stopped.
         let stays = !volume.is_retained && !pod.is_leaving() && model.target.wants(pod);
-        if !stays || copy.access != Access::Readable || record.seats[pod].is_held_paused()
+        if !stays || copy.access != Access::Readable || state.slots[pod].is_held_paused()
         {
             continue;
         }
-        let needs_answer = reseeded.is_none() && !record.is_adopting();
+        let needs_answer = reseeded.is_none() && !state.is_adopting();
         let progress = match model.readings(pod) {
             Some(answer) if answer.is_corrupt() => None,
             answer if needs_answer => answer.map(|answer| (0, answer.applied_index())),
@@ -247,9 +251,9 @@ pub(super) fn give_up_if_hopeless(draft: &mut Draft<'_>, restore: &Restore) {
         return;
     };
     let why = format!("{why}. The cluster is rolled back to its data from before");
-    if !rollback::begin(&mut draft.record, &why) && restore.unchecked.is_some() {
+    if !rollback::begin(&mut draft.state, &why) && restore.unchecked.is_some() {
         // The full check says what is wrong with the backup, and `latest` moves on to another.
-        transition::apply(&mut draft.record, Input::CheckAgain);
+        transition::apply(&mut draft.state, Input::CheckAgain);
     }
 }
 
@@ -259,14 +263,15 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
         return None;
     }
     let (mut initial_members, mut failures) = (0, Vec::new());
-    for (pod, seat) in draft.record.seats.iter() {
-        let Some(member) = seat.membership.enrolled() else {
+    for (pod, slot) in draft.state.slots.iter() {
+        let Some(member) = slot.membership.enrolled() else {
             continue;
         };
         initial_members += 1;
         if !member.started {
-            let own = recipe::failing(draft, pod).map(|why| format!("{pod}: {why}"));
-            failures.extend(own.or_else(|| saving::why_no_space(&draft.record)));
+            let own =
+                launch_config::failing(draft, pod).map(|why| format!("{pod}: {why}"));
+            failures.extend(own.or_else(|| saving::why_no_space(&draft.state)));
         }
     }
     if initial_members - failures.len() >= quorum::majority(initial_members) {
@@ -278,8 +283,8 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
 
 /// Completes the restore once all members have joined the new cluster.
 pub(super) fn complete_if_joined(draft: &mut Draft<'_>) {
-    let lacks_data = |pod| restore::lacks_data(draft.model, &draft.record, pod);
+    let lacks_data = |pod| restore::lacks_data(draft.model, &draft.state, pod);
     if !draft.wanted_pods().any(lacks_data) {
-        transition::apply(&mut draft.record, Input::AllJoined);
+        transition::apply(&mut draft.state, Input::AllJoined);
     }
 }

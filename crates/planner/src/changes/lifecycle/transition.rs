@@ -4,8 +4,8 @@
 
 use etcd_launch::{ClusterId, ClusterToken, PodIndex};
 
-use crate::model::record::{
-    Cluster, Current, Incarnation, Lifecycle, Record, Restore, RestoreSource,
+use crate::model::state::{
+    Cluster, Current, Incarnation, Lifecycle, PersistedState, Restore, RestoreSource,
     RestoreStage, Source, SwitchStep,
 };
 use crate::model::time::Timestamp;
@@ -206,32 +206,32 @@ pub(super) fn transition(state: Lifecycle, input: &Input) -> Option<Lifecycle> {
 }
 
 /// Takes an input, and returns whether it applied to the current state. If not, nothing is changed.
-pub(crate) fn apply(record: &mut Record, input: Input) -> bool {
-    let Some(next) = transition(record.lifecycle(), &input) else {
+pub(crate) fn apply(state: &mut PersistedState, input: Input) -> bool {
+    let Some(next) = transition(state.lifecycle(), &input) else {
         return false;
     };
-    write(record, input);
-    debug_assert_eq!(record.lifecycle(), next);
+    write(state, input);
+    debug_assert_eq!(state.lifecycle(), next);
     true
 }
 
 /// The cluster whose volumes may start, once an adoption has selected one.
-pub(crate) fn selected_cluster(record: &Record) -> Option<ClusterId> {
-    let token = &record.cluster.incarnation()?.token;
+pub(crate) fn selected_cluster(state: &PersistedState) -> Option<ClusterId> {
+    let token = &state.cluster.incarnation()?.token;
     let id: ClusterId = token.0.strip_prefix(ADOPTED_TOKEN_PREFIX)?.parse().ok()?;
     (id != UNKNOWN_CLUSTER).then_some(id)
 }
 
 /// The input for a backup that has failed its check, for this reason.
-pub(super) fn rejection(record: &Record, why: String) -> Input {
-    let overtaken = record
+pub(super) fn rejection(state: &PersistedState, why: String) -> Input {
+    let overtaken = state
         .restore
         .as_ref()
         .is_some_and(|restore| restore.otherwise.is_some());
     if !overtaken {
         return Input::Fail(why);
     }
-    let mut continued = record.clone();
+    let mut continued = state.clone();
     continue_earlier(&mut continued, &why);
     Input::ContinueEarlier(continued.lifecycle(), why)
 }
@@ -241,8 +241,8 @@ pub(crate) fn not_restored(what: &str, why: &str) -> String {
     format!("{what} was not restored: {why}")
 }
 
-fn write(record: &mut Record, input: Input) {
-    let incarnation = record.cluster.incarnation().cloned();
+fn write(state: &mut PersistedState, input: Input) {
+    let incarnation = state.cluster.incarnation().cloned();
     let replaces = incarnation.as_ref().map(|cluster| cluster.cluster_id);
     let formed = || incarnation.clone().map_or(Cluster::Unborn, Cluster::Formed);
     let stopping = |why| match incarnation.clone() {
@@ -251,65 +251,64 @@ fn write(record: &mut Record, input: Input) {
     };
 
     match input {
-        Input::Bootstrap(incarnation) => record.cluster = Cluster::Forming(incarnation),
-        Input::Quorum => record.cluster = formed(),
-        Input::Abandon(why) => record.cluster = stopping(why),
-        Input::AllStopped => record.cluster = Cluster::Unborn,
+        Input::Bootstrap(incarnation) => state.cluster = Cluster::Forming(incarnation),
+        Input::Quorum => state.cluster = formed(),
+        Input::Abandon(why) => state.cluster = stopping(why),
+        Input::AllStopped => state.cluster = Cluster::Unborn,
 
         Input::VolumesFound(now) => {
-            record.cluster = adopted(UNKNOWN_CLUSTER, UNKNOWN_CLUSTER, now)
+            state.cluster = adopted(UNKNOWN_CLUSTER, UNKNOWN_CLUSTER, now)
         }
         Input::Select(selected) => {
             let since = incarnation.map(|cluster| cluster.since).unwrap_or_default();
-            record.cluster = adopted(UNKNOWN_CLUSTER, selected, since);
+            state.cluster = adopted(UNKNOWN_CLUSTER, selected, since);
         }
         Input::MembersNamed(id, now) => {
-            record.cluster = adopted(id, id, now);
-            if record.is_restoring() {
-                fail(record, "the cluster has regained its quorum".to_owned());
+            state.cluster = adopted(id, id, now);
+            if state.is_restoring() {
+                fail(state, "the cluster has regained its quorum".to_owned());
             }
         }
 
         Input::RequestRestore(backup, request) => {
-            begin_restore(record, backup, RestoreStage::Preparing, request)
+            begin_restore(state, backup, RestoreStage::Preparing, request)
         }
         Input::RequestReseed(from, request) => {
             let what = describe(&from);
             let stage = RestoreStage::Restoring { replaces, from };
-            begin_restore(record, what, stage, request);
+            begin_restore(state, what, stage, request);
         }
-        Input::SourceChecked(from) => change_restore(record, |restore| {
+        Input::SourceChecked(from) => change_restore(state, |restore| {
             if matches!(from, RestoreSource::Backup { .. }) {
                 restore.what = describe(&from);
             }
             restore.stage = RestoreStage::Restoring { replaces, from };
             restore.otherwise = None;
         }),
-        Input::CheckAgain => change_restore(record, |restore| {
+        Input::CheckAgain => change_restore(state, |restore| {
             restore.what = restore.unchecked.take().unwrap_or_default();
             restore.stage = RestoreStage::Preparing;
         }),
-        Input::ContinueEarlier(_, why) => continue_earlier(record, &why),
-        Input::Fail(why) => fail(record, why),
+        Input::ContinueEarlier(_, why) => continue_earlier(state, &why),
+        Input::Fail(why) => fail(state, why),
         Input::StopMembers => {
-            let what = record.restore.as_ref().map(|restore| restore.what.as_str());
-            record.cluster =
-                stopping(format!("{} is restored", what.unwrap_or_default()));
+            let what = state.restore.as_ref().map(|restore| restore.what.as_str());
+            state.cluster = stopping(format!("{} is restored", what.unwrap_or_default()));
         }
-        Input::ChangeSource(from) => change_restore(record, |restore| {
+        Input::ChangeSource(from) => change_restore(state, |restore| {
             restore.stage = RestoreStage::Restoring { replaces, from };
         }),
         Input::AllJoined => {
-            change_restore(record, |restore| restore.stage = RestoreStage::Complete)
+            change_restore(state, |restore| restore.stage = RestoreStage::Complete)
         }
 
-        Input::Cancel => record.restore = None,
+        Input::Cancel => state.restore = None,
         Input::Resume(_, why) => {
-            record.cluster = formed();
-            fail(record, why);
-            change_restore(record, |restore| restore.before.clear());
+            state.cluster = formed();
+            fail(state, why);
+            change_restore(state, |restore| restore.before.clear());
         }
-        Input::RollBack(from, why) => change_restore(record, |restore| {
+        Input::RollBack(from, why) => change_restore(state, |restore| {
             if !restore.is_rollback() {
                 restore.refused = Some(not_restored(&restore.what, &why));
                 restore.what = "the data from before".to_owned();
@@ -338,22 +337,22 @@ fn describe(source: &RestoreSource) -> String {
 
 /// A request between two clusters inherits the way back of the restore that it overtakes.
 fn begin_restore(
-    record: &mut Record,
+    state: &mut PersistedState,
     what: String,
     stage: RestoreStage,
     request: Request,
 ) {
-    let is_between_clusters = !record.cluster.is_formed();
-    let overtaken = record.restore.take().filter(|_| is_between_clusters);
+    let is_between_clusters = !state.cluster.is_formed();
+    let overtaken = state.restore.take().filter(|_| is_between_clusters);
     let (before, is_saved) = match &overtaken {
         Some(overtaken) => (overtaken.before.clone(), overtaken.is_saved),
         None => (Vec::new(), false),
     };
-    record.restores += 1;
-    record.restore = Some(Restore {
+    state.restores += 1;
+    state.restore = Some(Restore {
         what,
         by: request.by,
-        number: record.restores,
+        number: state.restores,
         deletes_old: request.deletes_old,
         without_saving: request.without_saving,
         is_saved,
@@ -370,8 +369,8 @@ fn begin_restore(
     });
 }
 
-fn continue_earlier(record: &mut Record, why: &str) {
-    change_restore(record, |restore| {
+fn continue_earlier(state: &mut PersistedState, why: &str) {
+    change_restore(state, |restore| {
         if let Some(earlier) = restore.otherwise.take() {
             *restore = Restore {
                 refused: Some(not_restored(&restore.what, why)),
@@ -381,15 +380,15 @@ fn continue_earlier(record: &mut Record, why: &str) {
     });
 }
 
-fn fail(record: &mut Record, why: String) {
-    change_restore(record, |restore| {
+fn fail(state: &mut PersistedState, why: String) {
+    change_restore(state, |restore| {
         restore.stage = RestoreStage::Failed { why };
         restore.otherwise = None;
     });
 }
 
-fn change_restore(record: &mut Record, change: impl FnOnce(&mut Restore)) {
-    if let Some(restore) = &mut record.restore {
+fn change_restore(state: &mut PersistedState, change: impl FnOnce(&mut Restore)) {
+    if let Some(restore) = &mut state.restore {
         change(restore);
     }
 }

@@ -10,8 +10,8 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::observed::VolumeSeen;
 use crate::model::offer::AgentId;
-use crate::model::record::{HowToReplace, Record, Replace, ReplaceCause, Seat};
 use crate::model::refusal::OfferRefusal;
+use crate::model::state::{HowToReplace, PersistedState, Replace, ReplaceCause, Slot};
 use crate::model::target::Network;
 use crate::places::{exclusion, fallback, offers_refused, placing};
 use crate::turn::draft::Draft;
@@ -23,9 +23,9 @@ pub(super) fn of_new_request(
     how: HowToReplace,
     cause: ReplaceCause,
 ) -> Facts {
-    let reservation = model.record.reservation_of(pod);
+    let reservation = model.state.reservation_of(pod);
     let volume = reservation.and_then(|id| model.observed.volumes_seen.get(id));
-    without_offers(model, &model.record, pod, how, cause, volume.copied())
+    without_offers(model, &model.state, pod, how, cause, volume.copied())
 }
 
 /// The facts with the offers of this pass, and why each agent was refused when it last made an offer.
@@ -36,7 +36,7 @@ pub(super) fn of_search(
 ) -> (Facts, BTreeMap<AgentId, OfferRefusal>) {
     let mut facts = without_offers(
         draft.model,
-        &draft.record,
+        &draft.state,
         pod,
         request.how,
         request.cause,
@@ -55,7 +55,7 @@ pub(super) fn of_search(
             Ok(()) => facts.own_agent = OwnAgent::OtherVolume,
             Err(refused) => {
                 refusals.extend(refused);
-                let placement = draft.seat(pod).placement.as_ref();
+                let placement = draft.slot(pod).placement.as_ref();
                 if placement.is_some_and(|own| refusals.contains_key(&own.agent_id)) {
                     facts.own_agent = OwnAgent::Refused;
                 }
@@ -68,34 +68,34 @@ pub(super) fn of_search(
 
 fn without_offers(
     model: &Assessment<'_>,
-    record: &Record,
+    state: &PersistedState,
     pod: PodIndex,
     how: HowToReplace,
     cause: ReplaceCause,
     volume: Option<VolumeSeen>,
 ) -> Facts {
-    let seat = &record.seats[pod];
+    let slot = &state.slots[pod];
     let request = Request {
         how,
         is_by_operator: cause == ReplaceCause::Operator,
         health: health(model, pod),
-        is_host_excluded: exclusion::excluding_constraint(model, record, pod).is_some(),
-        voters: quorum::voters(record).len(),
-        is_voter: seat.membership.has_vote(),
+        is_host_excluded: exclusion::excluding_constraint(model, state, pod).is_some(),
+        voters: quorum::voters(state).len(),
+        is_voter: slot.membership.has_vote(),
     };
     let is_host_away = quorum_loss::is_host_away(model, pod);
-    let can_vacate = if seat.runs() {
+    let can_vacate = if slot.runs() {
         !model.is_unreachable(pod)
     } else {
         !is_host_away && volume.is_some_and(|volume| volume.present)
     };
-    let own_agent = match &seat.placement {
-        Some(own) if fallback::accepts(model, record, pod, own) => OwnAgent::Volume,
+    let own_agent = match &slot.placement {
+        Some(own) if fallback::accepts(model, state, pod, own) => OwnAgent::Volume,
         _ => OwnAgent::NoOffer,
     };
     Facts {
         request,
-        other_agent: other_agent(model, record, pod, request.leaves_first()),
+        other_agent: other_agent(model, state, pod, request.leaves_first()),
         own_agent,
         is_host_away,
         can_vacate,
@@ -116,16 +116,15 @@ fn health(model: &Assessment<'_>, pod: PodIndex) -> Health {
 
 fn other_agent(
     model: &Model,
-    record: &Record,
+    state: &PersistedState,
     pod: PodIndex,
     leaves_first: bool,
 ) -> OtherAgent {
-    let addresses_collide =
-        !leaves_first && keeps_address(model, pod, &record.seats[pod]);
+    let addresses_collide = !leaves_first && keeps_address(model, pod, &state.slots[pod]);
     let is_leaving = |other: PodIndex| other.is_leaving() || !model.target.wants(other);
-    if !addresses_collide && placing::may_be_elsewhere(model, record, pod, leaves_first) {
+    if !addresses_collide && placing::may_be_elsewhere(model, state, pod, leaves_first) {
         OtherAgent::Allowed
-    } else if record.seats.names().any(is_leaving) {
+    } else if state.slots.names().any(is_leaving) {
         OtherAgent::BeingVacated
     } else {
         OtherAgent::Unavailable
@@ -134,8 +133,8 @@ fn other_agent(
 
 /// Whether the new member would have the old member's address also on another agent, as
 /// on a virtual network. etcd accepts no two members with one address.
-fn keeps_address(model: &Model, pod: PodIndex, seat: &Seat) -> bool {
-    let Some(placement) = &seat.placement else {
+fn keeps_address(model: &Model, pod: PodIndex, slot: &Slot) -> bool {
+    let Some(placement) = &slot.placement else {
         return false;
     };
     let target = &model.target;

@@ -7,19 +7,19 @@ use super::{give_up, is_up, obstacle};
 use crate::floor::stopping;
 use crate::health::{member_list, quorum, quorum_loss};
 use crate::members::giving_up;
-use crate::model::record::{
-    Exchange, Failures, Membership, ReplaceCause, Seat, StopCause,
+use crate::model::state::{
+    Exchange, Failures, Membership, ReplaceCause, Slot, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{StopWouldCostQuorum, WaitingReason};
 
 pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) {
-    let (seat, is_up, obstacle) =
-        (draft.seat(pod), is_up(draft, pod), obstacle(draft, pod));
+    let (slot, is_up, obstacle) =
+        (draft.slot(pod), is_up(draft, pod), obstacle(draft, pod));
     // The successor's resources may be gone after a wait, and a member that is down may go first.
     let may_change = is_up && (strategy == Exchange::LeaveFirst || obstacle.is_some());
     let unsettled =
-        if seat.membership.is_learner() && !member_list::is_proven_learner(draft, pod) {
+        if slot.membership.is_learner() && !member_list::is_proven_learner(draft, pod) {
             Some(cause!(
                 "waiting for other members to confirm that {pod} is a learner"
             ))
@@ -33,28 +33,28 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) 
         };
     let reason =
         obstacle.or(unsettled.map(|why| WaitingReason::MembershipUnsettled { why }));
-    let Some(reason) = reason.filter(|_| !has_begun(seat)) else {
+    let Some(reason) = reason.filter(|_| !has_begun(slot)) else {
         return retire(draft, pod, strategy);
     };
     draft.poll(pod, reason);
     if may_change {
-        state::apply(draft.seat_mut(pod), Input::Reconsider);
+        state::apply(draft.slot_mut(pod), Input::Reconsider);
     }
 }
 
 /// Whether the task was told to stop for a replacement.
-pub(crate) fn has_begun(seat: &Seat) -> bool {
-    let launch = seat.launch.as_ref();
+pub(crate) fn has_begun(slot: &Slot) -> bool {
+    let launch = slot.launch.as_ref();
     launch.is_some_and(|launch| launch.stop_asked == Some(StopCause::Replace))
 }
 
 /// Stops the task, and then gives the member up. One that cannot be stopped is ignored by etcd once it is removed.
 pub(super) fn retire(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) {
-    let (seat, is_hung) = (draft.seat(pod), stopping::does_not_stop(draft, pod));
+    let (slot, is_hung) = (draft.slot(pod), stopping::does_not_stop(draft, pod));
     let cost = draft.count_without(pod).allows_stop().err();
-    let cost = cost.filter(|_| seat.membership.has_vote());
-    if quorum::voters(&draft.record) == [pod] {
-        if seat.is_to_be_replaced() && !pod.is_leaving() {
+    let cost = cost.filter(|_| slot.membership.has_vote());
+    if quorum::voters(&draft.state) == [pod] {
+        if slot.is_to_be_replaced() && !pod.is_leaving() {
             give_up(draft, pod, "it has become the only voter");
         }
         let cost = StopWouldCostQuorum {
@@ -65,18 +65,18 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) {
     } else if draft.has_task_to_stop(pod) && !is_hung {
         // Without a quorum for its removal, a crashing member would only be launched again, and its executor
         // would never get to report damaged data.
-        let crashes = stopping::runs_no_etcd(draft.model, &draft.record, pod);
+        let crashes = stopping::runs_no_etcd(draft.model, &draft.state, pod);
         match cost {
-            Some(cost) if crashes && !seat.is_told_to_stop() => {
+            Some(cost) if crashes && !slot.is_told_to_stop() => {
                 draft.wait(pod, cost.into())
             }
             _ => stopping::stop(draft, pod, StopCause::Replace),
         }
-    } else if seat.runs() && strategy == Exchange::InPlace && !is_hung {
+    } else if slot.runs() && strategy == Exchange::InPlace && !is_hung {
         // The volume is in use until the task has ended. Another agent may be suitable.
-        let hostname = seat.hostname();
+        let hostname = slot.hostname();
         draft.wait(pod, WaitingReason::NoAgentLeft { hostname });
-        state::apply(draft.seat_mut(pod), Input::Reconsider);
+        state::apply(draft.slot_mut(pod), Input::Reconsider);
     } else if let Some(cost) = cost {
         draft.wait(pod, cost.into());
     } else {
@@ -85,50 +85,50 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) {
 }
 
 fn abandon(draft: &mut Draft<'_>, pod: PodIndex, is_in_place: bool, is_hung: bool) {
-    let (now, why) = (draft.now(), reason(draft.seat(pod)));
+    let (now, why) = (draft.now(), reason(draft.slot(pod)));
     if !is_in_place {
         giving_up::abandon_placement(draft, pod, why);
-        if let Some(old) = draft.record.seats.get_mut(pod.leaving()) {
+        if let Some(old) = draft.state.slots.get_mut(pod.leaving()) {
             state::apply(old, Input::RestartSearch(now));
         }
     }
-    let seat = draft.seat_mut(pod);
+    let slot = draft.slot_mut(pod);
     // In place, the successor waits until the old etcd has ended.
-    seat.launch.take_if(|_| !(is_hung && is_in_place));
-    seat.failures = Failures::default();
-    if is_in_place && seat.duty.request().is_some() {
+    slot.launch.take_if(|_| !(is_hung && is_in_place));
+    slot.failures = Failures::default();
+    if is_in_place && slot.duty.request().is_some() {
         giving_up::lose_member_revocably(draft, pod, why);
     } else {
         giving_up::lose_member(draft, pod, why);
     }
-    state::apply(draft.seat_mut(pod), Input::MemberLeft);
+    state::apply(draft.slot_mut(pod), Input::MemberLeft);
 }
 
 /// Why the member is replaced, for operators.
-pub(super) fn reason(seat: &Seat) -> &'static str {
-    let cause = seat.duty.cause();
+pub(super) fn reason(slot: &Slot) -> &'static str {
+    let cause = slot.duty.cause();
     cause.map_or("its data is rebuilt", ReplaceCause::as_str)
 }
 
 /// A voter that was given up in place returns if the others lose their quorum before etcd has removed it.
 pub(crate) fn roll_back_without_quorum(draft: &mut Draft<'_>) {
-    for pod in draft.seat_names() {
+    for pod in draft.slot_names() {
         if let Membership::Lost {
             may_return: Some(voter),
             member_id,
             ..
-        } = &draft.seat(pod).membership
-            && !draft.record.is_restoring()
-            && draft.seat(pod).placement.is_some()
+        } = &draft.slot(pod).membership
+            && !draft.state.is_restoring()
+            && draft.slot(pod).placement.is_some()
             && quorum_loss::outage(draft.model, |_| Vec::new()).is_some()
             && member_list::unconfirmed(draft).is_none_or(|list| {
                 list.iter().any(|member| member.member_id == *member_id)
             })
         {
-            draft.seat_mut(pod).membership = Membership::Voter(voter.clone());
-            if draft.record.volume_fault(pod).is_none() {
+            draft.slot_mut(pod).membership = Membership::Voter(voter.clone());
+            if draft.state.volume_fault(pod).is_none() {
                 let why = "the other members lost their quorum meanwhile. Try again";
-                state::apply(draft.seat_mut(pod), Input::GiveUp(why.to_owned()));
+                state::apply(draft.slot_mut(pod), Input::GiveUp(why.to_owned()));
             }
         }
     }

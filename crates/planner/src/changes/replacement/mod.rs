@@ -39,8 +39,8 @@ pub(crate) use self::validation::can_move_only_by_force;
 pub use self::validation::{CancelRefusal, ReplaceRefusal, validate, validate_cancel};
 use crate::changes::{agents, pause};
 use crate::floor::priority::Priority;
-use crate::model::record::{
-    Duty, Exchange, HowToReplace, Membership, Record, Replace, ReplaceCause, Seat,
+use crate::model::state::{
+    Duty, Exchange, HowToReplace, Membership, PersistedState, Replace, ReplaceCause, Slot,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -51,12 +51,12 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes a request that [`validate`] has accepted.
 pub(crate) fn request(
-    seat: &mut Seat,
+    slot: &mut Slot,
     how: HowToReplace,
     cause: ReplaceCause,
     since: Timestamp,
 ) {
-    state::apply(seat, Input::Request(Replace { since, how, cause }));
+    state::apply(slot, Input::Request(Replace { since, how, cause }));
 }
 
 /// The same during a pass. Its offers are kept for the new member, which is placed in the next one.
@@ -67,56 +67,56 @@ pub(crate) fn request_now(
     cause: ReplaceCause,
 ) {
     let now = draft.now();
-    request(draft.seat_mut(pod), how, cause, now);
+    request(draft.slot_mut(pod), how, cause, now);
     draft.keeps_offers = true;
     draft.wake_in(Duration::from_secs(1));
 }
 
 /// Replaces a member that is of no use, with a fixed strategy.
-pub(crate) fn repair(seat: &mut Seat, strategy: Exchange) {
-    state::apply(seat, Input::Choose(strategy));
+pub(crate) fn repair(slot: &mut Slot, strategy: Exchange) {
+    state::apply(slot, Input::Choose(strategy));
 }
 
 /// Keeps the old member. If it has stopped, it is launched again.
-pub(crate) fn cancel(record: &mut Record, pod: PodIndex) {
-    for seat in record.seats.values_mut().filter(|seat| seat.pod == pod) {
-        state::apply(seat, Input::Cancel);
+pub(crate) fn cancel(state: &mut PersistedState, pod: PodIndex) {
+    for slot in state.slots.values_mut().filter(|slot| slot.pod == pod) {
+        state::apply(slot, Input::Cancel);
     }
 }
 
 /// Stops a member that has to leave its agent, and cannot move.
-pub(crate) fn pause_instead(seat: &mut Seat, by: &str, now: Timestamp) {
-    state::apply(seat, Input::PauseInstead);
-    agents::stop(seat, by, now);
+pub(crate) fn pause_instead(slot: &mut Slot, by: &str, now: Timestamp) {
+    state::apply(slot, Input::PauseInstead);
+    agents::stop(slot, by, now);
 }
 
 fn give_up(draft: &mut Draft<'_>, pod: PodIndex, why: &str) {
     let (model, now) = (draft.model, draft.now());
-    let seat = draft.seat_mut(pod);
-    if seat.duty.cause() == Some(ReplaceCause::Drain) && pause::judge(model, pod).is_ok()
+    let slot = draft.slot_mut(pod);
+    if slot.duty.cause() == Some(ReplaceCause::Drain) && pause::judge(model, pod).is_ok()
     {
-        pause_instead(seat, "`agent drain`", now);
+        pause_instead(slot, "`agent drain`", now);
     } else {
         let why = format!("{why}. Add an agent, and try again");
-        state::apply(seat, Input::GiveUp(why));
+        state::apply(slot, Input::GiveUp(why));
     }
 }
 
 /// Ends the replacements that this pass's member list has made pointless.
 pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
-    let is_formed = draft.record.cluster.is_formed();
-    for seat in draft.record.seats.values_mut() {
-        let before = draft.model.record.seats.get(seat.name());
-        let before = before.map_or(&Membership::Absent, |seat| &seat.membership);
+    let is_formed = draft.state.cluster.is_formed();
+    for slot in draft.state.slots.values_mut() {
+        let before = draft.model.state.slots.get(slot.name());
+        let before = before.map_or(&Membership::Absent, |slot| &slot.membership);
         let was_removed = is_formed
             && before.enrolled().is_some()
-            && before.member_id() != seat.membership.member_id();
+            && before.member_id() != slot.membership.member_id();
         if was_removed
-            || seat.placement.is_none() && seat.membership == Membership::Absent
+            || slot.placement.is_none() && slot.membership == Membership::Absent
         {
-            state::apply(seat, Input::MemberLeft);
-        } else if before.is_learner() && seat.votes() && !seat.is_told_to_stop() {
-            state::apply(seat, Input::Promoted);
+            state::apply(slot, Input::MemberLeft);
+        } else if before.is_learner() && slot.votes() && !slot.is_told_to_stop() {
+            state::apply(slot, Input::Promoted);
         }
     }
 }
@@ -124,16 +124,16 @@ pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
 /// Does the next step of the current replacement.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     for old in draft
-        .seat_names()
+        .slot_names()
         .into_iter()
         .filter(|pod| pod.is_leaving())
     {
         join_first::advance(draft, old);
     }
-    let mut queue = draft.seat_names();
-    queue.retain(|pod| !pod.is_leaving() && draft.seat(*pod).is_to_be_replaced());
+    let mut queue = draft.slot_names();
+    queue.retain(|pod| !pod.is_leaving() && draft.slot(*pod).is_to_be_replaced());
     queue.sort_by_key(|pod| {
-        let duty = &draft.seat(*pod).duty;
+        let duty = &draft.slot(*pod).duty;
         let since = duty.request().map(|request| request.since);
         (
             Priority::of(draft, *pod),
@@ -146,10 +146,10 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     let Some((&busy, others)) = queue.split_first() else {
         return;
     };
-    if let Duty::Replace(request) = draft.seat(busy).duty {
+    if let Duty::Replace(request) = draft.slot(busy).duty {
         search::advance(draft, busy, request);
     }
-    if let Duty::Leave(strategy, _) = draft.seat(busy).duty {
+    if let Duty::Leave(strategy, _) = draft.slot(busy).duty {
         leave_first::advance(draft, busy, strategy);
     }
     for pod in others {
@@ -172,7 +172,7 @@ fn obstacle(draft: &Draft<'_>, pod: PodIndex) -> Option<WaitingReason> {
         return Some(WaitingReason::MembershipUnsettled { why });
     }
     let is_automatic = matches!(
-        draft.seat(pod).duty.cause(),
+        draft.slot(pod).duty.cause(),
         Some(ReplaceCause::Policy | ReplaceCause::Update | ReplaceCause::Maintenance)
     );
     if is_automatic && status.gap().is_some() && !draft.model.is_witnessed_down(pod) {
@@ -181,9 +181,9 @@ fn obstacle(draft: &Draft<'_>, pod: PodIndex) -> Option<WaitingReason> {
         );
         return Some(WaitingReason::MembershipUnsettled { why });
     }
-    let (busy, _) = draft.record.seats.iter().find(|(other, seat)| {
-        let joins = other.is_leaving() || seat.membership.joins();
-        *other != pod && (seat.membership.is_lost() || joins && !is_down)
+    let (busy, _) = draft.state.slots.iter().find(|(other, slot)| {
+        let joins = other.is_leaving() || slot.membership.joins();
+        *other != pod && (slot.membership.is_lost() || joins && !is_down)
     })?;
     Some(WaitingReason::OneAtATime { busy })
 }

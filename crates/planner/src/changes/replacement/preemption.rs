@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 
 use crate::floor::priority::Priority;
 use crate::members::giving_up;
-use crate::model::record::Membership;
+use crate::model::state::Membership;
 use crate::places::placing;
 use crate::turn::draft::Draft;
 
@@ -13,10 +13,10 @@ pub(crate) fn free_agent_for_repair(draft: &mut Draft<'_>) {
     let Some(repair) = placing::repair_without_agent(draft) else {
         return;
     };
-    if placing::may_be_elsewhere(draft.model, &draft.record, repair, true) {
+    if placing::may_be_elsewhere(draft.model, &draft.state, repair, true) {
         return;
     }
-    let yielding = draft.record.seats.names().rfind(|pod| {
+    let yielding = draft.state.slots.names().rfind(|pod| {
         has_unused_reservation(draft, *pod) && would_help(draft, *pod, repair)
     });
     if let Some(pod) = yielding {
@@ -30,18 +30,18 @@ pub(crate) fn free_agent_for_repair(draft: &mut Draft<'_>) {
 }
 
 fn has_unused_reservation(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let seat = draft.seat(pod);
+    let slot = draft.slot(pod);
     let is_vacant =
-        seat.membership == Membership::Absent && !seat.runs() && !seat.notes().was_used;
+        slot.membership == Membership::Absent && !slot.runs() && !slot.notes().was_used;
     Priority::of(draft, pod) != Priority::Repair
-        && seat.placement.is_some()
+        && slot.placement.is_some()
         && is_vacant
         && !draft.accept_in_flight(pod)
 }
 
 /// Whether the placement constraints allow the repair an agent once `pod` has left its own.
 fn would_help(draft: &Draft<'_>, pod: PodIndex, repair: PodIndex) -> bool {
-    let mut record = draft.record.clone();
-    record.seats.remove(pod);
-    placing::may_be_elsewhere(draft.model, &record, repair, true)
+    let mut state = draft.state.clone();
+    state.slots.remove(pod);
+    placing::may_be_elsewhere(draft.model, &state, repair, true)
 }

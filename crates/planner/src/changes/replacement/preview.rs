@@ -13,7 +13,7 @@ use super::{SEARCH_TIMEOUT, facts};
 use crate::health::{member_list, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::{HowToReplace, Membership, Record, ReplaceCause};
+use crate::model::state::{HowToReplace, Membership, PersistedState, ReplaceCause};
 use crate::places::exclusion;
 
 pub(crate) struct Preview {
@@ -29,10 +29,10 @@ pub(crate) fn preview(
     how: HowToReplace,
 ) -> Preview {
     let facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
-    let seat = &model.record.seats[pod];
+    let slot = &model.state.slots[pod];
     let choice = choose(facts);
-    let mut sentences = if seat.placement.is_none()
-        && seat.membership == Membership::Absent
+    let mut sentences = if slot.placement.is_none()
+        && slot.membership == Membership::Absent
     {
         vec![
             "The pod has no member now, and gets one as soon as an agent fits".to_owned(),
@@ -40,10 +40,10 @@ pub(crate) fn preview(
     } else {
         describe(choice, facts)
     };
-    if let Some(exclusion) = exclusion(model, &model.record, pod) {
+    if let Some(exclusion) = exclusion(model, &model.state, pod) {
         sentences.push(format!("The constraint {exclusion}"));
     }
-    if facts.request.is_voter && quorum::voter_count(&model.record) == 1 {
+    if facts.request.is_voter && quorum::voter_count(&model.state) == 1 {
         sentences.push(
             "For a moment, both members vote. If either host is lost then, the service needs a `reseed`".to_owned(),
         );
@@ -58,16 +58,20 @@ pub(crate) fn preview(
 }
 
 /// Why a serving member is not rebuilt where it is, and what the operator can do.
-pub(super) fn excluded_host(model: &Model, record: &Record, pod: PodIndex) -> String {
-    let exclusion = exclusion(model, record, pod).unwrap_or_default();
+pub(super) fn excluded_host(
+    model: &Model,
+    state: &PersistedState,
+    pod: PodIndex,
+) -> String {
+    let exclusion = exclusion(model, state, pod).unwrap_or_default();
     format!(
         "the constraint {exclusion}. To rebuild the member there nonetheless, use --in-place"
     )
 }
 
-fn exclusion(model: &Model, record: &Record, pod: PodIndex) -> Option<String> {
-    let constraint = exclusion::excluding_constraint(model, record, pod)?;
-    let host = record.seats.get(pod)?.hostname()?;
+fn exclusion(model: &Model, state: &PersistedState, pod: PodIndex) -> Option<String> {
+    let constraint = exclusion::excluding_constraint(model, state, pod)?;
+    let host = state.slots.get(pod)?.hostname()?;
     Some(format!("{constraint} excludes the member's host {host}"))
 }
 

@@ -8,7 +8,7 @@ use super::state::{self, Input};
 use super::strategy::{self, Choice, Refusal, Strategy, Wait};
 use super::{SEARCH_TIMEOUT, facts, give_up, is_up, join_first, obstacle, preview};
 use crate::health::member_list;
-use crate::model::record::{Replace, ReplaceCause};
+use crate::model::state::{Replace, ReplaceCause};
 use crate::places::offers_refused;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -17,7 +17,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
     let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);
     let searched = now.since(request.since);
     // The last replacement may need the successor of a member that is down.
-    let unsettled = join_first::retains_volume(&draft.record)
+    let unsettled = join_first::retains_volume(&draft.state)
         .then_some(Cause::LastReplacement)
         .or_else(|| member_list::unsettled(draft))
         .filter(|_| !is_down)
@@ -25,7 +25,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
     if let Some(reason) = obstacle(draft, pod).or(unsettled) {
         // The search begins with the member's turn. Coarse steps spare the state store.
         if searched > SEARCH_TIMEOUT / 2 && (is_down || is_up(draft, pod)) {
-            state::apply(draft.seat_mut(pod), Input::RestartSearch(now));
+            state::apply(draft.slot_mut(pod), Input::RestartSearch(now));
         }
         return draft.poll(pod, reason);
     }
@@ -39,7 +39,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
     }
     match choice {
         Choice::Use(strategy) => {
-            state::apply(draft.seat_mut(pod), Input::Choose(strategy.exchange()));
+            state::apply(draft.slot_mut(pod), Input::Choose(strategy.exchange()));
             // The new member is placed in the next pass.
             draft.keeps_offers |= strategy != Strategy::InPlace;
             draft.wake_in(Duration::from_secs(1));
@@ -53,13 +53,13 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
             draft.wait(pod, WaitingReason::LookingElsewhere { seconds, refusals });
         }
         Choice::Wait(Wait::Agent) => {
-            let hostname = draft.seat(pod).hostname();
+            let hostname = draft.slot(pod).hostname();
             draft.wait(pod, WaitingReason::NoAgentLeft { hostname });
         }
         Choice::Refuse(Refusal::ExcludedHost) => {
-            let why = preview::excluded_host(draft.model, &draft.record, pod);
+            let why = preview::excluded_host(draft.model, &draft.state, pod);
             let why = format!("no other agent has offered enough resources, and {why}");
-            state::apply(draft.seat_mut(pod), Input::GiveUp(why));
+            state::apply(draft.slot_mut(pod), Input::GiveUp(why));
         }
         Choice::Refuse(
             Refusal::SoleVoter | Refusal::NoOtherAgent | Refusal::NoCapacity,
@@ -68,7 +68,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
             if request.cause == ReplaceCause::Update {
                 // The update gives its own advice.
                 let (cause, _) = reason.cause_and_remedies();
-                state::apply(draft.seat_mut(pod), Input::GiveUp(cause));
+                state::apply(draft.slot_mut(pod), Input::GiveUp(cause));
                 draft.poll(pod, reason);
             } else {
                 give_up(draft, pod, &reason.to_string());

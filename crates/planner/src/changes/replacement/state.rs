@@ -1,6 +1,6 @@
 //! The state machine. Its diagram is in `docs/development/design/member-slots.md`.
 
-use crate::model::record::{Duty, Exchange, Replace, Seat};
+use crate::model::state::{Duty, Exchange, Replace, Slot};
 use crate::model::time::Timestamp;
 
 #[derive(Clone, Debug)]
@@ -60,9 +60,9 @@ fn transition(state: &Duty, input: Input) -> Option<Duty> {
     })
 }
 
-pub(super) fn apply(seat: &mut Seat, input: Input) {
-    if let Some(next) = transition(&seat.duty, input) {
-        seat.duty = next;
+pub(super) fn apply(slot: &mut Slot, input: Input) {
+    if let Some(next) = transition(&slot.duty, input) {
+        slot.duty = next;
     }
 }
 

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use super::SEARCH_TIMEOUT;
-use crate::model::record::{Exchange, HowToReplace, NewPlace};
+use crate::model::state::{Exchange, HowToReplace, NewPlace};
 
 /// How long a request without an alternative waits for a port that is in use.
 const PORT_TIMEOUT: Duration = Duration::from_secs(600);

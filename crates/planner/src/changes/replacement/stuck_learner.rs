@@ -10,7 +10,7 @@ use crate::health::readings::Readings;
 use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::observed::LearnerProgress;
-use crate::model::record::{Exchange, Membership};
+use crate::model::state::{Exchange, Membership};
 use crate::model::time::Timestamp;
 use crate::places::{fallback, placing};
 use crate::turn::draft::Draft;
@@ -23,11 +23,11 @@ const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// Records how much of the log each learner has applied, and how much of the database it has received.
 pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
-    for (pod, seat) in model.record.seats.iter() {
-        let Some(placement) = &seat.placement else {
+    for (pod, slot) in model.state.slots.iter() {
+        let Some(placement) = &slot.placement else {
             continue;
         };
-        let Membership::Learner(enrolled) = &seat.membership else {
+        let Membership::Learner(enrolled) = &slot.membership else {
             continue;
         };
         let applied = model
@@ -36,7 +36,7 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
             .map_or(0, Readings::applied_index);
         let seen = model
             .observed
-            .seats
+            .slots
             .entry(placement.reservation_id.clone())
             .or_default();
         let received = seen.disk_room.map_or(0, |told| told.data_bytes);
@@ -61,14 +61,14 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
 
 /// Whether a learner has made no progress for so long that it is given up, although Mesos reaches its agent.
 pub(crate) fn is_stuck(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let seat = draft.seat(pod);
+    let slot = draft.slot(pod);
     let Some(progress) = draft.model.seen(pod).learner else {
         return false;
     };
-    let is_current = seat.membership.is_learner()
-        && seat.membership.member_id() == Some(progress.member_id);
+    let is_current = slot.membership.is_learner()
+        && slot.membership.member_id() == Some(progress.member_id);
     is_current
-        && seat.wish.paused.is_none()
+        && slot.wish.paused.is_none()
         && draft.is_reachable(pod)
         && draft.now().since(progress.since) >= STUCK_AFTER
 }
@@ -77,10 +77,10 @@ pub(crate) fn is_stuck(draft: &Draft<'_>, pod: PodIndex) -> bool {
 /// volume. A learner has never voted, so no data is lost.
 pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
     for (index, progress) in draft.model.seen_of_all(|seen| seen.learner) {
-        let seat = draft.seat(index);
-        let is_learner = seat.membership.is_learner()
-            && seat.membership.member_id() == Some(progress.member_id);
-        if !is_learner || seat.wish.paused.is_some() || seat.is_to_be_replaced() {
+        let slot = draft.slot(index);
+        let is_learner = slot.membership.is_learner()
+            && slot.membership.member_id() == Some(progress.member_id);
+        if !is_learner || slot.wish.paused.is_some() || slot.is_to_be_replaced() {
             continue;
         }
         let patience = match draft.is_reachable(index) {
@@ -96,7 +96,7 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         // Another attempt on the same agent would meet the same closed port.
         let blocked = links::failed(draft.model).find(|link| link.to == index);
         let agent = draft
-            .seat(index)
+            .slot(index)
             .placement
             .as_ref()
             .map(|place| place.agent_id.clone());
@@ -106,7 +106,7 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         // Whatever else holds it back may be on its host too.
         let tries_elsewhere = draft.now() >= due
             && draft.model.observed.agents.is_some()
-            && placing::may_be_elsewhere(draft.model, &draft.record, index, true);
+            && placing::may_be_elsewhere(draft.model, &draft.state, index, true);
         let how = if is_known
             && draft.has_task_to_stop(index)
             && blocked.is_none()
@@ -116,7 +116,7 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         } else {
             Exchange::LeaveFirst
         };
-        super::repair(draft.seat_mut(index), how);
+        super::repair(draft.slot_mut(index), how);
     }
 }
 
@@ -125,7 +125,7 @@ fn has_outdated_member_list(draft: &Draft<'_>, index: PodIndex) -> bool {
     let changed_at = draft.model.observed.members_changed_at;
     matches!(draft.model.phase(index), Some(Phase::Crashed { .. }))
         && draft
-            .seat(index)
+            .slot(index)
             .running()
             .is_some_and(|launch| launch.issued < changed_at)
 }
@@ -133,21 +133,21 @@ fn has_outdated_member_list(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// Gives members that do not vote yet another place if the target no longer accepts the
 /// present one. An operator may have taken back options that failed.
 pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
-    for index in draft.seat_names() {
-        let seat = draft.seat(index);
-        let place = seat.placement.as_ref();
+    for index in draft.slot_names() {
+        let slot = draft.slot(index);
+        let place = slot.placement.as_ref();
         let suits = place.is_none_or(|place| {
-            fallback::accepts(draft.model, &draft.record, index, place)
+            fallback::accepts(draft.model, &draft.state, index, place)
         });
-        let is_formed = draft.record.cluster.is_formed();
-        if suits || !is_formed || index.is_leaving() || seat.wish.paused.is_some() {
+        let is_formed = draft.state.cluster.is_formed();
+        if suits || !is_formed || index.is_leaving() || slot.wish.paused.is_some() {
             continue;
         }
-        match seat.membership {
-            Membership::Learner(_) if !seat.is_to_be_replaced() => {
-                super::repair(draft.seat_mut(index), Exchange::LeaveFirst);
+        match slot.membership {
+            Membership::Learner(_) if !slot.is_to_be_replaced() => {
+                super::repair(draft.slot_mut(index), Exchange::LeaveFirst);
             }
-            Membership::Absent if !seat.runs() && !draft.accept_in_flight(index) => {
+            Membership::Absent if !slot.runs() && !draft.accept_in_flight(index) => {
                 let why = "the options need another reservation";
                 giving_up::abandon_placement(draft, index, why);
             }

@@ -8,7 +8,7 @@ use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::record::{HowToReplace, NewPlace, ReplaceCause};
+use crate::model::state::{HowToReplace, NewPlace, ReplaceCause};
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// Why a member cannot be replaced.
@@ -23,7 +23,7 @@ pub enum ReplaceRefusal {
     /// The remaining members would have no quorum.
     #[error(transparent)]
     WouldLoseQuorum(#[from] WouldLoseQuorum),
-    /// The founders' member ids are computed from the places of all founders, so no place
+    /// The initial members' member ids are computed from the places of all initial members, so no place
     /// may change yet.
     #[error("the cluster has not formed yet. See what it waits for in `status`")]
     NotFormed,
@@ -87,23 +87,23 @@ pub fn validate(
     how: HowToReplace,
     cause: ReplaceCause,
 ) -> Result<NewPlace, ReplaceRefusal> {
-    let record = &model.record;
-    let Some(seat) = record.seats.get(pod) else {
+    let state = &model.state;
+    let Some(slot) = state.slots.get(pod) else {
         return Ok(how.place);
     };
-    if seat.is_to_be_replaced() || record.seats.has(pod.leaving()) {
+    if slot.is_to_be_replaced() || state.slots.has(pod.leaving()) {
         return Err(match validate_cancel(model, pod.successor()) {
             Ok(()) => ReplaceRefusal::BeingReplaced(pod.successor()),
             Err(_) => ReplaceRefusal::AlmostReplaced,
         });
     }
-    if !record.cluster.is_formed() {
+    if !state.cluster.is_formed() {
         return Err(ReplaceRefusal::NotFormed);
     }
-    if seat.wish.paused.is_some() {
+    if slot.wish.paused.is_some() {
         return Err(ReplaceRefusal::Paused(pod));
     }
-    if let Some(reason) = plan_order::obstacle_to_repair(record, pod) {
+    if let Some(reason) = plan_order::obstacle_to_repair(state, pod) {
         return Err(match &reason {
             WaitingReason::Interrupted { part, .. }
                 if part.plan == PlanName::Recovery && part.phase.is_none() =>
@@ -126,13 +126,13 @@ pub fn validate(
             Refusal::ExcludedHost | Refusal::NoOtherAgent | Refusal::NoCapacity,
         ) => {
             return Err(ReplaceRefusal::ExcludedHost {
-                cause: preview::excluded_host(model, record, pod),
+                cause: preview::excluded_host(model, state, pod),
                 needs_force: can_move_only_by_force(model, pod),
             });
         }
         Choice::Use(_) | Choice::Wait(_) => {}
     }
-    if !seat.membership.has_vote() {
+    if !slot.membership.has_vote() {
         return Ok(how.place);
     }
     stopping::judge(model, pod)?;
@@ -164,20 +164,20 @@ pub fn validate_cancel(
     model: &Assessment<'_>,
     pod: PodIndex,
 ) -> Result<(), CancelRefusal> {
-    let seats = &model.record.seats;
-    let is_in_time = match (seats.get(pod.leaving()), seats.get(pod)) {
+    let slots = &model.state.slots;
+    let is_in_time = match (slots.get(pod.leaving()), slots.get(pod)) {
         (Some(old), Some(new)) => {
-            let others = quorum::count_without(model, &model.record, pod);
+            let others = quorum::count_without(model, &model.state, pod);
             let can_leave =
                 others.allows_stop().is_ok() && !member_list::is_changing(model);
             old.votes() && (!new.votes() || can_leave)
         }
         (Some(_), None) => false,
-        (None, Some(seat)) if seat.is_to_be_replaced() => {
+        (None, Some(slot)) if slot.is_to_be_replaced() => {
             !member_list::is_being_removed(model, pod)
         }
         // The old member has left, and the new one is joining.
-        (None, Some(seat)) if seat.deployed && !seat.votes() => false,
+        (None, Some(slot)) if slot.deployed && !slot.votes() => false,
         (None, _) => return Err(CancelRefusal::NotReplaced),
     };
     is_in_time.then_some(()).ok_or(CancelRefusal::TooLate)

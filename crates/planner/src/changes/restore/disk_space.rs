@@ -9,7 +9,7 @@ use super::staging::{self, Verdict};
 use crate::changes::lifecycle::fencing;
 use crate::health::alarms::megabytes;
 use crate::model::observed::DiskRoom;
-use crate::model::record::{Restore, RestoreSource};
+use crate::model::state::{Restore, RestoreSource};
 use crate::turn::draft::Draft;
 
 /// Executors before 1.4.0 report only every 30 s.
@@ -115,9 +115,9 @@ fn validate_disk(
 /// Just before the members stop. Staged data has the space that it needs.
 pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let mut verdict = Verdict::Stop;
-    for pod in draft.record.seats.names().filter(|pod| {
+    for pod in draft.state.slots.names().filter(|pod| {
         !staging::is_staged(draft, *pod)
-            && !fencing::is_fenced(&restore.fenced, draft.seat(*pod))
+            && !fencing::is_fenced(&restore.fenced, draft.slot(*pod))
     }) {
         let disk = draft.model.seen(pod).disk_room;
         if draft.status(pod).is_serving()

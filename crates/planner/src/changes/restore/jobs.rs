@@ -9,7 +9,7 @@ use super::{saving, staging};
 use crate::changes::lifecycle::rollback;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::record::{Cluster, Lifecycle, SwitchStep};
+use crate::model::state::{Cluster, Lifecycle, SwitchStep};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -19,26 +19,26 @@ pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
 /// Sends a request to each executor that has, or should have, a job.
 pub(crate) fn ask(draft: &mut Draft<'_>) {
     // Staged data has to outlive the executor that built it.
-    if matches!(draft.record.cluster, Cluster::Abandoning { .. }) {
+    if matches!(draft.state.cluster, Cluster::Abandoning { .. }) {
         return;
     }
-    for pod in draft.seat_names() {
+    for pod in draft.slot_names() {
         let request = VolumeRequest {
             stage: draft
-                .record
+                .state
                 .cluster
                 .is_formed()
                 .then(|| staging::job(draft, pod))
                 .flatten(),
             export: draft
-                .record
+                .state
                 .reservation_of(pod)
-                .and_then(|volume| saving::job(&draft.record, volume)),
-            released: saving::released(&draft.record, pod)
+                .and_then(|volume| saving::job(&draft.state, volume)),
+            released: saving::released(&draft.state, pod)
                 .filter(|data| data.is_released)
                 .map(|data| data.cluster_id)
                 .collect(),
-            releases: saving::released(&draft.record, pod)
+            releases: saving::released(&draft.state, pod)
                 .flat_map(|data| data.releases.clone())
                 .collect(),
         };
@@ -46,7 +46,7 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
             .is_some_and(|it| it.stage.is_some() || it.export.is_some());
         // Each request also brings a report of the free disk space.
         let is_before_stop = matches!(
-            draft.record.lifecycle(),
+            draft.state.lifecycle(),
             Lifecycle::Staging(..)
                 | Lifecycle::CheckingSource(_)
                 | Lifecycle::Switching(SwitchStep::Outdated)
@@ -55,9 +55,9 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         let is_needed = has_job
             || is_before_stop
             || request != VolumeRequest::default()
-            || saving::awaits_report(&draft.record, pod);
+            || saving::awaits_report(&draft.state, pod);
         let launch = draft
-            .seat(pod)
+            .slot(pod)
             .running()
             .filter(|it| is_needed && (!it.paused || awaits_comparison(draft, pod)));
         let Some(launch) =
@@ -86,30 +86,30 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
 
 /// What a volume has set aside is evidence of which cluster has replaced which.
 fn awaits_comparison(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    draft.seat(pod).is_being_compared() && report(draft.model, pod).is_none()
+    draft.slot(pod).is_being_compared() && report(draft.model, pod).is_none()
 }
 
 /// Whether staging or an upload has begun since the last request, or the member has started and set former data aside.
 fn is_outdated(draft: &Draft<'_>, pod: PodIndex, asked: Timestamp) -> bool {
     let uploads = draft
-        .record
+        .state
         .replaced
         .iter()
         .filter_map(|data| data.upload.as_ref());
     uploads
         .map(|upload| upload.since)
-        .chain(draft.record.staging.as_ref().map(|staging| staging.since))
+        .chain(draft.state.staging.as_ref().map(|staging| staging.since))
         .chain(draft.model.seen(pod).answering_since())
         .any(|begun| asked < begun && begun <= draft.now())
 }
 
 pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
-    let pod = model.record.seat_of_executor(report.pod, report.generation);
+    let pod = model.state.slot_of_executor(report.pod, report.generation);
     let Some(pod) = pod.filter(|pod| model.runs(*pod)) else {
         return;
     };
     // The data in place there is in no report, so that volume stays unread.
-    let is_compared = model.record.seats[pod].is_being_compared();
+    let is_compared = model.state.slots[pod].is_being_compared();
     if let Some(kept) = report.kept.as_ref().filter(|_| !is_compared) {
         saving::note_kept(model, pod, kept);
     }
@@ -123,7 +123,7 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
 pub fn report(model: &Model, pod: PodIndex) -> Option<&VolumeReport> {
     let (_, report) = model.seen(pod).volume.as_ref()?;
     model
-        .record
+        .state
         .is_present(pod, report.generation)
         .then_some(report)
 }

@@ -13,7 +13,7 @@ use crate::health::{assess, links, quorum, quorum_loss, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::Reason;
-use crate::model::record::{Cluster, Lifecycle, Restore, RestoreStage, Seat, SwitchStep};
+use crate::model::state::{Cluster, Lifecycle, Restore, RestoreStage, Slot, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Members that restore a backup form a cluster within seconds.
@@ -99,12 +99,12 @@ pub(crate) fn validate_stop(
     fenced: &[PodIndex],
     data: CurrentData,
 ) -> Result<(), RestoreRefusal> {
-    let is_formed = model.record.cluster.is_formed();
+    let is_formed = model.state.cluster.is_formed();
     let mut obstacle =
         why_unreachable(model, fenced).or_else(|| preview::options_obstacle(model));
     if is_formed && data == CurrentData::Saved {
         obstacle = obstacle
-            .or_else(|| saving::why_all_is_fenced(&model.record, fenced))
+            .or_else(|| saving::why_all_is_fenced(&model.state, fenced))
             .or_else(|| saving::obstacle(model, fenced));
     }
     if let Some(why) = obstacle {
@@ -135,17 +135,17 @@ pub(crate) fn validate_stop(
 
 /// Whether another restore may be requested.
 fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
-    let record = &model.record;
-    let restore = record.restore.as_ref().filter(|it| it.is_under_way());
-    let is_formed = record.cluster.is_formed();
+    let state = &model.state;
+    let restore = state.restore.as_ref().filter(|it| it.is_under_way());
+    let is_formed = state.cluster.is_formed();
     if let Some(restore) = restore {
         let is_busy = restore.stage == RestoreStage::Preparing || !is_stuck(model);
-        if is_busy && record.lifecycle() != Lifecycle::Joining {
+        if is_busy && state.lifecycle() != Lifecycle::Joining {
             return Err(RestoreRefusal::UnderWay(restore.what.clone()));
         }
     } else if !is_formed
-        && !record.lifecycle().lacks_source()
-        && !rebuild::awaits_backup(record, &model.target)
+        && !state.lifecycle().lacks_source()
+        && !rebuild::awaits_backup(state, &model.target)
     {
         return Err(RestoreRefusal::NotFormed);
     }
@@ -191,7 +191,7 @@ pub(crate) fn nobody_is_served(
 
 /// Members that were seen to serve clients.
 pub(crate) fn who_serves(model: &Assessment<'_>) -> Option<String> {
-    let voters = quorum::voters(&model.record).into_iter();
+    let voters = quorum::voters(&model.state).into_iter();
     let seen = voters.filter(|voter| model.is_seen_serving(*voter));
     let names: Vec<String> = seen.map(|voter| voter.to_string()).collect();
     (!names.is_empty()).then(|| names.join(", "))
@@ -203,21 +203,21 @@ pub(crate) fn may_bring_quorum_back(
     draft: &Draft<'_>,
     restore: &Restore,
 ) -> Option<PodIndex> {
-    let (record, now) = (&draft.record, draft.now());
+    let (state, now) = (&draft.state, draft.now());
     // Launches that keep failing must not hold up a restore for ever.
     let is_late = now.since(restore.since) >= 3 * ELECTS_WITHIN;
-    if !record.cluster.is_formed() || is_late {
+    if !state.cluster.is_formed() || is_late {
         return None;
     }
-    let mut voters = quorum::voters(record);
-    voters.retain(|voter| record.seats[*voter].votes());
+    let mut voters = quorum::voters(state);
+    voters.retain(|voter| state.slots[*voter].votes());
     let majority = quorum::majority(voters.len());
     voters.retain(|voter| {
         !restore.fenced.contains(voter)
-            && !stopping::runs_no_etcd(draft.model, record, *voter)
+            && !stopping::runs_no_etcd(draft.model, state, *voter)
     });
     let is_new = |voter: &&PodIndex| {
-        let launch = record.seats[**voter].running();
+        let launch = state.slots[**voter].running();
         launch.is_some_and(|it| now.since(it.issued) < ELECTS_WITHIN)
     };
     let new = voters.iter().find(is_new).copied();
@@ -227,10 +227,10 @@ pub(crate) fn may_bring_quorum_back(
 /// Voters without usable data that were just launched to check their volumes again. Their
 /// executors will soon report whether they can serve.
 pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
-    let mut voters = quorum::voters(&model.record);
+    let mut voters = quorum::voters(&model.state);
     voters.retain(|voter| {
         let launch = model.running(*voter);
-        model.record.volume_fault(*voter).is_some()
+        model.state.volume_fault(*voter).is_some()
             && launch.is_some_and(|launch| model.clock.since(launch.issued) < USUAL_START)
             && model.finding(*voter).is_unknown()
     });
@@ -240,25 +240,25 @@ pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
 /// Members that serve clients while the scheduler cannot save their data.
 fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
     let reached = Reason::ServesScheduler;
-    let mut voters = quorum::voters(&model.record).into_iter();
+    let mut voters = quorum::voters(&model.state).into_iter();
     let is_reached = voters.any(|voter| model.finding(voter).reason == reached);
     who_serves(model).filter(|_| !is_reached)
 }
 
 /// Whether members cannot begin with the restored data. An operator may then choose other data.
 fn is_stuck(model: &Model) -> bool {
-    let mut seats = model.record.seats.iter();
-    if let Cluster::Forming(new) = &model.record.cluster {
+    let mut slots = model.state.slots.iter();
+    if let Cluster::Forming(new) = &model.state.cluster {
         let has_crashed = |index: &PodIndex| {
             let report = model.task(*index).and_then(|seen| seen.report.as_ref());
             report.is_some_and(|it| matches!(it.phase, Phase::Crashed { .. }))
         };
         return model.clock.since(new.since) >= USUAL_START
-            || seats
-                .any(|(index, seat)| seat.failures.in_a_row > 0 || has_crashed(&index));
+            || slots
+                .any(|(index, slot)| slot.failures.in_a_row > 0 || has_crashed(&index));
     }
     // Failures from before the members have stopped say nothing about the restored data.
-    !model.record.cluster.is_formed() && seats.any(|(_, seat)| seat.failures.in_a_row > 0)
+    !model.state.cluster.is_formed() && slots.any(|(_, slot)| slot.failures.in_a_row > 0)
 }
 
 /// Whether the cluster can begin anew with the data of a member. The hosts of fenced pods never come
@@ -273,8 +273,8 @@ pub fn judge_member(
     fenced: &[PodIndex],
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
-    if !model.record.cluster.is_formed() {
-        return match (model.record.lifecycle(), &model.record.restore) {
+    if !model.state.cluster.is_formed() {
+        return match (model.state.lifecycle(), &model.state.restore) {
             (Lifecycle::AwaitingSource(SwitchStep::Stopped), _) => validate_source(model, index, fenced),
             (Lifecycle::AwaitingSource(_), _) => Err(RestoreRefusal::Unreachable(
                 "members of the failed restore still run. Restore a backup, or wait until they have stopped".to_owned(),
@@ -283,7 +283,7 @@ pub fn judge_member(
             (_, None) => Err(RestoreRefusal::NotFormed),
         };
     }
-    let voters = quorum::voters(&model.record);
+    let voters = quorum::voters(&model.state);
     // One is enough: it has just answered a read that needs a quorum.
     if model.has_quorum() {
         return Err(RestoreRefusal::HasQuorum);
@@ -293,9 +293,9 @@ pub fn judge_member(
     }
     let may_vote = |voter: &&PodIndex| !fenced.contains(voter) && may_run(model, **voter);
     let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
-    let count = quorum::voter_count(&model.record);
+    let count = quorum::voter_count(&model.state);
     if count > 1 && running.len() >= quorum::majority(count) {
-        if !quorum_loss::are_scattered(&model.record, &running)
+        if !quorum_loss::are_scattered(&model.state, &running)
             && !quorum_loss::is_deadlocked(model)
             && !reseed::is_choice_open(model)
         {
@@ -315,16 +315,15 @@ fn validate_source(
     index: PodIndex,
     fenced: &[PodIndex],
 ) -> Result<(), RestoreRefusal> {
-    let seat = model.record.seats.get(index);
-    let votes = seat.is_some_and(|seat| seat.votes() && seat.runs());
+    let slot = model.state.slots.get(index);
+    let votes = slot.is_some_and(|slot| slot.votes() && slot.runs());
     if fenced.contains(&index) {
         return Err(RestoreRefusal::SourceFenced(index));
     }
     if reseed::source(model, &copies::rank(model), index).is_some() {
         return Ok(());
     }
-    if links::is_data_deleted(model, index) || model.record.volume_fault(index).is_some()
-    {
+    if links::is_data_deleted(model, index) || model.state.volume_fault(index).is_some() {
         return Err(RestoreRefusal::DataUnusable(index));
     }
     match is_known_to_run(model, index) && votes {
@@ -336,13 +335,13 @@ fn validate_source(
 /// Whether a pod's etcd runs, as far as its executor has reported. `None` if Mesos says that the
 /// task runs, and no more: it repeats no reports to a scheduler that has restarted.
 fn has_started(model: &Model, index: PodIndex) -> Option<bool> {
-    let seat = model
-        .record
-        .seats
+    let slot = model
+        .state
+        .slots
         .get(index)
-        .filter(|seat| !seat.notes().host_gone);
-    if seat
-        .and_then(Seat::running)
+        .filter(|slot| !slot.notes().host_gone);
+    if slot
+        .and_then(Slot::running)
         .is_none_or(|launch| launch.paused)
     {
         return Some(false);
@@ -359,13 +358,12 @@ fn has_started(model: &Model, index: PodIndex) -> Option<bool> {
 
 /// Whether a member may serve clients.
 fn may_run(model: &Model, index: PodIndex) -> bool {
-    model.record.volume_fault(index).is_none()
-        && has_started(model, index).unwrap_or(true)
+    model.state.volume_fault(index).is_none() && has_started(model, index).unwrap_or(true)
 }
 
 /// Whether a member is there with its data: its executor or its etcd has said so.
 fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
-    let member_id = model.record.identity_of(index).map(|it| it.member_id);
+    let member_id = model.state.identity_of(index).map(|it| it.member_id);
     let answers = || {
         let answer = model.readings(index);
         answer.is_some_and(|answer| Some(answer.member_id()) == member_id)
@@ -379,10 +377,10 @@ fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
 
 /// Members that may run where Mesos cannot stop them.
 fn why_unreachable(model: &Model, fenced: &[PodIndex]) -> Option<String> {
-    let seats = model.record.seats.iter().filter(|(_, seat)| seat.runs());
-    let seats =
-        seats.filter(|(index, seat)| !seat.notes().host_gone && !fenced.contains(index));
-    let names = seats
+    let slots = model.state.slots.iter().filter(|(_, slot)| slot.runs());
+    let slots =
+        slots.filter(|(index, slot)| !slot.notes().host_gone && !fenced.contains(index));
+    let names = slots
         .filter(|(index, _)| {
             let seen = model.task(*index);
             seen.is_some_and(|seen| seen.state.is_out_of_reach())

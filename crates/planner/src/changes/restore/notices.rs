@@ -6,7 +6,7 @@ use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 
 use super::saving::to_be_saved;
 use crate::model::Model;
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
 
 const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -14,11 +14,11 @@ const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Points to the safety backup with writes that a recovery has left behind. Only the scheduler knows its ID.
 #[must_use]
 pub fn newer_data(
-    record: &Record,
+    state: &PersistedState,
     now: Timestamp,
     safety_backup: &str,
 ) -> Option<Condition> {
-    let saved_at = record.restore.as_ref()?.saved_newer_data_at?;
+    let saved_at = state.restore.as_ref()?.saved_newer_data_at?;
     let cause = format!(
         "A volume had newer log entries than the data that the cluster began with. They are in the safety backup {safety_backup}"
     );
@@ -32,10 +32,10 @@ pub fn newer_data(
 
 /// Names unsaved data and where it is, for `status`.
 pub(crate) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
-    let record = &model.record;
-    to_be_saved(record).map(|data| {
-        let current = record.seats.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
-        let places = current.chain(record.abandoned.iter().map(|it| (it.pod, &it.placement)));
+    let state = &model.state;
+    to_be_saved(state).map(|data| {
+        let current = state.slots.values().filter_map(|it| Some((it.pod, it.placement.as_ref()?)));
+        let places = current.chain(state.abandoned.iter().map(|it| (it.pod, &it.placement)));
         let volumes: Vec<String> = places
             .filter(|(_, place)| data.uncovered().any(|it| it.reservation_id == place.reservation_id))
             .map(|(pod, place)| format!("{pod} on {}", place.hostname))

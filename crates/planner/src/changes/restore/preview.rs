@@ -4,10 +4,10 @@ use etcd_launch::PodIndex;
 
 use super::saving;
 use crate::health::{assess, quorum};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::target::Recipe;
+use crate::model::target::LaunchConfig;
 
 /// What a safety backup would have, by the volumes that are known to hold the current data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,12 +24,12 @@ pub enum SafetyBackup {
 #[must_use]
 pub fn safety_backup(model: &Model, fenced: &[PodIndex]) -> SafetyBackup {
     let model = &assess(model);
-    let copies = saving::copies(model, &model.record, fenced, true);
+    let copies = saving::copies(model, &model.state, fenced, true);
     let intact = copies
         .iter()
         .filter(|copy| copy.is_voter && copy.reached != u64::MAX)
         .count();
-    let voters = quorum::voter_count(&model.record);
+    let voters = quorum::voter_count(&model.state);
     if intact + quorum::majority(voters) > voters {
         SafetyBackup::Complete
     } else if copies.is_empty() {
@@ -39,30 +39,29 @@ pub fn safety_backup(model: &Model, fenced: &[PodIndex]) -> SafetyBackup {
     }
 }
 
-/// The recipes with which voters have served.
-fn proven(model: &Model) -> impl Iterator<Item = &Recipe> {
-    let voters = model.record.seats.values().filter(|seat| seat.votes());
-    voters.filter_map(recipe::proven)
+/// The launch configurations with which voters have served.
+fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
+    let voters = model.state.slots.values().filter(|slot| slot.votes());
+    voters.filter_map(launch_config::proven)
 }
 
 /// What no member has served with yet, of all that restored members would get from the target.
 fn unproven(model: &Model) -> Option<String> {
-    let wanted = model.target.recipe(model.target.tls);
-    let mut changes =
-        proven(model).map(|recipe| recipe::describe_change(recipe, &wanted));
+    let wanted = model.target.launch_config(model.target.tls);
+    let mut changes = proven(model)
+        .map(|launch_config| launch_config::describe_change(launch_config, &wanted));
     let first = changes.next()??;
     changes.all(|change| change.is_some()).then_some(first)
 }
 
 /// Why a serving cluster is not restored with the options that its members would get.
 pub(super) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
-    let mut pods = model.record.seats.names();
-    if !model.record.cluster.is_formed()
-        || !pods.any(|pod| model.status(pod).is_serving())
+    let mut pods = model.state.slots.names();
+    if !model.state.cluster.is_formed() || !pods.any(|pod| model.status(pod).is_serving())
     {
         return None;
     }
-    if recipe::failed(model, &model.record).is_none() {
+    if launch_config::failed(model, &model.state).is_none() {
         return unproven(model).map(|change| {
             format!(
                 "all members would start with {change}, and none has served with that yet. Wait until the update has \
@@ -72,10 +71,11 @@ pub(super) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
     }
     // Backups are checked against the target, and restored members get the options from before.
     let target = &model.target;
-    let fits = |recipe: &Recipe| {
-        recipe.program.version >= target.program.version
-            && recipe.tuning.quota_backend_bytes >= target.tuning.quota_backend_bytes
-            && recipe.tuning.client_cert_auth >= target.tuning.client_cert_auth
+    let fits = |launch_config: &LaunchConfig| {
+        launch_config.program.version >= target.program.version
+            && launch_config.tuning.quota_backend_bytes
+                >= target.tuning.quota_backend_bytes
+            && launch_config.tuning.client_cert_auth >= target.tuning.client_cert_auth
     };
     (!proven(model).all(fits)).then(|| {
         "an update of etcd, its quota or mTLS has failed, and the backup may need it. Repair the update, or run `update cancel`"
@@ -89,11 +89,11 @@ pub(crate) fn remarks(
     fenced: &[PodIndex],
     without_saving: bool,
 ) -> Option<String> {
-    if !model.record.cluster.is_formed() {
+    if !model.state.cluster.is_formed() {
         return None;
     }
     let options =
-        unproven(model).filter(|_| recipe::failed(model, &model.record).is_none());
+        unproven(model).filter(|_| launch_config::failed(model, &model.state).is_none());
     let options = options.map(|change| {
         format!("All members start with {change}, and none has served with that yet.")
     });

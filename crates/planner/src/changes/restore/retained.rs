@@ -2,7 +2,7 @@
 //!
 //! Each volume has a [`VolumeState`]. A reader task lists its copies of the data, and exports them one at a time.
 //!
-//! The record marks a volume as unread from the request until it is saved or found empty, and again if a backup is lost.
+//! The state marks a volume as unread from the request until it is saved or found empty, and again if a backup is lost.
 //! The release guard goes by that mark, so the volume stays protected even if the result of its save is forgotten.
 
 mod exports;
@@ -20,10 +20,10 @@ use crate::changes::lifecycle::selection;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
-use crate::model::record::{
+use crate::model::retained::{BackupChecks, Input, VolumeState};
+use crate::model::state::{
     AbandonedPlacement, Clearance, Failures, Fate, PlacementStage,
 };
-use crate::model::retained::{BackupChecks, Input, VolumeState};
 use crate::places::release_guard;
 
 /// Why the retained volumes of a pod are not saved.
@@ -81,11 +81,11 @@ pub(crate) fn validate(
     model: &Model,
     pod: PodIndex,
 ) -> Result<Vec<(ReservationId, Hostname)>, SaveError> {
-    let record = &model.record;
-    if record.uninstall.is_some() {
+    let persisted = &model.state;
+    if persisted.uninstall.is_some() {
         return Err(SaveError::Uninstalling);
     }
-    let former = record.abandoned.iter();
+    let former = persisted.abandoned.iter();
     let mut volumes: Vec<&AbandonedPlacement> = former
         .filter(|former| {
             former.pod == pod && state(model, former) != &VolumeState::Released
@@ -103,7 +103,7 @@ pub(crate) fn validate(
     let Some(reachable) = volumes.first().copied() else {
         return Err(SaveError::AgentAway(first.placement.hostname.clone()));
     };
-    if record.is_restoring() && !record.cluster.is_formed() {
+    if persisted.is_restoring() && !persisted.cluster.is_formed() {
         return Err(SaveError::Restoring);
     }
     volumes
@@ -126,7 +126,7 @@ pub(crate) fn is_agent_listed(model: &Model, former: &AbandonedPlacement) -> boo
 }
 
 fn find<'m>(model: &'m Model, volume: &ReservationId) -> Option<&'m AbandonedPlacement> {
-    let mut former = model.record.abandoned.iter();
+    let mut former = model.state.abandoned.iter();
     former.find(|former| former.placement.reservation_id == *volume)
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn state<'m>(
     let is_released = match former.fate {
         Fate::Keep | Fate::KeepForOperator => false,
         Fate::Superseded => !may_have_only_copy(model, former),
-        Fate::GiveBack => model.record.protection(volume).is_none(),
+        Fate::GiveBack => model.state.protection(volume).is_none(),
     };
     match model.inventory.retained.get(volume) {
         Some(state) => state,
@@ -150,11 +150,9 @@ pub(crate) fn state<'m>(
 
 /// Whether a former voter's volume may have an acknowledged write that the voters lack. Its backups do not count here.
 pub(crate) fn may_have_only_copy(model: &Model, former: &AbandonedPlacement) -> bool {
-    let record = &model.record;
-    record
-        .protection(&former.placement.reservation_id)
-        .is_some()
-        || !release_guard::is_covered(record, former, quorum::is_confirmed(model))
+    let state = &model.state;
+    state.protection(&former.placement.reservation_id).is_some()
+        || !release_guard::is_covered(state, former, quorum::is_confirmed(model))
 }
 
 /// Whether `backup create --retained` would save this volume, which is not known to be saved or empty.
@@ -181,21 +179,21 @@ fn step(model: &mut Model, volume: &ReservationId, input: Input<'_>) {
 
 /// Sets a state, and the protection in the record that follows from it.
 fn enter(model: &mut Model, volume: &ReservationId, state: VolumeState) {
-    let record = &mut model.record;
+    let persisted = &mut model.state;
     match state {
         VolumeState::Unread => {
             model.inventory.retained.remove(volume);
             return;
         }
-        VolumeState::Reading | VolumeState::Saving(_) => record.mark_unread(volume),
+        VolumeState::Reading | VolumeState::Saving(_) => persisted.mark_unread(volume),
         VolumeState::Empty | VolumeState::Saved(_) => {
-            record.clear_unread(volume, Clearance::Saved)
+            persisted.clear_unread(volume, Clearance::Saved)
         }
         // The store may only be out of reach. A release ends if the volume is offered before the backups are back.
         VolumeState::Failed(_) if !state.backups().is_empty() => {
-            record.mark_unread(volume)
+            persisted.mark_unread(volume)
         }
-        VolumeState::Failed(_) => release_guard::withdraw_approval(record, volume),
+        VolumeState::Failed(_) => release_guard::withdraw_approval(persisted, volume),
         VolumeState::Released => {}
     }
     model.inventory.retained.insert(volume.clone(), state);
@@ -216,7 +214,7 @@ pub(crate) fn record_contents(
         return;
     }
     // An operator may have declared its host gone.
-    for former in &mut model.record.abandoned {
+    for former in &mut model.state.abandoned {
         if former.placement.reservation_id == *volume {
             former.placement.stage = PlacementStage::Confirmed;
         }

@@ -21,9 +21,9 @@ use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
-use crate::model::record::{
-    Clearance, Cluster, DataCopy, Fate, LedgerInput, Lifecycle, PlacementStage, Record,
-    ReplacedData, Restore, RestoreSource, Seat, VolumeFault,
+use crate::model::state::{
+    Clearance, Cluster, DataCopy, Fate, LedgerInput, Lifecycle, PersistedState,
+    PlacementStage, ReplacedData, Restore, RestoreSource, Slot, VolumeFault,
 };
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -37,21 +37,21 @@ pub(crate) fn of_current_cluster(
     draft: &Draft<'_>,
     restore: &Restore,
 ) -> Option<ReplacedData> {
-    let (model, record) = (draft.model, &draft.record);
-    let old = record.cluster.incarnation()?;
+    let (model, state) = (draft.model, &draft.state);
+    let old = state.cluster.incarnation()?;
     let replaced_by = match restore.source()? {
-        _ if !record.cluster.is_formed() => None,
+        _ if !state.cluster.is_formed() => None,
         RestoreSource::Backup { id, .. } => Some(id.clone()),
         RestoreSource::Member { .. } => None,
     };
     let mut data = ReplacedData::new(
         old.cluster_id,
-        quorum::voters(record).len(),
-        copies(model, record, &restore.fenced, replaced_by.is_some()),
+        quorum::voters(state).len(),
+        copies(model, state, &restore.fenced, replaced_by.is_some()),
     );
     // The operator has given up what `status` could rank, and not what turns up later.
     for copy in data.copies.iter_mut().filter(|_| restore.without_saving) {
-        let end = pod_with(record, &copy.reservation_id)
+        let end = pod_with(state, &copy.reservation_id)
             .and_then(|pod| copies::last_entry(model, pod));
         copy.is_expendable = end.is_some() || copy.reached == u64::MAX;
     }
@@ -64,39 +64,39 @@ pub(crate) fn of_current_cluster(
 /// The volumes that may have the current cluster's data.
 pub(super) fn copies(
     model: &Assessment<'_>,
-    record: &Record,
+    state: &PersistedState,
     fenced: &[PodIndex],
     is_for_backup: bool,
 ) -> Vec<DataCopy> {
-    let has_data = |(pod, seat): &(PodIndex, &Seat)| {
+    let has_data = |(pod, slot): &(PodIndex, &Slot)| {
         let serves = model.is_seen_serving(*pod);
-        let is_gone = seat.notes().host_gone || fenced.contains(pod);
+        let is_gone = slot.notes().host_gone || fenced.contains(pod);
         let is_empty = is_for_backup
             && model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
-            || record.volume_fault(*pod) == Some(VolumeFault::Missing);
+            || state.volume_fault(*pod) == Some(VolumeFault::Missing);
         // A learner may be being promoted, or have the last copy.
-        let is_started = seat.membership.enrolled().is_some_and(|it| it.started);
+        let is_started = slot.membership.enrolled().is_some_and(|it| it.started);
         // An initial member may have served and ended while no scheduler listened.
         let is_member = is_started
-            || seat.votes() && (record.cluster.is_formed() || seat.launch.is_some());
+            || slot.votes() && (state.cluster.is_formed() || slot.launch.is_some());
         is_member && (serves || !is_gone && !is_empty)
     };
-    let copies = record
-        .seats
+    let copies = state
+        .slots
         .iter()
         .filter(has_data)
-        .filter_map(|(pod, seat)| {
+        .filter_map(|(pod, slot)| {
             // A damaged copy never counts as complete, wherever its WAL ends.
-            let reached = match record.volume_fault(pod) {
+            let reached = match state.volume_fault(pod) {
                 Some(VolumeFault::Damaged) => u64::MAX,
                 _ if links::is_data_deleted(model, pod) => u64::MAX,
-                _ => seat.reached().map_or(0, |it| it.index),
+                _ => slot.reached().map_or(0, |it| it.index),
             };
             Some(DataCopy {
-                is_voter: seat.votes(),
+                is_voter: slot.votes(),
                 reached,
                 is_corrupt: model.readings(pod).is_some_and(Readings::is_corrupt),
-                ..DataCopy::unreported(record.reservation_of(pod)?)
+                ..DataCopy::unreported(state.reservation_of(pod)?)
             })
         });
     copies.collect()
@@ -108,16 +108,16 @@ pub(crate) fn record_stop(
     mut data: ReplacedData,
     restore: &Restore,
 ) {
-    let (model, record) = (draft.model, &mut draft.record);
+    let (model, state) = (draft.model, &mut draft.state);
     // A retained volume of this cluster may have an entry of its own, and is unread again from now on.
-    record
+    state
         .replaced
         .retain(|entry| entry.cluster_id != data.cluster_id);
-    let of_members = record
-        .seats
+    let of_members = state
+        .slots
         .values()
-        .filter(|seat| seat.membership.member_id().is_some())
-        .filter_map(|seat| seat.placement.as_ref());
+        .filter(|slot| slot.membership.member_id().is_some())
+        .filter_map(|slot| slot.placement.as_ref());
     // A removed member has nothing that the others lack, as long as enough of them are left.
     let is_complete =
         preview::safety_backup(model, &restore.fenced) == preview::SafetyBackup::Complete;
@@ -125,13 +125,13 @@ pub(crate) fn record_stop(
     let is_intact =
         |copy: &DataCopy| copy.is_voter && !copy.is_corrupt && copy.reached != u64::MAX;
     let saves_voter = !restore.without_saving && data.copies.iter().any(is_intact);
-    let former = record.abandoned.iter().filter(|former| {
-        let is_member = record
-            .seats
+    let former = state.abandoned.iter().filter(|former| {
+        let is_member = state
+            .slots
             .names()
-            .filter_map(|pod| record.ids_of(pod))
+            .filter_map(|pod| state.ids_of(pod))
             .any(|ids| former.superseded.contains(&ids));
-        let was_empty = record.volume_faults.get(&former.placement.reservation_id)
+        let was_empty = state.volume_faults.get(&former.placement.reservation_id)
             == Some(&VolumeFault::Missing);
         was_empty
             || match former.fate {
@@ -148,33 +148,33 @@ pub(crate) fn record_stop(
         .filter(|id| data.copies.iter().all(|copy| copy.reservation_id != *id))
         .collect();
     for volume in &unread {
-        record.step_entry(&mut data, LedgerInput::Unread(volume));
+        state.step_entry(&mut data, LedgerInput::Unread(volume));
     }
     if !data.copies.is_empty() {
-        record.replaced.push(data);
+        state.replaced.push(data);
     }
 }
 
 /// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
 pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[PodIndex]) -> Option<String> {
-    let record = &model.record;
+    let state = &model.state;
     let data = ReplacedData::new(
-        record.cluster.incarnation()?.cluster_id,
-        quorum::voters(record).len(),
-        copies(model, record, fenced, true),
+        state.cluster.incarnation()?.cluster_id,
+        quorum::voters(state).len(),
+        copies(model, state, fenced, true),
     );
     let pods = data
         .copies
         .iter()
-        .filter_map(|it| pod_with(record, &it.reservation_id));
+        .filter_map(|it| pod_with(state, &it.reservation_id));
     let (read, unread): (Vec<PodIndex>, Vec<PodIndex>) = pods.partition(|pod| {
         !pod.is_leaving()
             && model.target.wants(*pod)
-            && !record.seats[*pod].is_held_paused()
+            && !state.slots[*pod].is_held_paused()
     });
     let pod = unread
         .iter()
-        .find(|pod| record.volume_fault(**pod).is_none())
+        .find(|pod| state.volume_fault(**pod).is_none())
         .filter(|_| read.len() < data.copies_to_read())?;
     Some(format!(
         "the current data cannot be saved: {pod} is paused or leaving, and may have the newest writes. \
@@ -184,9 +184,12 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[PodIndex]) -> Option<St
 }
 
 /// Fencing says that hosts are off, and not that all data may be given up.
-pub(super) fn why_all_is_fenced(record: &Record, fenced: &[PodIndex]) -> Option<String> {
-    let with_data = record
-        .seats
+pub(super) fn why_all_is_fenced(
+    state: &PersistedState,
+    fenced: &[PodIndex],
+) -> Option<String> {
+    let with_data = state
+        .slots
         .iter()
         .filter(|(_, it)| it.votes() && !it.notes().host_gone);
     let pods: Vec<PodIndex> = with_data.map(|(pod, _)| pod).collect();
@@ -197,39 +200,39 @@ pub(super) fn why_all_is_fenced(record: &Record, fenced: &[PodIndex]) -> Option<
     })
 }
 
-fn pod_with(record: &Record, id: &ReservationId) -> Option<PodIndex> {
-    record
-        .seats
+fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<PodIndex> {
+    state
+        .slots
         .names()
-        .find(|pod| record.reservation_of(*pod) == Some(id))
+        .find(|pod| state.reservation_of(*pod) == Some(id))
 }
 
 /// Takes in which data a volume keeps.
 pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
-    let record = &mut model.record;
+    let state = &mut model.state;
     // A member that is being stopped has not set its own data aside.
-    let is_stopping = matches!(record.cluster, Cluster::Abandoning { .. });
-    let Some(id) = record.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
+    let is_stopping = matches!(state.cluster, Cluster::Abandoning { .. });
+    let Some(id) = state.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
         return;
     };
-    record.clear_unread(&id, Clearance::Reported);
+    state.clear_unread(&id, Clearance::Reported);
     // After the loss of the state store, only the volumes know of it.
     for cluster_id in kept.iter().map(|it| it.owner.cluster_id) {
-        if record.replaced.iter().all(|it| it.cluster_id != cluster_id) {
-            let volumes = record
-                .seats
+        if state.replaced.iter().all(|it| it.cluster_id != cluster_id) {
+            let volumes = state
+                .slots
                 .names()
-                .filter_map(|pod| record.reservation_of(pod));
+                .filter_map(|pod| state.reservation_of(pod));
             let data = ReplacedData::new(
                 cluster_id,
                 model.target.members.into(),
                 volumes.map(DataCopy::unreported).collect(),
             );
             // The entries are in the order in which this scheduler has replaced their clusters.
-            record.replaced.insert(0, data);
+            state.replaced.insert(0, data);
         }
     }
-    record.step_entries(|_| true, LedgerInput::Reported(&id, kept));
+    state.step_entries(|_| true, LedgerInput::Reported(&id, kept));
 }
 
 /// Takes in how an upload has ended. One that was given up releases nothing: newer copies may have turned up.
@@ -240,19 +243,19 @@ pub(crate) fn note_received(
     result: Result<(), String>,
 ) {
     let is_its = |data: &ReplacedData| data.cluster_id == cluster_id;
-    let Some(position) = model.record.replaced.iter().position(is_its) else {
+    let Some(position) = model.state.replaced.iter().position(is_its) else {
         return;
     };
-    let (before, at) = (model.record.replaced[position].releases.len(), model.clock);
+    let (before, at) = (model.state.replaced[position].releases.len(), model.clock);
     let input = match &result {
         Ok(()) => LedgerInput::Saved(secret),
         Err(why) => LedgerInput::NotSaved { secret, why, at },
     };
-    model.record.step_entries(is_its, input);
-    let data = &model.record.replaced[position];
+    model.state.step_entries(is_its, input);
+    let data = &model.state.replaced[position];
     // The copy of a fenced member turns up only after the source's position is forgotten.
     let mut former = model
-        .record
+        .state
         .restore
         .iter()
         .flat_map(|restore| &restore.before);
@@ -266,7 +269,7 @@ pub(crate) fn note_received(
     let is_newer = added.iter().map(end).max() > earlier.iter().map(end).max();
     let is_saved = result.is_ok() && is_newer;
     // Whoever restores a cluster that is down wants its newest data, and no rollback.
-    if let Some(restore) = &mut model.record.restore
+    if let Some(restore) = &mut model.state.restore
         && is_saved
         && (data.is_reseeded()
             || has_turned_up
@@ -277,24 +280,24 @@ pub(crate) fn note_received(
 }
 
 /// `backup discard-kept-data`.
-pub(crate) fn discard(record: &mut Record) {
-    record.step_entries(|data| !data.is_released, LedgerInput::Discarded);
+pub(crate) fn discard(state: &mut PersistedState) {
+    state.step_entries(|data| !data.is_released, LedgerInput::Discarded);
 }
 
 /// The member whose data the cluster has formed from, until that restore is complete.
-fn reseeded_from(record: &Record) -> Option<SupersededIdentity> {
-    match (record.lifecycle(), record.restore_source()?) {
+fn reseeded_from(state: &PersistedState) -> Option<SupersededIdentity> {
+    match (state.lifecycle(), state.restore_source()?) {
         (Lifecycle::Joining, RestoreSource::Member { identity, .. }) => Some(*identity),
         _ => None,
     }
 }
 
 /// Lets a reseed release the copies that are no newer than its source.
-pub(crate) fn record_reseed(record: &mut Record) {
-    let Some(source) = reseeded_from(record) else {
+pub(crate) fn record_reseed(state: &mut PersistedState) {
+    let Some(source) = reseeded_from(state) else {
         return;
     };
-    record.step_entries(
+    state.step_entries(
         |data| data.cluster_id == source.cluster_id,
         LedgerInput::Reseeded(source.member_id),
     );
@@ -302,14 +305,14 @@ pub(crate) fn record_reseed(record: &mut Record) {
 
 /// The next step for all replaced data.
 pub(crate) fn go_on(draft: &mut Draft<'_>) {
-    forget_deleted(&mut draft.record);
+    forget_deleted(&mut draft.state);
     // One upload at a time, the newest data first.
     let uploads = draft
-        .record
+        .state
         .replaced
         .iter()
         .position(|it| it.upload.is_some());
-    let mut all = std::mem::take(&mut draft.record.replaced);
+    let mut all = std::mem::take(&mut draft.state.replaced);
     if let Some(at) = uploads {
         follow_upload(draft, &mut all[at]);
     } else if may_upload(draft) {
@@ -323,9 +326,9 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
             }
         }
     }
-    draft.record.replaced = all;
-    let is_deleted = draft.record.unsaved().next().is_none();
-    if let Some(restore) = &mut draft.record.restore
+    draft.state.replaced = all;
+    let is_deleted = draft.state.unsaved().next().is_none();
+    if let Some(restore) = &mut draft.state.restore
         && restore.deletes_old
         && is_deleted
         && matches!(restore.source(), Some(RestoreSource::Backup { .. }))
@@ -335,68 +338,65 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
 }
 
 /// The last members' copies of this cluster are lost unsaved, so its former voters may have all that is left.
-fn protect_former_volumes(record: &mut Record, cluster: ClusterId) {
-    let volumes: Vec<ReservationId> = record
+fn protect_former_volumes(state: &mut PersistedState, cluster: ClusterId) {
+    let volumes: Vec<ReservationId> = state
         .abandoned
         .iter()
         .filter(|former| former.fate != Fate::GiveBack && former.has_data_of(cluster))
         .map(|former| former.placement.reservation_id.clone())
         .collect();
     for volume in &volumes {
-        record.mark_unread(volume);
+        state.mark_unread(volume);
     }
 }
 
 /// Forgets copies whose volume is gone, and data without copies.
-fn forget_deleted(record: &mut Record) {
-    let mut all = std::mem::take(&mut record.replaced);
+fn forget_deleted(state: &mut PersistedState) {
+    let mut all = std::mem::take(&mut state.replaced);
     for data in &mut all {
         for copy in data.copies.clone() {
-            let current = record.seats.values().filter_map(|it| it.placement.as_ref());
+            let current = state.slots.values().filter_map(|it| it.placement.as_ref());
             let exists = current
-                .chain(record.abandoned.iter().map(|it| &it.placement))
+                .chain(state.abandoned.iter().map(|it| &it.placement))
                 .any(|it| {
                     it.reservation_id == copy.reservation_id
                         && it.stage != PlacementStage::GivenUp
                 });
             if !exists {
-                record.step_entry(data, LedgerInput::Lost(&copy.reservation_id));
+                state.step_entry(data, LedgerInput::Lost(&copy.reservation_id));
             }
         }
     }
     // Until the next cluster has formed, an entry also tells which cluster was the last one.
-    let is_formed = record.cluster.is_formed();
+    let is_formed = state.cluster.is_formed();
     for data in all.extract_if(.., |it| it.copies.is_empty() && is_formed) {
         if !data.is_released {
-            protect_former_volumes(record, data.cluster_id);
+            protect_former_volumes(state, data.cluster_id);
         }
         let was_known = data.cluster_id != ClusterId(0) && data.replaced_by.is_some();
-        let restore = record.restore.as_mut().filter(|it| !it.without_saving);
+        let restore = state.restore.as_mut().filter(|it| !it.without_saving);
         if let Some(restore) = restore.filter(|_| was_known && !data.is_released) {
             let why = "the data from before the restore was not saved, and no volume has it any more";
             restore.refused.get_or_insert_with(|| why.to_owned());
         }
     }
-    record.replaced = all;
+    state.replaced = all;
 }
 
 /// Whether initial members may be unable to start before the old data is deleted.
-fn waits_for_space(record: &Record) -> bool {
-    let mut members = record
-        .seats
+fn waits_for_space(state: &PersistedState) -> bool {
+    let mut members = state
+        .slots
         .values()
         .filter_map(|it| it.membership.enrolled());
-    record.restore.as_ref().is_some_and(|it| it.deletes_old)
-        && matches!(record.restore_source(), Some(RestoreSource::Backup { .. }))
+    state.restore.as_ref().is_some_and(|it| it.deletes_old)
+        && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
         && members.any(|it| !it.started)
 }
 
 /// Why initial members that wait for space will not get it.
-pub(crate) fn why_no_space(record: &Record) -> Option<String> {
-    let data = record
-        .unsaved()
-        .last()
-        .filter(|_| waits_for_space(record))?;
+pub(crate) fn why_no_space(state: &PersistedState) -> Option<String> {
+    let data = state.unsaved().last().filter(|_| waits_for_space(state))?;
     // Expendable copies are discarded once each has had its turn.
     let failures = data.failures.in_a_row;
     let awaits_discard = data.uncovered().any(|copy| copy.is_expendable)
@@ -413,36 +413,36 @@ pub(crate) fn why_no_space(record: &Record) -> Option<String> {
 
 /// The released data that a pod's volume still keeps.
 pub(super) fn released(
-    record: &Record,
+    state: &PersistedState,
     pod: PodIndex,
 ) -> impl Iterator<Item = &ReplacedData> {
-    let volume = record.reservation_of(pod);
-    record
+    let volume = state.reservation_of(pod);
+    state
         .replaced
         .iter()
         .filter(move |data| volume.is_some_and(|volume| data.is_released_on(volume)))
 }
 
 /// Whether a pod's executor has yet to say which unsaved data its volume has.
-pub(super) fn awaits_report(record: &Record, pod: PodIndex) -> bool {
-    let mut copies = record.replaced.iter().flat_map(|it| &it.copies);
-    record
+pub(super) fn awaits_report(state: &PersistedState, pod: PodIndex) -> bool {
+    let mut copies = state.replaced.iter().flat_map(|it| &it.copies);
+    state
         .reservation_of(pod)
-        .is_some_and(|id| record.is_unread(id))
+        .is_some_and(|id| state.is_unread(id))
         || copies.any(|it| {
-            it.found.is_none() && Some(&it.reservation_id) == record.reservation_of(pod)
+            it.found.is_none() && Some(&it.reservation_id) == state.reservation_of(pod)
         })
 }
 
 /// The pod whose step of the plan stands for the first attempt to save the data, and how far that is.
 /// After a failure the data counts as kept, and the plan does not wait for further attempts.
 pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> {
-    let record = &model.record;
-    let data = to_be_saved(record)
+    let persisted = &model.state;
+    let data = to_be_saved(persisted)
         .filter(|it| it.failures.in_a_row == 0)
         .last()?;
     let upload = data.upload.as_ref();
-    let uploader = upload.and_then(|it| Some((pod_with(record, &it.from)?, it)));
+    let uploader = upload.and_then(|it| Some((pod_with(persisted, &it.from)?, it)));
     let progress = match uploader.map(|(pod, upload)| (pod, state(model, upload))) {
         None => "it is kept on the volumes until the members have reported it".to_owned(),
         Some((pod, Some(JobState::Transferring { percent }))) => {
@@ -462,16 +462,16 @@ pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> 
 }
 
 /// Unsaved data, but for that from which a reseed is just starting.
-pub(super) fn to_be_saved(record: &Record) -> impl Iterator<Item = &ReplacedData> {
-    let on_volumes = record.unsaved().filter(|data| !data.copies.is_empty());
+pub(super) fn to_be_saved(state: &PersistedState) -> impl Iterator<Item = &ReplacedData> {
+    let on_volumes = state.unsaved().filter(|data| !data.copies.is_empty());
     on_volumes.filter(|data| {
-        !is_source(record, data)
+        !is_source(state, data)
             || !data.releases.is_empty()
             || data.failures.last.is_some()
     })
 }
 
 /// Whether the current restore begins with a copy of this data.
-pub(crate) fn is_source(record: &Record, data: &ReplacedData) -> bool {
-    matches!(record.restore_source(), Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == data.cluster_id)
+pub(crate) fn is_source(state: &PersistedState, data: &ReplacedData) -> bool {
+    matches!(state.restore_source(), Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == data.cluster_id)
 }

@@ -16,7 +16,9 @@ use crate::floor::stopping;
 use crate::health::alarms::megabytes;
 use crate::health::{assess, quorum_loss};
 use crate::model::Model;
-use crate::model::record::{Record, Restore, RestoreSource, RestoreStage, Staging};
+use crate::model::state::{
+    PersistedState, Restore, RestoreSource, RestoreStage, Staging,
+};
 use crate::turn::draft::Draft;
 
 /// An executor answers within seconds, whatever its job does.
@@ -37,9 +39,9 @@ pub(crate) enum Verdict {
 /// Why none can.
 pub fn capacity(model: &Model) -> Result<u64, String> {
     let model = &assess(model);
-    let (record, target) = (&model.record, &model.target);
-    if let Some(pod) = record
-        .seats
+    let (state, target) = (&model.state, &model.target);
+    if let Some(pod) = state
+        .slots
         .names()
         .find(|pod| pod.is_leaving() || !target.wants(*pod))
     {
@@ -48,24 +50,25 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
     let mut largest = u64::MAX;
     for pod in (0..target.members).map(PodIndex) {
         let runs =
-            record.cluster.is_formed() && !stopping::runs_no_etcd(model, record, pod);
-        let seat = record
-            .seats
+            state.cluster.is_formed() && !stopping::runs_no_etcd(model, state, pod);
+        let slot = state
+            .slots
             .get(pod)
             .filter(|it| runs && it.votes() && !it.is_told_to_stop());
-        let Some((seat, place)) = seat.and_then(|it| Some((it, it.placement.as_ref()?)))
+        let Some((slot, place)) = slot.and_then(|it| Some((it, it.placement.as_ref()?)))
         else {
             return Err(format!("{pod} is not running"));
         };
-        if seat.notes().host_gone || quorum_loss::is_host_away(model, pod) {
+        if slot.notes().host_gone || quorum_loss::is_host_away(model, pod) {
             return Err(format!("the host of {pod} is unreachable"));
         }
         if model.status(pod).is_fault() {
             return Err(format!("{pod} does not serve"));
         }
         // Its executor and its etcdutl would write the data for other ones.
-        let is_current = seat.launched_recipe() == Some(&target.recipe(target.tls));
-        if !is_current || seat.has_moved() || record.runs_as_found(seat) {
+        let is_current =
+            slot.launched_launch_config() == Some(&target.launch_config(target.tls));
+        if !is_current || slot.has_moved() || state.runs_as_found(slot) {
             return Err(format!("{pod} does not run with the current options"));
         }
         let room = model.seen(pod).disk_room;
@@ -83,7 +86,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
 
 /// Sets the backup of a restore whose check has not ended. What was staged of another one is never used.
 pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
-    let restore = model.record.restore.as_ref();
+    let restore = model.state.restore.as_ref();
     let Some(restore) =
         restore.filter(|restore| restore.stage == RestoreStage::Preparing)
     else {
@@ -92,13 +95,13 @@ pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
     let candidate = Some((restore.number, from.clone()));
     if model.inventory.restore_candidate != candidate {
         model.inventory.restore_candidate = candidate;
-        model.record.staging = None;
+        model.state.staging = None;
     }
 }
 
 /// The restore of a backup, as it will be if a running check passes.
-fn expected_restore(model: &Model, record: &Record) -> Option<Restore> {
-    let mut restore = record.restore.clone()?;
+fn expected_restore(model: &Model, state: &PersistedState) -> Option<Restore> {
+    let mut restore = state.restore.clone()?;
     if restore.stage == RestoreStage::Preparing {
         let (_, from) = model
             .inventory
@@ -115,26 +118,26 @@ fn expected_restore(model: &Model, record: &Record) -> Option<Restore> {
 
 /// Forgets the staged cluster of a restore that has ended or was rolled back.
 pub(crate) fn forget_unneeded(draft: &mut Draft<'_>) {
-    if let Some(staging) = &draft.record.staging
-        && expected_restore(draft.model, &draft.record)
+    if let Some(staging) = &draft.state.staging
+        && expected_restore(draft.model, &draft.state)
             .is_none_or(|restore| restore.number != staging.restore)
     {
-        draft.record.staging = None;
+        draft.state.staging = None;
     }
 }
 
 /// Begins to stage the backup, if that has not begun and all members can.
 pub(crate) fn begin(draft: &mut Draft<'_>) {
-    if draft.record.staging.is_none()
-        && let Some(restore) = expected_restore(draft.model, &draft.record)
+    if draft.state.staging.is_none()
+        && let Some(restore) = expected_restore(draft.model, &draft.state)
         && let Some(RestoreSource::Backup { bytes, .. }) = restore.source()
         && capacity(draft.model).is_ok_and(|largest| *bytes <= largest)
     {
         let pods: Vec<PodIndex> = draft.wanted_pods().collect();
-        draft.record.staging = Some(Staging {
+        draft.state.staging = Some(Staging {
             restore: restore.number,
             since: draft.now(),
-            founders: bootstrap::as_founders(draft, &pods),
+            initial_members: bootstrap::as_initial_members(draft, &pods),
             first_raft_index: bootstrap::first_raft_index(draft),
             token: bootstrap::new_token(draft),
         });
@@ -143,9 +146,9 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
 
 /// Begins or follows the staging of a backup that has passed its check.
 pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
-    let Some(staging) = &draft.record.staging else {
+    let Some(staging) = &draft.state.staging else {
         begin(draft);
-        return if draft.record.staging.is_some() {
+        return if draft.state.staging.is_some() {
             Verdict::Wait
         } else {
             Verdict::Stop
@@ -153,7 +156,7 @@ pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
     };
     let mut verdict = Verdict::Stop;
     for pod in pods(staging).filter(|pod| !fenced.contains(pod)) {
-        let launch = draft.record.seats.get(pod).and_then(|it| it.running());
+        let launch = draft.state.slots.get(pod).and_then(|it| it.running());
         if launch.is_none_or(|it| it.issued > staging.since) {
             return Verdict::Fail(format!("the task of {pod} ended during staging"));
         }
@@ -174,12 +177,12 @@ pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
 }
 
 pub(super) fn is_staged(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let staging = draft.record.staging.as_ref();
+    let staging = draft.state.staging.as_ref();
     staging.and_then(|staging| state(draft.model, staging, pod)) == Some(&JobState::Done)
 }
 
 fn pods(staging: &Staging) -> impl Iterator<Item = PodIndex> + use<> {
-    (0..).map(PodIndex).take(staging.founders.len())
+    (0..).map(PodIndex).take(staging.initial_members.len())
 }
 
 /// A restarted scheduler serves the snapshot with another key, so its attempts have other ids.
@@ -194,14 +197,15 @@ fn state<'m>(model: &'m Model, staging: &Staging, pod: PodIndex) -> Option<&'m J
 
 /// The job that a pod's executor has to do.
 pub(super) fn job(draft: &Draft<'_>, pod: PodIndex) -> Option<Stage> {
-    let staging = draft.record.staging.as_ref()?;
-    let restore = expected_restore(draft.model, &draft.record)?;
+    let staging = draft.state.staging.as_ref()?;
+    let restore = expected_restore(draft.model, &draft.state)?;
     let RestoreSource::Backup { path, bytes, .. } = restore.source()? else {
         return None;
     };
     let position = pods(staging).position(|it| it == pod)?;
     let (cluster_id, members) =
-        (draft.turn.identify_founders)(&staging.token, &staging.founders).ok()?;
+        (draft.turn.identify_initial_members)(&staging.token, &staging.initial_members)
+            .ok()?;
     Some(Stage {
         id: attempt(draft.model, staging)?,
         url: path.clone(),
@@ -211,7 +215,7 @@ pub(super) fn job(draft: &Draft<'_>, pod: PodIndex) -> Option<Stage> {
             cluster_id,
             member_id: *members.get(position)?,
         },
-        peers: staging.founders.clone(),
+        peers: staging.initial_members.clone(),
         new_revisions: restore.new_revisions(),
         first_raft_index: staging.first_raft_index,
     })
@@ -219,8 +223,8 @@ pub(super) fn job(draft: &Draft<'_>, pod: PodIndex) -> Option<Stage> {
 
 /// How far each pod is, for operators.
 pub(super) fn progress(model: &Model) -> Option<String> {
-    let staging = model.record.staging.as_ref()?;
-    let restore = expected_restore(model, &model.record)?;
+    let staging = model.state.staging.as_ref()?;
+    let restore = expected_restore(model, &model.state)?;
     let RestoreSource::Backup { bytes, .. } = restore.source()? else {
         return None;
     };

@@ -2,26 +2,26 @@
 
 use etcd_launch::{PodIndex, Tuning};
 
-use crate::members::recipe;
-use crate::model::record::{Placement, Record};
-use crate::model::target::{Needs, Recipe, Target};
+use crate::members::launch_config;
+use crate::model::state::{PersistedState, Placement};
+use crate::model::target::{LaunchConfig, Needs, Target};
 
 /// Appends the options in which the target differs from what the pod's member last ran with.
 pub(crate) fn append_to(
     cause: &str,
-    record: &Record,
+    state: &PersistedState,
     target: &Target,
     pod: PodIndex,
 ) -> String {
-    let Some(seat) = record.seats.get(pod) else {
+    let Some(slot) = state.slots.get(pod) else {
         return cause.to_owned();
     };
     let mut options = Vec::new();
-    if let Some(previous) = recipe::proven(seat) {
-        options.extend(of_recipe(previous, target));
+    if let Some(previous) = launch_config::proven(slot) {
+        options.extend(of_launch_config(previous, target));
     }
-    if let Some(placement) = previous_placement(record, pod) {
-        let needs = seat
+    if let Some(placement) = previous_placement(state, pod) {
+        let needs = slot
             .wish
             .updating
             .as_ref()
@@ -35,12 +35,12 @@ pub(crate) fn append_to(
     format!("{cause} (changed: {})", options.join(", "))
 }
 
-fn previous_placement(record: &Record, pod: PodIndex) -> Option<&Placement> {
-    let seat = record.seats.get(pod.leaving()).or(record.seats.get(pod))?;
-    if seat.votes() {
-        return seat.placement.as_ref();
+fn previous_placement(state: &PersistedState, pod: PodIndex) -> Option<&Placement> {
+    let slot = state.slots.get(pod.leaving()).or(state.slots.get(pod))?;
+    if slot.votes() {
+        return slot.placement.as_ref();
     }
-    let former = record
+    let former = state
         .abandoned
         .iter()
         .rfind(|old| old.pod == pod && !old.fate.is_due())?;
@@ -55,7 +55,7 @@ fn changed<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static s
         .collect()
 }
 
-fn of_recipe(old: &Recipe, target: &Target) -> Vec<&'static str> {
+fn of_launch_config(old: &LaunchConfig, target: &Target) -> Vec<&'static str> {
     // Without `..`, so that a new field needs its option here.
     let Tuning {
         heartbeat_interval_ms,

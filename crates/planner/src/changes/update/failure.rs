@@ -5,14 +5,14 @@ use etcd_launch::PodIndex;
 use super::state::Input;
 use super::{apply, changed_options, moving};
 use crate::changes::upgrade;
-use crate::members::recipe;
-use crate::model::target::Recipe;
+use crate::members::launch_config;
+use crate::model::target::LaunchConfig;
 use crate::turn::draft::Draft;
 
 /// Ends the update of a member that does not work with its new configuration.
 pub(super) fn fail(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
-    let why = changed_options::append_to(cause, &draft.record, &draft.model.target, pod);
-    let is_targets_fault = has_target_recipe(draft, pod);
+    let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
+    let is_targets_fault = has_target_launch_config(draft, pod);
     // Keeping an old member that still serves undoes nothing, so `service.update_rollback` does not apply.
     let rolls_back =
         moving::keep_old_member(draft, pod.leaving()) || can_roll_back(draft, pod);
@@ -27,7 +27,7 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
 
 /// Ends the update of a pod whose old member has left, and whose new one has found no agent.
 pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
-    let why = changed_options::append_to(cause, &draft.record, &draft.model.target, pod);
+    let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     let input = if can_roll_back(draft, pod) {
         Input::RollBack(why)
     } else {
@@ -43,7 +43,7 @@ pub(super) fn reject(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
         pod,
         Input::Reject(changed_options::append_to(
             cause,
-            &draft.record,
+            &draft.state,
             &draft.model.target,
             pod,
         )),
@@ -60,20 +60,20 @@ pub(crate) fn reject_failed_resizes(draft: &mut Draft<'_>) {
 /// Forgets a failed target once the member has the configuration of another one. An operator who corrects the cause,
 /// and then sets the same options again, gets a new attempt.
 pub(crate) fn clear_outdated(draft: &mut Draft<'_>) {
-    for pod in draft.seat_names() {
-        let (model, seat) = (draft.model, draft.seat(pod));
-        let failure = seat.wish.kept_back.as_ref();
+    for pod in draft.slot_names() {
+        let (model, slot) = (draft.model, draft.slot(pod));
+        let failure = slot.wish.kept_back.as_ref();
         let is_of_other_target =
             failure.is_some_and(|failure| failure.target != model.target_id);
         // Until the pod has a voter again, the update that follows is not complete.
-        if is_of_other_target && seat.votes() && model.target.is_recipe_of(seat) {
+        if is_of_other_target && slot.votes() && model.target.is_launch_config_of(slot) {
             apply(draft, pod, Input::ClearFailure);
         }
     }
 }
 
 fn can_roll_back(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let Some(previous) = recipe::proven(draft.seat(pod)) else {
+    let Some(previous) = launch_config::proven(draft.slot(pod)) else {
         return false;
     };
     draft.model.target.update_rollback
@@ -86,23 +86,23 @@ fn can_roll_back(draft: &Draft<'_>, pod: PodIndex) -> bool {
 }
 
 /// Whether the member's configuration is that of the current target, and not left from an earlier one.
-fn has_target_recipe(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let seat = draft.seat(pod);
-    let Some(current) = &seat.wish.recipe else {
+fn has_target_launch_config(draft: &Draft<'_>, pod: PodIndex) -> bool {
+    let slot = draft.slot(pod);
+    let Some(current) = &slot.wish.launch_config else {
         return false;
     };
-    let wanted = draft.model.target.recipe_for(seat);
+    let wanted = draft.model.target.launch_config_for(slot);
     // A successor may have the other members' configuration. Its reservation is the target's in any case.
-    let is_launched_for_target = seat
+    let is_launched_for_target = slot
         .launch
         .as_ref()
         .is_none_or(|launch| launch.target == draft.model.target_id);
-    if *current == wanted || (!seat.votes() && is_launched_for_target) {
+    if *current == wanted || (!slot.votes() && is_launched_for_target) {
         return true;
     }
     // A member that is down gets the target's options before it may get the target's etcd.
-    recipe::proven(seat).is_some_and(|previous| {
+    launch_config::proven(slot).is_some_and(|previous| {
         let program = previous.program.clone();
-        *current == Recipe { program, ..wanted }
+        *current == LaunchConfig { program, ..wanted }
     })
 }

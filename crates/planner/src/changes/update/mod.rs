@@ -38,10 +38,10 @@ use etcd_launch::PodIndex;
 
 pub(crate) use self::plan::{Plan, why_stopped};
 use self::state::{Input, State};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 use crate::places::amounts;
 use crate::turn::draft::Draft;
 
@@ -56,34 +56,34 @@ enum Method {
 }
 
 /// `None` if the member has nothing to change, or if the target has failed on it.
-fn method(model: &Model, seat: &Seat) -> Option<Method> {
-    let is_launched_voter = seat.votes() && seat.launch.is_some();
-    if !is_launched_voter || recipe::kept_back(model, seat).is_some() {
+fn method(model: &Model, slot: &Slot) -> Option<Method> {
+    let is_launched_voter = slot.votes() && slot.launch.is_some();
+    if !is_launched_voter || launch_config::kept_back(model, slot).is_some() {
         return None;
     }
-    if is_misplaced(model, seat) {
+    if is_misplaced(model, slot) {
         return Some(Method::Move);
     }
-    match seat.placement.as_ref().zip(amounts::wanted(model, seat)) {
+    match slot.placement.as_ref().zip(amounts::wanted(model, slot)) {
         Some((placement, needs)) if !amounts::lacking(placement, &needs).is_empty() => {
             Some(Method::Grow)
         }
-        None if model.target.is_recipe_of(seat) => None,
+        None if model.target.is_launch_config_of(slot) => None,
         Some(_) | None => Some(Method::Restart),
     }
 }
 
 /// Whether the member has to be updated.
-pub(crate) fn differs(model: &Model, seat: &Seat) -> bool {
-    method(model, seat).is_some()
+pub(crate) fn differs(model: &Model, slot: &Slot) -> bool {
+    method(model, slot).is_some()
 }
 
 /// Whether a voter's reservation cannot be changed to what the target needs.
-fn is_misplaced(model: &Model, seat: &Seat) -> bool {
+fn is_misplaced(model: &Model, slot: &Slot) -> bool {
     // The IDs of initial members are computed from their addresses, so none moves before the cluster has formed.
-    let may_move = model.record.cluster.is_formed() && seat.votes();
+    let may_move = model.state.cluster.is_formed() && slot.votes();
     may_move
-        && seat
+        && slot
             .placement
             .as_ref()
             .is_some_and(|placement| !model.suits_place(placement))
@@ -97,12 +97,12 @@ pub(crate) fn is_spared(model: &Assessment<'_>, index: PodIndex) -> bool {
 /// Advances the updates that have begun.
 pub(crate) fn observe(draft: &mut Draft<'_>) {
     moving::cancel_unneeded(draft);
-    for pod in draft.seat_names() {
-        let seat = draft.seat(pod);
-        let state = State::of(seat, &draft.model.target_id);
-        if !draft.record.cluster.is_formed() {
+    for pod in draft.slot_names() {
+        let slot = draft.slot(pod);
+        let state = State::of(slot, &draft.model.target_id);
+        if !draft.state.cluster.is_formed() {
             // Initial members become healthy only together, so none is observed by itself.
-            if !rolling::is_stopping(seat) {
+            if !rolling::is_stopping(slot) {
                 apply(draft, pod, Input::Finish);
             }
             continue;
@@ -119,8 +119,8 @@ pub(crate) fn observe(draft: &mut Draft<'_>) {
 
 /// A stop is taken back if the other members lose their quorum before it arrives. The member is then updated later.
 fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: PodIndex) {
-    let seat = draft.seat(pod);
-    if seat.runs() && !seat.is_told_to_stop() && seat.duty.request().is_none() {
+    let slot = draft.slot(pod);
+    if slot.runs() && !slot.is_told_to_stop() && slot.duty.request().is_none() {
         amounts::set_resize(draft, pod, None);
         apply(draft, pod, Input::Withdraw);
     }
@@ -128,5 +128,5 @@ fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: PodIndex) {
 
 fn apply(draft: &mut Draft<'_>, pod: PodIndex, input: Input) {
     let target = &draft.model.target_id;
-    state::apply(draft.seat_mut(pod), target, input);
+    state::apply(draft.slot_mut(pod), target, input);
 }

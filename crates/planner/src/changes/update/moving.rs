@@ -9,8 +9,8 @@ use super::trial::{self, TrialPermit};
 use super::{apply, failure, is_misplaced};
 use crate::changes::replacement::{self, stuck_learner};
 use crate::health::quorum;
-use crate::members::recipe;
-use crate::model::record::{HowToReplace, KeptBack, NewPlace, ReplaceCause};
+use crate::members::launch_config;
+use crate::model::state::{HowToReplace, KeptBack, NewPlace, ReplaceCause};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -25,11 +25,11 @@ pub(super) fn begin(draft: &mut Draft<'_>, pod: PodIndex, permit: TrialPermit) {
 
 /// Cancels a replacement that an update has begun, if the target accepts the old member's reservation again.
 pub(super) fn cancel_unneeded(draft: &mut Draft<'_>) {
-    for pod in draft.seat_names() {
-        let seat = draft.seat(pod);
-        let needs = seat.placement.as_ref().map(|placement| placement.needs);
+    for pod in draft.slot_names() {
+        let slot = draft.slot(pod);
+        let needs = slot.placement.as_ref().map(|placement| placement.needs);
         let has_right_size = needs.is_none_or(|needs| needs == draft.model.target.needs);
-        if has_right_size && !is_misplaced(draft.model, seat) {
+        if has_right_size && !is_misplaced(draft.model, slot) {
             keep_old_member(draft, pod);
         }
     }
@@ -37,22 +37,22 @@ pub(super) fn cancel_unneeded(draft: &mut Draft<'_>) {
 
 /// Cancels the update's replacement of the member in this slot. Returns false if there is none, or if it is too late.
 pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: PodIndex) -> bool {
-    let Some(seat) = draft.record.seats.get(old) else {
+    let Some(slot) = draft.state.slots.get(old) else {
         return false;
     };
     // The model does not show yet what has left the cluster in this pass.
-    let has_left = old.is_leaving() && !seat.votes();
-    let can_cancel = seat.duty.cause() == Some(ReplaceCause::Update)
+    let has_left = old.is_leaving() && !slot.votes();
+    let can_cancel = slot.duty.cause() == Some(ReplaceCause::Update)
         && !has_left
         && replacement::validate_cancel(draft.model, old.successor()).is_ok();
     if can_cancel {
-        replacement::cancel(&mut draft.record, old.successor());
+        replacement::cancel(&mut draft.state, old.successor());
     }
     can_cancel
 }
 
 pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
-    if draft.seat(pod).votes() {
+    if draft.slot(pod).votes() {
         observe_old_member(draft, pod);
     } else {
         observe_successor(draft, pod);
@@ -60,20 +60,20 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
 }
 
 fn observe_old_member(draft: &mut Draft<'_>, pod: PodIndex) {
-    let seat = draft.seat(pod);
-    if let Some(why) = seat.duty.given_up() {
+    let slot = draft.slot(pod);
+    if let Some(why) = slot.duty.given_up() {
         let cause = format!("{}: {why}", KeptBack::NO_AGENT);
-        replacement::cancel(&mut draft.record, pod);
+        replacement::cancel(&mut draft.state, pod);
         apply(draft, pod, Input::Withdraw);
         // A member that was only to grow elsewhere waits for capacity again, as before its move.
-        if is_misplaced(draft.model, draft.seat(pod)) {
+        if is_misplaced(draft.model, draft.slot(pod)) {
             failure::reject(draft, pod, &cause);
         }
         return;
     }
-    let is_cancelled = seat.duty.request().is_none();
+    let is_cancelled = slot.duty.request().is_none();
     // The trial may be that of another target or scheduler, or the member may have been down at the time.
-    let has_to_begin_again = !replacement::has_begun(seat)
+    let has_to_begin_again = !replacement::has_begun(slot)
         && (trial::is_outstanding(draft, pod) || is_only_unseen(draft, pod));
     if is_cancelled || (has_to_begin_again && keep_old_member(draft, pod)) {
         apply(draft, pod, Input::Withdraw);
@@ -84,7 +84,7 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: PodIndex) {
 
 /// The successor is the trial of what no executor can try, such as a network or a disk.
 fn observe_successor(draft: &mut Draft<'_>, pod: PodIndex) {
-    let seat = draft.seat(pod);
+    let slot = draft.slot(pod);
     // Without a quorum no learner gets data, whatever its options.
     if !draft.model.has_quorum() {
         return reset_timeout(draft, pod);
@@ -94,8 +94,8 @@ fn observe_successor(draft: &mut Draft<'_>, pod: PodIndex) {
     }
     // Beside its old member, `replacement/` limits the search.
     let is_searching =
-        placing::wants_place(draft, pod) && !draft.record.seats.has(pod.leaving());
-    let Some(updating) = seat
+        placing::wants_place(draft, pod) && !draft.state.slots.has(pod.leaving());
+    let Some(updating) = slot
         .wish
         .updating
         .as_ref()
@@ -119,17 +119,17 @@ fn observe_successor(draft: &mut Draft<'_>, pod: PodIndex) {
 }
 
 fn successor_failure(draft: &Draft<'_>, pod: PodIndex) -> Option<Cause> {
-    let seat = draft.seat(pod);
-    let is_of_earlier_target = seat
+    let slot = draft.slot(pod);
+    let is_of_earlier_target = slot
         .placement
         .as_ref()
         .is_some_and(|placement| !draft.model.suits_place(placement));
-    if is_of_earlier_target || !seat.wish.updating.as_ref()?.moves {
+    if is_of_earlier_target || !slot.wish.updating.as_ref()?.moves {
         return None;
     }
     // An executor that refuses its ports or its volume leaves no launch behind, and the pod tries another agent.
-    if seat.launch.is_none() && seat.failures.in_a_row >= recipe::FAILED_STARTS {
-        let (count, last) = (seat.failures.in_a_row, seat.failures.last.as_ref()?);
+    if slot.launch.is_none() && slot.failures.in_a_row >= launch_config::FAILED_STARTS {
+        let (count, last) = (slot.failures.in_a_row, slot.failures.last.as_ref()?);
         return Some(cause!(
             "the new member was refused {count} times in a row: {last}"
         ));
@@ -137,18 +137,18 @@ fn successor_failure(draft: &Draft<'_>, pod: PodIndex) -> Option<Cause> {
     if stuck_learner::is_stuck(draft, pod) {
         return Some(cause!("the new member has received no data for 5 minutes"));
     }
-    recipe::failing(draft, pod)
+    launch_config::failing(draft, pod)
 }
 
 /// Continues an update that has found no agent, once one offers what the target needs.
 pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: PodIndex) {
-    let seat = draft.seat(pod);
-    if !seat
+    let slot = draft.slot(pod);
+    if !slot
         .wish
         .kept_back
         .as_ref()
         .is_some_and(KeptBack::lacks_agent)
-        || !seat.votes()
+        || !slot.votes()
     {
         return;
     }
@@ -163,9 +163,9 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: PodIndex) {
     let target = &draft.model.target;
     let fits_elsewhere = place == NewPlace::Elsewhere
         && placing::could_move_with(draft, target, pod, false).is_ok();
-    let fits_own_agent = quorum::voters(&draft.record).len() > 1
+    let fits_own_agent = quorum::voters(&draft.state).len() > 1
         && placing::could_stay_with(draft, target, pod).is_ok();
-    if fits_elsewhere || fits_own_agent || !is_misplaced(draft.model, seat) {
+    if fits_elsewhere || fits_own_agent || !is_misplaced(draft.model, slot) {
         apply(draft, pod, Input::ClearFailure);
     }
 }
@@ -184,7 +184,7 @@ fn reset_timeout(draft: &mut Draft<'_>, pod: PodIndex) {
     // Coarse steps spare the state store.
     let step = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
     let step = step.min(PLACEMENT_TIMEOUT / 4);
-    let updating = draft.seat(pod).wish.updating.as_ref();
+    let updating = draft.slot(pod).wish.updating.as_ref();
     if updating.is_some_and(|updating| draft.now().since(updating.since) > step) {
         apply(draft, pod, Input::ResetTimeout(draft.now()));
     }

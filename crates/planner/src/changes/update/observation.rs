@@ -7,9 +7,9 @@ use etcd_launch::PodIndex;
 use super::state::Input;
 use super::{apply, failure};
 use crate::health::{links, member_list, quorum};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::member_status::{Gap, MemberStatus};
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -29,7 +29,9 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
             draft.wake_at(settles_at);
         }
     }
-    if let Some(cause) = recipe::failing(draft, pod).or_else(|| timeout(draft, pod)) {
+    if let Some(cause) =
+        launch_config::failing(draft, pod).or_else(|| timeout(draft, pod))
+    {
         failure::fail(draft, pod, &cause.to_string());
     }
 }
@@ -37,7 +39,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
 /// A member whose peer port accepts nobody still serves, through the connections that it opens itself. If all members
 /// got that configuration, none could reach another.
 fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: PodIndex) {
-    if may_affect_peers(draft.seat(pod))
+    if may_affect_peers(draft.slot(pod))
         && let Some(why) = links::unconfirmed(draft.model, pod)
     {
         let has_had_time = quorum::has_answered_for(draft, pod, PEER_CONNECT_TIMEOUT);
@@ -50,8 +52,9 @@ fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: PodIndex) {
     }
 }
 
-fn may_affect_peers(seat: &Seat) -> bool {
-    let (Some(old), Some(new)) = (recipe::proven(seat), &seat.wish.recipe) else {
+fn may_affect_peers(slot: &Slot) -> bool {
+    let (Some(old), Some(new)) = (launch_config::proven(slot), &slot.wish.launch_config)
+    else {
         return false;
     };
     old.tls.peer_scheme() != new.tls.peer_scheme()
@@ -62,7 +65,7 @@ fn may_affect_peers(seat: &Seat) -> bool {
 fn timeout(draft: &mut Draft<'_>, pod: PodIndex) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
     let limit = Duration::from_millis(model.target.update_timeout_ms);
-    let since = draft.seat(pod).wish.updating.as_ref()?.since;
+    let since = draft.slot(pod).wish.updating.as_ref()?.since;
     let reconciled_at = model.session()?.since.plus(RECONCILIATION_TIME);
     let deadline = model.measured_since(since).plus(limit).max(reconciled_at);
     if now < deadline {
@@ -70,7 +73,7 @@ fn timeout(draft: &mut Draft<'_>, pod: PodIndex) -> Option<Cause> {
         return None;
     }
     // The scheduler may have been paused or cut off for all that time.
-    let is_alone = quorum::voters(&draft.record) == [pod];
+    let is_alone = quorum::voters(&draft.state) == [pod];
     let has_failed = match draft.status(pod) {
         MemberStatus::Serving
         | MemberStatus::Unobserved {

@@ -7,13 +7,15 @@ use super::state::{self, Input};
 use super::{Method, differs, is_spared, method, moving, resize, trial};
 use crate::changes::replacement::ReplaceRefusal;
 use crate::changes::{authentication, replacement, upgrade};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::record::{Failures, HowToReplace, Record, ReplaceCause, Seat, Seats};
-use crate::model::target::{Recipe, Target};
+use crate::model::state::{
+    Failures, HowToReplace, PersistedState, ReplaceCause, Slot, Slots,
+};
+use crate::model::target::{LaunchConfig, Target};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -21,23 +23,29 @@ use crate::words::{Cause, WaitingReason};
 pub(crate) struct Plan;
 
 impl Procedure for Plan {
-    fn is_due(&self, model: &Model, _: &Record, seat: &Seat) -> bool {
-        differs(model, seat)
+    fn is_due(&self, model: &Model, _: &PersistedState, slot: &Slot) -> bool {
+        differs(model, slot)
     }
 
     fn is_left(
         &self,
         model: &Assessment<'_>,
-        record: &Record,
+        state: &PersistedState,
         index: PodIndex,
     ) -> Option<bool> {
-        let seat = record.seats.get(index)?;
-        let is_updating = seat.wish.updating.is_some() && !recipe::is_switching_tls(seat);
-        Some(differs(model, seat) || is_updating)
+        let slot = state.slots.get(index)?;
+        let is_updating =
+            slot.wish.updating.is_some() && !launch_config::is_switching_tls(slot);
+        Some(differs(model, slot) || is_updating)
     }
 
-    fn recipe(&self, model: &Model, _: &Record, seat: &Seat) -> Option<Recipe> {
-        Some(model.target.recipe_for(seat))
+    fn launch_config(
+        &self,
+        model: &Model,
+        _: &PersistedState,
+        slot: &Slot,
+    ) -> Option<LaunchConfig> {
+        Some(model.target.launch_config_for(slot))
     }
 
     fn prepare(&self, draft: &mut Draft<'_>, pod: PodIndex) -> Next {
@@ -48,14 +56,15 @@ impl Procedure for Plan {
             draft.wait(pod, reason);
             return Next::Wait;
         }
-        let recipe = Box::new(draft.model.target.recipe_for(draft.seat(pod)));
-        match method(draft.model, draft.seat(pod)) {
+        let launch_config =
+            Box::new(draft.model.target.launch_config_for(draft.slot(pod)));
+        match method(draft.model, draft.slot(pod)) {
             None => Next::Wait,
-            Some(Method::Restart) => Next::Restart(Some(recipe)),
-            Some(Method::Move) => prepare_move(draft, pod, recipe),
+            Some(Method::Restart) => Next::Restart(Some(launch_config)),
+            Some(Method::Move) => prepare_move(draft, pod, launch_config),
             Some(Method::Grow) => match resize::prepare(draft, pod) {
-                resize::Next::Restart => Next::Restart(Some(recipe)),
-                resize::Next::Move => prepare_move(draft, pod, recipe),
+                resize::Next::Restart => Next::Restart(Some(launch_config)),
+                resize::Next::Move => prepare_move(draft, pod, launch_config),
                 resize::Next::Wait(reason) => {
                     draft.wait(pod, reason);
                     Next::Wait
@@ -65,35 +74,38 @@ impl Procedure for Plan {
     }
 
     fn held_back(&self, draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-        let stays = method(draft.model, draft.seat(index)) != Some(Method::Move);
+        let stays = method(draft.model, draft.slot(index)) != Some(Method::Move);
         why_stopped(draft)
-            .or_else(|| self.awaits(draft.model, &draft.record))
+            .or_else(|| self.awaits(draft.model, &draft.state))
             .or_else(|| resize::obstacle(draft, index).filter(|_| stays))
     }
 
     /// The first updated member is healthy, and the others have not begun.
-    fn awaits(&self, model: &Assessment<'_>, record: &Record) -> Option<WaitingReason> {
+    fn awaits(
+        &self,
+        model: &Assessment<'_>,
+        state: &PersistedState,
+    ) -> Option<WaitingReason> {
         let target = &model.target;
-        let approved =
-            record.overrides.update_approved.as_ref() == Some(&model.target_id);
+        let approved = state.overrides.update_approved.as_ref() == Some(&model.target_id);
         if !target.update_strategy.has_canary() || approved {
             return None;
         }
-        let is_done = |seat: &Seat| {
-            let has_recipe = target.is_recipe_of(seat);
-            seat.launch.is_some() && has_recipe && !differs(model, seat)
+        let is_done = |slot: &Slot| {
+            let has_launch_config = target.is_launch_config_of(slot);
+            slot.launch.is_some() && has_launch_config && !differs(model, slot)
         };
-        let is_next = |(index, seat): (PodIndex, &Seat)| {
-            let is_forced = record.overrides.is_forced(PlanName::Update, seat.pod);
-            differs(model, seat) && !is_forced && !is_spared(model, index)
+        let is_next = |(index, slot): (PodIndex, &Slot)| {
+            let is_forced = state.overrides.is_forced(PlanName::Update, slot.pod);
+            differs(model, slot) && !is_forced && !is_spared(model, index)
         };
         let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
-        (record.seats.values().any(is_done) && record.seats.iter().any(is_next))
+        (state.slots.values().any(is_done) && state.slots.iter().any(is_next))
             .then_some(WaitingReason::AwaitsApproval { part })
     }
 
     fn approve(&self, model: &mut Model) {
-        model.record.overrides.update_approved = Some(model.target_id.clone());
+        model.state.overrides.update_approved = Some(model.target_id.clone());
     }
 
     fn judge(
@@ -117,15 +129,15 @@ impl Procedure for Plan {
 
     /// Tries the update again with the present target. Members that have it already are not
     /// restarted.
-    fn repeat(&self, seats: &mut Seats, step: PodIndex) {
-        for seat in seats.values_mut().filter(|seat| seat.pod == step) {
-            seat.failures = Failures::default();
-            let Some(failure) = seat.wish.kept_back.clone() else {
+    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
+        for slot in slots.values_mut().filter(|slot| slot.pod == step) {
+            slot.failures = Failures::default();
+            let Some(failure) = slot.wish.kept_back.clone() else {
                 continue;
             };
-            state::apply(seat, &failure.target, Input::ClearFailure);
+            state::apply(slot, &failure.target, Input::ClearFailure);
             if !failure.went_back {
-                seat.wish.restart_asked = seat.runs();
+                slot.wish.restart_asked = slot.runs();
             }
         }
     }
@@ -137,13 +149,15 @@ impl Procedure for Plan {
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
         // Until the members have their options, their steps say what is waited for.
         let is_rolled_out = || {
-            model.record.seats.values().all(|seat| {
-                !differs(model, seat)
-                    && seat
+            model.state.slots.values().all(|slot| {
+                !differs(model, slot)
+                    && slot
                         .wish
-                        .recipe
+                        .launch_config
                         .as_ref()
-                        .is_some_and(|recipe| recipe.tls == model.target.tls)
+                        .is_some_and(|launch_config| {
+                            launch_config.tls == model.target.tls
+                        })
             })
         };
         (authentication::is_pending(model) && is_rolled_out()).then(|| {
@@ -156,16 +170,16 @@ impl Procedure for Plan {
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {
-        let failed = recipe::failed(model, &model.record);
+        let failed = launch_config::failed(model, &model.state);
         let failed =
             failed.map(|(pod, why)| format!("the update failed on {pod}: {why}"));
         failed.into_iter().collect()
     }
 }
 
-/// Why no member gets another recipe now.
+/// Why no member gets another launch configuration now.
 pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
-    if let Some((pod, why)) = recipe::failed(draft.model, &draft.record) {
+    if let Some((pod, why)) = launch_config::failed(draft.model, &draft.state) {
         return Some(waits!(UpdateStopped, "the update stopped at {pod}: {why}"));
     }
     authentication::delays_update(draft).then(|| WaitingReason::WaitingForOthers {
@@ -174,7 +188,11 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
 }
 
 /// A member that cannot move first gets the changes that are possible in place.
-fn prepare_move(draft: &mut Draft<'_>, pod: PodIndex, recipe: Box<Recipe>) -> Next {
+fn prepare_move(
+    draft: &mut Draft<'_>,
+    pod: PodIndex,
+    launch_config: Box<LaunchConfig>,
+) -> Next {
     let reason = match replacement::validate(
         draft.model,
         pod,
@@ -195,8 +213,8 @@ fn prepare_move(draft: &mut Draft<'_>, pod: PodIndex, recipe: Box<Recipe>) -> Ne
             "the new options need another agent, and the member cannot move: {refusal}"
         ),
     };
-    if !draft.model.target.is_recipe_of(draft.seat(pod)) {
-        return Next::Restart(Some(recipe));
+    if !draft.model.target.is_launch_config_of(draft.slot(pod)) {
+        return Next::Restart(Some(launch_config));
     }
     draft.wait(pod, reason);
     Next::Wait

@@ -12,11 +12,11 @@ use crate::changes::rollout::{
 };
 use crate::changes::{self, decommission};
 use crate::health::assess;
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Enrolled, Membership, Seat, Wish};
-use crate::model::target::Recipe;
+use crate::model::state::{Enrolled, Membership, Slot, Wish};
+use crate::model::target::LaunchConfig;
 use crate::places::placing::fit;
 
 /// No member needs more steps in one plan.
@@ -37,7 +37,7 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
     let mut run = DryRun::new(model, circumstances);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     // TLS is switched only in a cluster that has formed.
-    if transition::apply(&mut run.model.record, transition::Input::Quorum) {
+    if transition::apply(&mut run.model.state, transition::Input::Quorum) {
         run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     }
     run.complete(PlanName::SwitchTls, Prerequisite::ClientApproval);
@@ -45,16 +45,16 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
 }
 
 /// A successor that the target does not accept gives way to its old member, unless that has left.
-fn staying_slot(model: &Model, pod: PodIndex) -> Option<&Seat> {
-    let seat = model.record.seats.get(pod)?;
-    match model.record.seats.get(pod.leaving()) {
-        Some(old) if old.votes() && !has_suitable_placement(model, seat) => Some(old),
-        _ => Some(seat),
+fn staying_slot(model: &Model, pod: PodIndex) -> Option<&Slot> {
+    let slot = model.state.slots.get(pod)?;
+    match model.state.slots.get(pod.leaving()) {
+        Some(old) if old.votes() && !has_suitable_placement(model, slot) => Some(old),
+        _ => Some(slot),
     }
 }
 
-fn has_suitable_placement(model: &Model, seat: &Seat) -> bool {
-    seat.placement
+fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
+    slot.placement
         .as_ref()
         .is_some_and(|placement| model.suits_place(placement))
 }
@@ -62,12 +62,12 @@ fn has_suitable_placement(model: &Model, seat: &Seat) -> bool {
 /// The wanted pods whose voter may be removed at any moment, for a replacement or for the scale-in of the last target.
 fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<PodIndex> {
     let mut pods = BTreeSet::new();
-    let voters = || model.record.seats.values().filter(|seat| seat.votes());
+    let voters = || model.state.slots.values().filter(|slot| slot.votes());
     let replaced =
-        voters().filter(|seat| seat.is_to_be_replaced() || seat.duty.has_successor());
-    pods.extend(replaced.map(|seat| seat.pod));
+        voters().filter(|slot| slot.is_to_be_replaced() || slot.duty.has_successor());
+    pods.extend(replaced.map(|slot| slot.pod));
     // A scale-in removes the highest pod first.
-    let highest = voters().map(|seat| seat.pod).max();
+    let highest = voters().map(|slot| slot.pod).max();
     pods.extend(highest.filter(|pod| pod.0 >= circumstances.previous_members));
     pods.into_iter()
         .filter(|pod| model.target.wants(*pod))
@@ -77,7 +77,7 @@ fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<PodIndex>
 impl<'a> DryRun<'a> {
     /// Begins where the rollout does: the steps in progress have finished, and every wanted pod has a voter.
     fn new(original: &Model, circumstances: &'a Circumstances) -> Self {
-        let (record, target) = (&original.record, &original.target);
+        let (state, target) = (&original.state, &original.target);
         let mut run = DryRun {
             model: original.clone(),
             circumstances,
@@ -87,20 +87,20 @@ impl<'a> DryRun<'a> {
             misfits: fit::misfits(original, &circumstances.totals),
             first_round: None,
         };
-        run.model.record.seats = Default::default();
+        run.model.state.slots = Default::default();
         let mut joining = Vec::new();
         for pod in (0..target.members).map(PodIndex) {
-            match staying_slot(original, pod).filter(|seat| seat.launch.is_some()) {
-                Some(seat) if seat.votes() => run.keep(seat),
-                Some(seat) if !has_suitable_placement(original, seat) => {
+            match staying_slot(original, pod).filter(|slot| slot.launch.is_some()) {
+                Some(slot) if slot.votes() => run.keep(slot),
+                Some(slot) if !has_suitable_placement(original, slot) => {
                     run.count(pod, Method::Move);
                     joining.push((pod, None));
                 }
-                Some(seat) => {
+                Some(slot) => {
                     run.added.push(pod);
                     joining.push((
                         pod,
-                        Some(seat).filter(|seat| seat.membership.is_learner()),
+                        Some(slot).filter(|slot| slot.membership.is_learner()),
                     ));
                 }
                 None => {
@@ -110,11 +110,11 @@ impl<'a> DryRun<'a> {
                 }
             }
         }
-        if record.cluster.is_formed() {
+        if state.cluster.is_formed() {
             for (pod, learner) in joining {
                 run.join(pod, learner);
             }
-            if !recipe::has_begun(record, &target.program) {
+            if !launch_config::has_begun(state, &target.program) {
                 run.prerequisites.push(Prerequisite::Backup);
             }
         } else {
@@ -125,45 +125,45 @@ impl<'a> DryRun<'a> {
     }
 
     /// Copies what the plans read of a voter. A replacement that has begun is not part of that.
-    fn keep(&mut self, seat: &Seat) {
-        let mut copy = Seat {
-            wish: seat.wish.clone(),
-            placement: seat.placement.clone(),
-            membership: seat.membership.clone(),
-            launch: seat.launch.clone(),
-            ..Seat::default()
+    fn keep(&mut self, slot: &Slot) {
+        let mut copy = Slot {
+            wish: slot.wish.clone(),
+            placement: slot.placement.clone(),
+            membership: slot.membership.clone(),
+            launch: slot.launch.clone(),
+            ..Slot::default()
         };
         state::apply(&mut copy, &self.model.target_id, Input::Finish);
-        self.model.record.seats.insert(seat.pod, copy);
+        self.model.state.slots.insert(slot.pod, copy);
     }
 
     /// Gives a pod a voter: its `learner`, or a new member.
-    fn join(&mut self, pod: PodIndex, learner: Option<&Seat>) {
+    fn join(&mut self, pod: PodIndex, learner: Option<&Slot>) {
         // The plans only ask whether a member votes and has been launched, and never for its identity.
-        let mut seats = self.model.record.seats.values();
-        let mut seat = learner.cloned().unwrap_or_else(|| Seat {
+        let mut slots = self.model.state.slots.values();
+        let mut slot = learner.cloned().unwrap_or_else(|| Slot {
             pod,
             wish: Wish {
-                recipe: Some(self.recipe_of_new_member(pod)),
+                launch_config: Some(self.launch_config_of_new_member(pod)),
                 ..Wish::default()
             },
-            launch: seats.find_map(|seat| seat.launch.clone()),
-            ..Seat::default()
+            launch: slots.find_map(|slot| slot.launch.clone()),
+            ..Slot::default()
         });
-        seat.membership = Membership::Voter(Enrolled {
+        slot.membership = Membership::Voter(Enrolled {
             member_id: MemberId(0),
             peer_url: String::new(),
             launched: true,
             started: true,
         });
-        self.keep(&seat);
+        self.keep(&slot);
     }
 
     /// It can lack the target's etcd and TLS, so that the new member restarts too.
-    fn recipe_of_new_member(&self, pod: PodIndex) -> Recipe {
-        let record = &self.model.record;
-        let wanted = recipe::recipe_of_new_members(&self.model, record);
-        recipe::not_older_than_others(record, pod, wanted)
+    fn launch_config_of_new_member(&self, pod: PodIndex) -> LaunchConfig {
+        let state = &self.model.state;
+        let wanted = launch_config::launch_config_of_new_members(&self.model, state);
+        launch_config::not_older_than_others(state, pod, wanted)
     }
 
     /// Takes steps until the plan has none left, and gives it the `approval` that it may ask for.
@@ -171,33 +171,35 @@ impl<'a> DryRun<'a> {
         let procedure = changes::of(plan);
         for _ in 0..MAX_STEPS_PER_MEMBER * usize::from(self.model.target.members) {
             if procedure
-                .awaits(&assess(&self.model), &self.model.record)
+                .awaits(&assess(&self.model), &self.model.state)
                 .is_some()
             {
                 self.prerequisites.push(approval);
                 procedure.approve(&mut self.model);
             }
-            let (model, record) = (&self.model, &self.model.record);
-            let mut due: Vec<&Seat> = record.seats.values().collect();
-            due.retain(|seat| procedure.is_due(model, record, seat));
-            let Some(next) = due.iter().min_by_key(|seat| self.rank(seat.pod)) else {
+            let (model, state) = (&self.model, &self.model.state);
+            let mut due: Vec<&Slot> = state.slots.values().collect();
+            due.retain(|slot| procedure.is_due(model, state, slot));
+            let Some(next) = due.iter().min_by_key(|slot| self.rank(slot.pod)) else {
                 return;
             };
-            let mut seat = Seat::clone(next);
+            let mut slot = Slot::clone(next);
             self.first_round.get_or_insert(due.len());
 
-            let method = self.choose_method(&seat);
-            let (model, record) = (&self.model, &self.model.record);
-            seat.wish.recipe = match method {
-                Method::Move => Some(self.recipe_of_new_member(seat.pod)),
-                Method::Restart | Method::Grow => procedure.recipe(model, record, &seat),
+            let method = self.choose_method(&slot);
+            let (model, state) = (&self.model, &self.model.state);
+            slot.wish.launch_config = match method {
+                Method::Move => Some(self.launch_config_of_new_member(slot.pod)),
+                Method::Restart | Method::Grow => {
+                    procedure.launch_config(model, state, &slot)
+                }
             };
-            if record.cluster.is_formed() {
+            if state.cluster.is_formed() {
                 // The reservation is as the target needs it from now on, so nothing is left to compare.
-                seat.placement = None;
+                slot.placement = None;
             }
-            self.count(seat.pod, method);
-            self.model.record.seats.insert(seat.pod, seat);
+            self.count(slot.pod, method);
+            self.model.state.slots.insert(slot.pod, slot);
         }
     }
 
@@ -209,13 +211,13 @@ impl<'a> DryRun<'a> {
     }
 
     /// A member that cannot grow on its agent moves if the target allows it. Otherwise it is a misfit.
-    fn choose_method(&mut self, seat: &Seat) -> Method {
-        let method = method(&self.model, seat).unwrap_or(Method::Restart);
-        let (Method::Grow, Some(placement)) = (method, &seat.placement) else {
+    fn choose_method(&mut self, slot: &Slot) -> Method {
+        let method = method(&self.model, slot).unwrap_or(Method::Restart);
+        let (Method::Grow, Some(placement)) = (method, &slot.placement) else {
             return method;
         };
         let totals = &self.circumstances.totals;
-        let Some(misfit) = fit::on_own_agent(&self.model, totals, seat.pod, placement)
+        let Some(misfit) = fit::on_own_agent(&self.model, totals, slot.pod, placement)
         else {
             return method;
         };
@@ -251,14 +253,14 @@ impl<'a> DryRun<'a> {
     }
 
     fn finish(mut self, original: &Model) -> Rollout {
-        let (record, target) = (&original.record, &original.target);
+        let (state, target) = (&original.state, &original.target);
         self.prerequisites
             .sort_by_key(|prerequisite| *prerequisite as u8);
         self.prerequisites.dedup();
         let mut members: Vec<MemberChange> = self.members.values().copied().collect();
         members.sort_by_key(|member| self.rank(member.pod));
-        let mut removed = decommission::surplus(record, target);
-        removed.retain(|pod| record.seats[*pod].votes());
+        let mut removed = decommission::surplus(state, target);
+        removed.retain(|pod| state.slots[*pod].votes());
         let mut removed: Vec<PodIndex> =
             removed.iter().map(|pod| pod.successor()).collect();
         removed.sort_by(|one, other| other.cmp(one));
@@ -267,10 +269,10 @@ impl<'a> DryRun<'a> {
 
         let changes_membership =
             !self.added.is_empty() || !removed.is_empty() || !undecided.is_empty();
-        let has_step_in_progress = record
-            .seats
+        let has_step_in_progress = state
+            .slots
             .values()
-            .any(|seat| seat.wish.updating.is_some());
+            .any(|slot| slot.wish.updating.is_some());
         let depends_on_offers = self.prerequisites.contains(&Prerequisite::Resources);
         // If some members are ahead of others, the last update may be moving the leadership.
         let begins_with_all = self.first_round == Some(usize::from(target.members));

@@ -16,8 +16,8 @@ use etcd_launch::PodIndex;
 use crate::changes::replacement;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
-use crate::model::record::{HowToReplace, ReplaceCause, Resize, ResizeStage, Seat};
 use crate::model::retries::{Call, OperationKind};
+use crate::model::state::{HowToReplace, ReplaceCause, Resize, ResizeStage, Slot};
 use crate::model::target::Needs;
 use crate::places::{amounts, offers_refused, placing, reserving};
 use crate::turn::draft::Draft;
@@ -39,8 +39,8 @@ enum Room {
     Unknown,
 }
 
-fn room(draft: &Draft<'_>, seat: &Seat, lacking: &Bundle) -> Room {
-    let (Some(session), Some(placement)) = (draft.model.session(), &seat.placement)
+fn room(draft: &Draft<'_>, slot: &Slot, lacking: &Bundle) -> Room {
+    let (Some(session), Some(placement)) = (draft.model.session(), &slot.placement)
     else {
         return Room::Unknown;
     };
@@ -56,7 +56,7 @@ fn room(draft: &Draft<'_>, seat: &Seat, lacking: &Bundle) -> Room {
     match seen.filter(is_fresh) {
         Some(seen) => {
             let lacking =
-                lacking.without(&amounts::extra(seat, &seen.reserved, seen.has_volume));
+                lacking.without(&amounts::extra(slot, &seen.reserved, seen.has_volume));
             if seen.free.covers(&lacking) {
                 Room::Enough
             } else {
@@ -70,9 +70,9 @@ fn room(draft: &Draft<'_>, seat: &Seat, lacking: &Bundle) -> Room {
 
 /// A member that is down is restarted first, with the resources that it has.
 fn restarts_before_resize(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let seat = draft.seat(index);
-    let has_recipe = draft.model.target.is_recipe_of(seat);
-    !has_recipe && !draft.status(index).is_serving()
+    let slot = draft.slot(index);
+    let has_launch_config = draft.model.target.is_launch_config_of(slot);
+    !has_launch_config && !draft.status(index).is_serving()
 }
 
 /// Why the member waits if its agent has too few resources. `Ok` if the member can move.
@@ -82,7 +82,7 @@ fn without_room(
     lacking: &Bundle,
     free: Option<&Bundle>,
 ) -> Result<(), WaitingReason> {
-    let hostname = hostname(draft.seat(index));
+    let hostname = hostname(draft.slot(index));
     let wanted = lacking.to_string();
     let lacking = lacking
         .without(free.unwrap_or(&Bundle::default()))
@@ -122,20 +122,20 @@ fn without_room(
     })
 }
 
-fn hostname(seat: &Seat) -> Hostname {
-    seat.hostname().unwrap_or_else(Hostname::unknown)
+fn hostname(slot: &Slot) -> Hostname {
+    slot.hostname().unwrap_or_else(Hostname::unknown)
 }
 
 /// Why the update skips this member: its agent cannot provide the new amounts.
 pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
-    let seat = draft.seat(index);
-    let to = amounts::wanted(draft.model, seat)?;
-    let placement = seat.placement.as_ref()?;
+    let slot = draft.slot(index);
+    let to = amounts::wanted(draft.model, slot)?;
+    let placement = slot.placement.as_ref()?;
     let lacking = amounts::lacking(placement, &to);
     match &placement.resize {
         Some(resize) if resize.to == to => match &resize.stage {
             ResizeStage::Refused { until, why } if *until > draft.now() => {
-                let hostname = hostname(seat);
+                let hostname = hostname(slot);
                 return Some(waits!(
                     GrowthRefused,
                     "agent {hostname} did not reserve more resources, and is asked \
@@ -152,7 +152,7 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReas
     if lacking.is_empty() || restarts_before_resize(draft, index) {
         return None;
     }
-    match room(draft, seat, &lacking) {
+    match room(draft, slot, &lacking) {
         Room::TooLittle(free) => {
             without_room(draft, index, &lacking, free.as_ref()).err()
         }
@@ -172,14 +172,14 @@ pub(crate) enum Next {
 
 /// Reserves the missing resources while the member continues to run.
 pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
-    let seat = draft.seat(index);
+    let slot = draft.slot(index);
     let (Some(to), Some(placement)) =
-        (amounts::wanted(draft.model, seat), &seat.placement)
+        (amounts::wanted(draft.model, slot), &slot.placement)
     else {
         return Next::Restart;
     };
     let lacking = amounts::lacking(placement, &to);
-    let hostname = hostname(seat);
+    let hostname = hostname(slot);
     let stage = placement.resize.as_ref().filter(|resize| resize.to == to);
     match stage.map(|resize| &resize.stage) {
         Some(ResizeStage::Asked(_)) => {
@@ -192,7 +192,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
     if lacking.is_empty() || restarts_before_resize(draft, index) {
         return Next::Restart;
     }
-    match room(draft, seat, &lacking) {
+    match room(draft, slot, &lacking) {
         Room::Enough => ask(draft, index, to),
         Room::Unknown => Next::Wait(WaitingReason::RoomUnknown { hostname }),
         Room::TooLittle(free) => {
@@ -208,9 +208,9 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
 /// before the call is sent.
 fn ask(draft: &mut Draft<'_>, index: PodIndex, to: Needs) -> Next {
     let now = draft.now();
-    let seat = draft.seat(index);
-    let hostname = hostname(seat);
-    let Some(placement) = seat.placement.clone() else {
+    let slot = draft.slot(index);
+    let hostname = hostname(slot);
+    let Some(placement) = slot.placement.clone() else {
         return Next::Restart;
     };
     let lacking = amounts::lacking(&placement, &to);
@@ -218,7 +218,7 @@ fn ask(draft: &mut Draft<'_>, index: PodIndex, to: Needs) -> Next {
     let found = offers.into_iter().find_map(|offer| {
         let seen = RoomSeen::of(offer, &placement)?;
         let lacking =
-            lacking.without(&amounts::extra(seat, &seen.reserved, seen.has_volume));
+            lacking.without(&amounts::extra(slot, &seen.reserved, seen.has_volume));
         let is_there = seen.free.covers(&lacking);
         (is_there && !draft.accept_in_flight(index)).then_some((offer, lacking))
     });

@@ -1,8 +1,8 @@
 //! Restarts that go through all members, one by one.
 //!
-//! The [`Recipe`] is what a member runs with. It is recorded with the pod, and changes when
+//! The [`LaunchConfig`] is what a member runs with. It is recorded with the pod, and changes when
 //! the member is told to stop for it. So a member that crashes during an update restarts with
-//! its old recipe, and a bad change reaches one member only.
+//! its old launch configuration, and a bad change reaches one member only.
 
 use etcd_launch::PodIndex;
 
@@ -12,13 +12,13 @@ use super::{apply, failure, moving};
 use crate::changes::pause;
 use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, member_list, member_status, quorum};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::member_status::Gap;
 use crate::model::overrides::PlanName;
-use crate::model::record::{Record, Seat, StopCause};
-use crate::model::target::Recipe;
+use crate::model::state::{PersistedState, Slot, StopCause};
+use crate::model::target::LaunchConfig;
 use crate::places::amounts;
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
@@ -33,8 +33,8 @@ pub(crate) struct Due {
 
 /// Does the next step of the restarts that are due.
 pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
-    let mut pods = draft.seat_names().into_iter();
-    if let Some(begun) = pods.find(|index| is_stopping(draft.seat(*index))) {
+    let mut pods = draft.slot_names().into_iter();
+    if let Some(begun) = pods.find(|index| is_stopping(draft.slot(*index))) {
         wait_for(draft, &due, begun);
         stopping::stop(draft, begun, StopCause::Roll);
         return;
@@ -60,7 +60,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     }
     let Some(next) = due
         .iter()
-        .min_by_key(|due| order(draft.model, &draft.record, due.pod))
+        .min_by_key(|due| order(draft.model, &draft.state, due.pod))
     else {
         return;
     };
@@ -71,10 +71,11 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         let why = Cause::NotHealthy(index);
         return draft.poll(index, WaitingReason::WaitingForOthers { why });
     }
-    let recipe = procedure.recipe(draft.model, &draft.record, draft.seat(index));
+    let launch_config =
+        procedure.launch_config(draft.model, &draft.state, draft.slot(index));
     // Begins the check early, since it takes some seconds in which the other members
     // settle.
-    let tried = trial::try_recipe(draft, index, plan, recipe.as_ref());
+    let tried = trial::run_trial(draft, index, plan, launch_config.as_ref());
     if let Tried::Refused(why) = tried {
         match plan {
             PlanName::Update => {
@@ -93,7 +94,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         }
     } else if let Tried::GoOn(permit) = tried {
         match procedure.prepare(draft, index) {
-            Next::Restart(recipe) => restart(draft, index, recipe, permit),
+            Next::Restart(launch_config) => restart(draft, index, launch_config, permit),
             Next::Move => moving::begin(draft, index, permit),
             Next::Wait => {}
         }
@@ -105,40 +106,41 @@ fn awaits_first_probe(draft: &Draft<'_>, pod: PodIndex) -> bool {
         || draft.status(pod).gap() == Some(Gap::NotProbedYet)
 }
 
-/// From now on the pod is launched with this recipe, if there is one.
+/// From now on the pod is launched with this launch configuration, if there is one.
 fn restart(
     draft: &mut Draft<'_>,
     index: PodIndex,
-    recipe: Option<Box<Recipe>>,
+    launch_config: Option<Box<LaunchConfig>>,
     permit: TrialPermit,
 ) {
-    if draft.seat(index).runs() {
+    if draft.slot(index).runs() {
         stopping::stop(draft, index, StopCause::Roll);
     }
-    let seat = draft.seat(index);
-    let Some(recipe) = recipe.filter(|_| !seat.runs() || is_stopping(seat)) else {
+    let slot = draft.slot(index);
+    let Some(launch_config) = launch_config.filter(|_| !slot.runs() || is_stopping(slot))
+    else {
         return;
     };
     let restart = Restart {
         at: draft.now(),
-        recipe: *recipe,
+        launch_config: *launch_config,
         previous_needs: amounts::begin(draft, index),
     };
     apply(draft, index, Input::Restart(permit, Box::new(restart)));
 }
 
 /// Whether the pod's task is being stopped for one of these restarts.
-pub(crate) fn is_stopping(seat: &Seat) -> bool {
-    let running = seat.running();
+pub(crate) fn is_stopping(slot: &Slot) -> bool {
+    let running = slot.running();
     running.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll))
 }
 
 /// The pod that is being restarted, or is restarted next. Paused pods and failed updates do
 /// not count.
 pub(crate) fn at_work(draft: &Draft<'_>, due: &[Due]) -> Option<PodIndex> {
-    let begun = draft.seat_names().into_iter().find(|index| {
-        let seat = draft.seat(*index);
-        seat.wish.updating.is_some() || is_stopping(seat)
+    let begun = draft.slot_names().into_iter().find(|index| {
+        let slot = draft.slot(*index);
+        slot.wish.updating.is_some() || is_stopping(slot)
     });
     begun.or_else(|| {
         let next = due.iter().find(|due| held_back(draft, due).is_none());
@@ -155,12 +157,12 @@ fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: PodIndex) {
 /// Why an operator has to act before this pod is restarted: a pause, a failed update or a
 /// missing approval.
 fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
-    let overrides = &draft.record.overrides;
+    let overrides = &draft.state.overrides;
     if let Some(found) = overrides.interruption_over(due.plan, due.pod.successor()) {
         return Some(found.into());
     }
     // An operator works in the pod's container.
-    if let Some(paused) = pause::why_paused(draft.seat(due.pod)) {
+    if let Some(paused) = pause::why_paused(draft.slot(due.pod)) {
         return Some(paused);
     }
     due.procedure.held_back(draft, due.pod)
@@ -171,36 +173,36 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
 /// followers, then the leader.
 fn order(
     model: &Assessment<'_>,
-    record: &Record,
+    state: &PersistedState,
     index: PodIndex,
 ) -> (bool, bool, bool, PodIndex) {
     let is_healthy = model.status(index).is_serving();
-    let has_etcd = !stopping::runs_no_etcd(model, record, index);
-    let leads = quorum::leads(model, record, index);
+    let has_etcd = !stopping::runs_no_etcd(model, state, index);
+    let leads = quorum::leads(model, state, index);
     (has_etcd, is_healthy, leads, index)
 }
 
 /// All pods, in the order in which a restart would go through them at this moment.
 pub fn restart_order(model: &Model) -> Vec<PodIndex> {
     let model = &assess(model);
-    let mut pods: Vec<PodIndex> = model.record.seats.names().collect();
-    pods.sort_by_cached_key(|pod| order(model, &model.record, *pod));
+    let mut pods: Vec<PodIndex> = model.state.slots.names().collect();
+    pods.sort_by_cached_key(|pod| order(model, &model.state, *pod));
     pods
 }
 
 /// Why a member may not be restarted yet.
 fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
-    // Founders become healthy only together, so they do not wait for each other.
-    if !draft.record.cluster.is_formed() {
+    // Initial members become healthy only together, so they do not wait for each other.
+    if !draft.state.cluster.is_formed() {
         return None;
     }
-    let mut seats = draft.record.seats.iter();
+    let mut slots = draft.state.slots.iter();
     // A move, or a member without a leader, waits for a member that fails, which may need
     // the new options to recover.
-    let fails = || recipe::failing(draft, next).is_some();
-    let updating = seats.find(|(index, seat)| {
-        let is_updating = *index != next && seat.votes() && seat.wish.updating.is_some();
-        let needs_others = seat.is_to_be_replaced() || lacks_only_a_leader(draft, *index);
+    let fails = || launch_config::failing(draft, next).is_some();
+    let updating = slots.find(|(index, slot)| {
+        let is_updating = *index != next && slot.votes() && slot.wish.updating.is_some();
+        let needs_others = slot.is_to_be_replaced() || lacks_only_a_leader(draft, *index);
         is_updating && !(needs_others && fails())
     });
     if let Some((busy, _)) = updating {
@@ -217,22 +219,22 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     if !draft.status(next).is_serving() {
         return None;
     }
-    for index in draft.wanted_pods().chain(draft.seat_names()) {
-        let seat = draft.record.seats.get(index);
-        let Some(seat) = seat.filter(|seat| seat.votes()) else {
+    for index in draft.wanted_pods().chain(draft.slot_names()) {
+        let slot = draft.state.slots.get(index);
+        let Some(slot) = slot.filter(|slot| slot.votes()) else {
             return Some(Cause::NotVoter(index));
         };
-        if seat.wish.restart_asked || seat.is_to_be_replaced() {
+        if slot.wish.restart_asked || slot.is_to_be_replaced() {
             return Some(Cause::Restarting(index));
         }
     }
     member_list::unsettled(draft).or_else(|| member_list::lagging(draft.model))
 }
 
-/// Whether a member runs with its new recipe, and answers, but has no leader.
+/// Whether a member runs with its new launch configuration, and answers, but has no leader.
 fn lacks_only_a_leader(draft: &Draft<'_>, index: PodIndex) -> bool {
-    let seat = draft.seat(index);
-    let launch = seat.launch.as_ref().zip(seat.wish.updating.as_ref());
+    let slot = draft.slot(index);
+    let launch = slot.launch.as_ref().zip(slot.wish.updating.as_ref());
     launch.is_some_and(|(launch, updating)| launch.generation > updating.generation)
         && draft.model.responds(index)
         && quorum::leader(draft.model).is_none()
@@ -242,9 +244,9 @@ fn lacks_only_a_leader(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// would take no writes. All members have about the same, so the others tell of one that is silent.
 fn outgrown_quota(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
     let target = draft.model.target.tuning.quota_backend_bytes;
-    let present = alarms::quota(draft.seat(next))?;
+    let present = alarms::quota(draft.slot(next))?;
     let size = |pod| Some(draft.model.readings(pod)?.db_size_bytes());
-    let others = || quorum::voters(&draft.record).into_iter().filter_map(size);
+    let others = || quorum::voters(&draft.state).into_iter().filter_map(size);
     let size = size(next).or_else(|| others().max())?;
     (target < present && size >= target).then(|| {
         cause!(

@@ -5,8 +5,8 @@
 //! both lead to [`State::Observing`].
 
 use super::trial::TrialPermit;
-use crate::model::record::{Failures, KeptBack, Seat, TargetId, Updating};
-use crate::model::target::{Needs, Recipe};
+use crate::model::state::{Failures, KeptBack, Slot, TargetId, Updating};
+use crate::model::target::{LaunchConfig, Needs};
 use crate::model::time::Timestamp;
 use crate::places::amounts;
 
@@ -53,27 +53,27 @@ pub(super) enum Input {
 #[derive(Debug)]
 pub(super) struct Restart {
     pub(super) at: Timestamp,
-    pub(super) recipe: Recipe,
+    pub(super) launch_config: LaunchConfig,
     /// The resources that a rollback returns to, if they change.
     pub(super) previous_needs: Option<Needs>,
 }
 
 impl State {
     /// A failure counts only for the target that has caused it.
-    pub(super) fn of(seat: &Seat, target: &TargetId) -> State {
-        let Some(updating) = &seat.wish.updating else {
-            return match &seat.wish.kept_back {
+    pub(super) fn of(slot: &Slot, target: &TargetId) -> State {
+        let Some(updating) = &slot.wish.updating else {
+            return match &slot.wish.kept_back {
                 Some(failure) if failure.target != *target => State::Idle,
                 Some(failure) if failure.went_back => State::RolledBack,
                 Some(_) => State::Halted,
                 None => State::Idle,
             };
         };
-        let launch = seat.launch.as_ref();
+        let launch = slot.launch.as_ref();
         let is_relaunched =
             launch.is_some_and(|launch| launch.generation > updating.generation);
-        let has_old_member = !is_relaunched || seat.duty.request().is_some();
-        if !seat.votes() || (updating.moves && has_old_member) {
+        let has_old_member = !is_relaunched || slot.duty.request().is_some();
+        if !slot.votes() || (updating.moves && has_old_member) {
             State::Moving
         } else if is_relaunched {
             State::Observing
@@ -123,8 +123,8 @@ fn transition(state: State, input: &Input) -> Option<State> {
 }
 
 /// Writes the stored fields for a transition. An input that does not apply changes nothing.
-pub(super) fn apply(seat: &mut Seat, target: &TargetId, input: Input) {
-    if transition(State::of(seat, target), &input).is_none() {
+pub(super) fn apply(slot: &mut Slot, target: &TargetId, input: Input) {
+    if transition(State::of(slot, target), &input).is_none() {
         return;
     }
     let failure = |why, went_back| KeptBack {
@@ -134,64 +134,64 @@ pub(super) fn apply(seat: &mut Seat, target: &TargetId, input: Input) {
     };
     match input {
         Input::Restart(_permit, restart) => {
-            begin(seat, restart.at, restart.previous_needs);
-            seat.wish.recipe = Some(restart.recipe);
-            seat.failures = Failures::default();
+            begin(slot, restart.at, restart.previous_needs);
+            slot.wish.launch_config = Some(restart.launch_config);
+            slot.failures = Failures::default();
         }
-        Input::Move(_permit, at) => begin(seat, at, None).moves = true,
+        Input::Move(_permit, at) => begin(slot, at, None).moves = true,
         Input::ResetTimeout(at) => {
-            if let Some(updating) = &mut seat.wish.updating {
+            if let Some(updating) = &mut slot.wish.updating {
                 updating.since = at;
             }
         }
         Input::Withdraw => {
             // A member that was to move has never had the new configuration.
-            if let Some(updating) = seat.wish.updating.take()
+            if let Some(updating) = slot.wish.updating.take()
                 && !updating.moves
             {
-                seat.wish.recipe = updating.from;
+                slot.wish.launch_config = updating.from;
             }
         }
-        Input::Finish => seat.wish.updating = None,
-        Input::Revert => revert(seat),
-        Input::Reject(why) => seat.wish.kept_back = Some(failure(why, true)),
+        Input::Finish => slot.wish.updating = None,
+        Input::Revert => revert(slot),
+        Input::Reject(why) => slot.wish.kept_back = Some(failure(why, true)),
         Input::RollBack(why) => {
-            revert(seat);
-            seat.wish.kept_back = Some(failure(why, true));
+            revert(slot);
+            slot.wish.kept_back = Some(failure(why, true));
         }
         Input::Halt(why) => {
-            seat.wish.updating = None;
-            seat.wish.kept_back = Some(failure(why, false));
+            slot.wish.updating = None;
+            slot.wish.kept_back = Some(failure(why, false));
         }
-        Input::ClearFailure => seat.wish.kept_back = None,
+        Input::ClearFailure => slot.wish.kept_back = None,
     }
 }
 
 /// Stores what a rollback returns to. If the last update has not proved healthy, that is what came before it.
-fn begin(seat: &mut Seat, since: Timestamp, needs: Option<Needs>) -> &mut Updating {
-    let (from, needs) = match seat.wish.updating.take() {
+fn begin(slot: &mut Slot, since: Timestamp, needs: Option<Needs>) -> &mut Updating {
+    let (from, needs) = match slot.wish.updating.take() {
         Some(unproven) => (unproven.from, unproven.needs.or(needs)),
-        None => (seat.wish.recipe.clone(), needs),
+        None => (slot.wish.launch_config.clone(), needs),
     };
-    seat.wish.updating.insert(Updating {
+    slot.wish.updating.insert(Updating {
         since,
-        generation: seat.generation,
+        generation: slot.generation,
         from,
         needs,
         moves: false,
     })
 }
 
-fn revert(seat: &mut Seat) {
-    let Some(updating) = seat.wish.updating.take() else {
+fn revert(slot: &mut Slot) {
+    let Some(updating) = slot.wish.updating.take() else {
         return;
     };
-    if seat.votes() {
-        amounts::go_back(seat, updating.needs);
+    if slot.votes() {
+        amounts::go_back(slot, updating.needs);
     }
-    seat.wish.recipe = updating.from;
-    seat.wish.restart_asked = true;
-    seat.failures = Failures::default();
+    slot.wish.launch_config = updating.from;
+    slot.wish.restart_asked = true;
+    slot.failures = Failures::default();
 }
 
 #[cfg(test)]

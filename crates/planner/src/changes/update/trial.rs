@@ -19,8 +19,8 @@ use crate::model::finding::Standing;
 use crate::model::observed::{TaskState, Trial};
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::record::Seat;
-use crate::model::target::Recipe;
+use crate::model::state::Slot;
+use crate::model::target::LaunchConfig;
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -45,7 +45,7 @@ impl TrialPermit {
     pub(super) const FOR_TESTS: Self = TrialPermit(());
 }
 
-/// Whether a member may be restarted with the target's recipe.
+/// Whether a member may be restarted with the target's launch configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Tried {
     /// The check passed, or is not possible.
@@ -56,25 +56,29 @@ pub(crate) enum Tried {
     Refused(String),
 }
 
-/// Has the executor of a running member check what the member will start with: this recipe, or
+/// Has the executor of a running member check what the member will start with: this launch configuration, or
 /// its own.
-pub(crate) fn try_recipe(
+pub(crate) fn run_trial(
     draft: &mut Draft<'_>,
     index: PodIndex,
     plan: PlanName,
-    recipe: Option<&Recipe>,
+    launch_config: Option<&LaunchConfig>,
 ) -> Tried {
-    let Some(recipe) = recipe.or(draft.seat(index).wish.recipe.as_ref()).cloned() else {
+    let Some(launch_config) = launch_config
+        .or(draft.slot(index).wish.launch_config.as_ref())
+        .cloned()
+    else {
         return Tried::GoOn(TrialPermit(()));
     };
     let cannot_sign = draft.model.observed.cannot_sign.as_ref();
-    let needs_some = recipe.tls.has_certificates() && !draft.model.target.members_sign;
+    let needs_some =
+        launch_config.tls.has_certificates() && !draft.model.target.members_sign;
     if let Some(why) = cannot_sign.filter(|_| needs_some).cloned() {
         // The member could not start again.
         draft.wait(index, WaitingReason::NoCertificates { why });
         return Tried::Waits;
     }
-    let Some(request) = request(draft, index, plan, recipe) else {
+    let Some(request) = request(draft, index, plan, launch_config) else {
         return Tried::GoOn(TrialPermit(()));
     };
     let now = draft.now();
@@ -126,7 +130,7 @@ pub(crate) fn try_recipe(
 /// A task state that Mesos has not reported, or cannot know, does not prove a trial impossible. The member may serve,
 /// so an update asks its executor anyway, and goes on only after the timeout.
 fn is_possible(draft: &Draft<'_>, pod: PodIndex, plan: PlanName) -> bool {
-    if stopping::runs_no_etcd(draft.model, &draft.record, pod) {
+    if stopping::runs_no_etcd(draft.model, &draft.state, pod) {
         return false;
     }
     let state = draft.model.task(pod).map(|task| task.state);
@@ -143,8 +147,8 @@ fn is_possible(draft: &Draft<'_>, pod: PodIndex, plan: PlanName) -> bool {
 
 /// Whether the update needs a trial on this member that has neither passed nor timed out.
 pub(super) fn is_outstanding(draft: &Draft<'_>, pod: PodIndex) -> bool {
-    let recipe = draft.model.target.recipe_for(draft.seat(pod));
-    let Some(request) = request(draft, pod, PlanName::Update, recipe) else {
+    let launch_config = draft.model.target.launch_config_for(draft.slot(pod));
+    let Some(request) = request(draft, pod, PlanName::Update, launch_config) else {
         return false;
     };
     let trial = draft.model.seen(pod).trial.as_ref();
@@ -170,29 +174,29 @@ fn is_waived(model: &Model) -> bool {
 /// Whether this command lets the update go on although an executor cannot get the new etcd for its trial. The end of a
 /// pause and the approval of a canary come first.
 pub(super) fn is_waiver(model: &Model, command: &PlanCommand) -> bool {
-    let lacks_etcd = |(pod, seat): (PodIndex, &Seat)| {
+    let lacks_etcd = |(pod, slot): (PodIndex, &Slot)| {
         let trial = model.seen(pod).trial.as_ref();
-        super::differs(model, seat)
+        super::differs(model, slot)
             && trial.is_some_and(|trial| {
-                trial.id == trial_id(model, seat)
+                trial.id == trial_id(model, slot)
                     && matches!(trial.verdict, Some(TrialVerdict::NotHad { .. }))
             })
     };
-    let mut pauses = model.record.overrides.interruptions.iter();
+    let mut pauses = model.state.overrides.interruptions.iter();
     command.verb == PlanVerb::Continue
         && !is_waived(model)
         && pauses.all(|pause| pause.at.plan != PlanName::Update)
-        && model.record.seats.iter().any(lacks_etcd)
-        && Plan.awaits(&assess(model), &model.record).is_none()
+        && model.state.slots.iter().any(lacks_etcd)
+        && Plan.awaits(&assess(model), &model.state).is_none()
 }
 
-fn trial_id(model: &Model, seat: &Seat) -> String {
-    format!("{}/{}", model.target_id.0, seat.generation.0)
+fn trial_id(model: &Model, slot: &Slot) -> String {
+    format!("{}/{}", model.target_id.0, slot.generation.0)
 }
 
 /// An operator who retries may have corrected the cause of a refusal.
 pub(super) fn forget_refusals(model: &mut Model) {
-    for seen in model.observed.seats.values_mut() {
+    for seen in model.observed.slots.values_mut() {
         seen.trial
             .take_if(|trial| matches!(trial.verdict, Some(TrialVerdict::Refused { .. })));
     }
@@ -213,24 +217,24 @@ fn request(
     draft: &Draft<'_>,
     index: PodIndex,
     plan: PlanName,
-    mut recipe: Recipe,
+    mut launch_config: LaunchConfig,
 ) -> Option<Request> {
-    let seat = draft.seat(index);
-    if !recipe.tls.has_certificates() {
-        recipe.tuning.certificate = None;
+    let slot = draft.slot(index);
+    if !launch_config.tls.has_certificates() {
+        launch_config.tuning.certificate = None;
     }
-    let running = seat.running();
+    let running = slot.running();
     let launch = running.filter(|it| it.stop_asked.is_none() && !it.paused)?;
 
-    let present = seat.wish.recipe.as_ref();
+    let present = slot.wish.launch_config.as_ref();
     let is_same_etcd =
-        present.is_some_and(|it| it.program.has_same_etcd(&recipe.program));
-    let is_same_tuning = present.is_some_and(|it| it.tuning == recipe.tuning);
+        present.is_some_and(|it| it.program.has_same_etcd(&launch_config.program));
+    let is_same_tuning = present.is_some_and(|it| it.tuning == launch_config.tuning);
     // An operator may have put other files in their place.
-    let has_files = recipe.tuning.certificate.is_some();
+    let has_files = launch_config.tuning.certificate.is_some();
     // A member with another user is a new one, and the old one may have to leave first.
     let wanted = &draft.model.target.user;
-    let placement = seat.placement.as_ref();
+    let placement = slot.placement.as_ref();
     let owner = placement.and_then(|placement| placement.user.as_ref());
     let is_other = owner.is_some_and(|owner| owner != wanted) && !wanted.is_empty();
     let user = (plan == PlanName::Update && is_other).then(|| wanted.clone());
@@ -240,17 +244,17 @@ fn request(
     if !is_new || !is_possible(draft, index, plan) {
         return None;
     }
-    let mut id = trial_id(draft.model, seat);
+    let mut id = trial_id(draft.model, slot);
     if plan != PlanName::Update {
         id += "/certificate";
     }
-    let effect = Effect::TryRecipe {
+    let effect = Effect::RunTrial {
         pod: index,
         agent_id: launch.agent_id.clone(),
         executor_id: launch.executor_id.clone(),
         id: id.clone(),
-        program: (!is_same_etcd).then_some(recipe.program),
-        tuning: recipe.tuning,
+        program: (!is_same_etcd).then_some(launch_config.program),
+        tuning: launch_config.tuning,
         user,
     };
     Some(Request { id, effect })
@@ -282,7 +286,7 @@ pub(crate) fn note_asked(model: &mut Model, index: PodIndex, id: &str, now: Time
 
 /// Records the result of a check. Ignores results of an earlier request.
 pub(crate) fn note_answer(model: &mut Model, answer: TrialAnswer) {
-    if let Some(index) = model.record.seat_of_executor(answer.pod, answer.generation) {
+    if let Some(index) = model.state.slot_of_executor(answer.pod, answer.generation) {
         model.see(index, |seen| {
             if let Some(trial) = seen.trial.as_mut().filter(|it| it.id == answer.id) {
                 trial.verdict = Some(answer.verdict);

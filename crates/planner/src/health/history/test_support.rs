@@ -34,6 +34,6 @@ impl Seen {
 impl Observed {
     /// The newest probes of all members.
     pub fn probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
-        self.seats.values_mut().filter_map(Seen::probe_mut)
+        self.slots.values_mut().filter_map(Seen::probe_mut)
     }
 }

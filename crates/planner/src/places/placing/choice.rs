@@ -7,7 +7,7 @@ use etcd_config::placement::Rule;
 
 use super::refusing::{Rules, disk_for};
 use crate::model::offer::{AgentId, Disk, Megabytes, Offer, OfferId};
-use crate::model::target::DiskWish;
+use crate::model::target::DiskRequirement;
 use crate::places::constraints;
 use crate::places::constraints::Spot;
 
@@ -53,13 +53,13 @@ impl<'a> Choice<'a> {
         let needs = &rules.target.needs;
         let disk = disk_for(rules.target, offer);
         let disk_wasted = match (&rules.target.disk, &disk) {
-            (DiskWish::Mount { .. }, Some(disk)) => disk.size.0 - needs.volume.0,
+            (DiskRequirement::Mount { .. }, Some(disk)) => disk.size.0 - needs.volume.0,
             _ => 0,
         };
         let score = Score {
             will_be_away: offer.unavailable_from.is_some(),
             was_drained: rules.was_drained(offer),
-            was_left: rules.record.abandoned.iter().any(|abandoned| {
+            was_left: rules.state.abandoned.iter().any(|abandoned| {
                 abandoned.pod == rules.pod
                     && abandoned.placement.agent_id == offer.agent_id
             }),

@@ -7,8 +7,8 @@ use etcd_launch::PodIndex;
 use super::refusing::{Rules, is_in_region};
 use crate::model::Model;
 use crate::model::offer::{AgentId, Offer};
-use crate::model::record::{Placement, Record};
 use crate::model::refusal::OfferRefusal;
+use crate::model::state::{PersistedState, Placement};
 use crate::model::target::Target;
 use crate::places::amounts;
 use crate::places::constraints;
@@ -20,11 +20,15 @@ type Refusals = BTreeMap<AgentId, OfferRefusal>;
 
 /// The places of the members. If the pod's member leaves first, its own place does not
 /// count.
-fn places(record: &Record, index: PodIndex, leaves_first: bool) -> Vec<&Placement> {
-    let seats = record.seats.iter();
-    let seats = seats.filter(|(other, _)| !leaves_first || *other != index);
-    seats
-        .filter_map(|(_, seat)| seat.placement.as_ref())
+fn places(
+    state: &PersistedState,
+    index: PodIndex,
+    leaves_first: bool,
+) -> Vec<&Placement> {
+    let slots = state.slots.iter();
+    let slots = slots.filter(|(other, _)| !leaves_first || *other != index);
+    slots
+        .filter_map(|(_, slot)| slot.placement.as_ref())
         .collect()
 }
 
@@ -50,7 +54,7 @@ fn with_any_candidate(
     check: impl Fn(&Target) -> Result<(), Refusals>,
 ) -> Result<(), Refusals> {
     let mut first_refusals = None;
-    for target in fallback::candidates(draft.model, &draft.record, pod) {
+    for target in fallback::candidates(draft.model, &draft.state, pod) {
         match check(&target) {
             Ok(()) => return Ok(()),
             Err(refusals) => first_refusals = first_refusals.or(Some(refusals)),
@@ -66,10 +70,10 @@ pub(crate) fn could_move_with(
     index: PodIndex,
     leaves_first: bool,
 ) -> Result<(), Refusals> {
-    let places = places(&draft.record, index, leaves_first);
+    let places = places(&draft.state, index, leaves_first);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
     let rules = Rules::of(draft, target, index, &spots);
-    let own = draft.seat(index).placement.as_ref().map(|it| &it.agent_id);
+    let own = draft.slot(index).placement.as_ref().map(|it| &it.agent_id);
     let mut refusals = draft.refusals.get(&index).cloned().unwrap_or_default();
     let offers = draft.untaken_offers().into_iter();
     let now = draft.calendar();
@@ -100,10 +104,10 @@ pub(crate) fn could_stay_with(
     target: &Target,
     index: PodIndex,
 ) -> Result<(), Refusals> {
-    let places = places(&draft.record, index, true);
+    let places = places(&draft.state, index, true);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
     let rules = Rules::of(draft, target, index, &spots);
-    let Some(own) = &draft.seat(index).placement else {
+    let Some(own) = &draft.slot(index).placement else {
         return Ok(());
     };
     let mut refusals = BTreeMap::new();
@@ -113,8 +117,8 @@ pub(crate) fn could_stay_with(
         offer.free = offer.free.with(&own.amounts());
         // An earlier update may have reserved more for it, such as another port.
         if let Some(reserved) = offer.reserved.get(&own.reservation_id) {
-            let (seat, has_volume) = (draft.seat(index), !reserved.volumes.is_empty());
-            let more = amounts::extra(seat, &reserved.resources, has_volume);
+            let (slot, has_volume) = (draft.slot(index), !reserved.volumes.is_empty());
+            let more = amounts::extra(slot, &reserved.resources, has_volume);
             offer.free = offer.free.with(&more);
         }
         let Some(refusal) = rules.first_refusal(&offer) else {
@@ -129,18 +133,18 @@ pub(crate) fn could_stay_with(
 /// whatever that agent offers. If the agents are not known, they may.
 pub(crate) fn may_be_elsewhere(
     model: &Model,
-    record: &Record,
+    state: &PersistedState,
     index: PodIndex,
     leaves_first: bool,
 ) -> bool {
     let Some(agents) = &model.observed.agents else {
         return true;
     };
-    let places = places(record, index, leaves_first);
+    let places = places(state, index, leaves_first);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
-    let seats = record.seats.values();
-    let taken: Vec<&AgentId> = seats
-        .filter_map(|seat| Some(&seat.placement.as_ref()?.agent_id))
+    let slots = state.slots.values();
+    let taken: Vec<&AgentId> = slots
+        .filter_map(|slot| Some(&slot.placement.as_ref()?.agent_id))
         .collect();
     let constraints = model.target.placement.constraints();
     agents.values().any(|agent| {

@@ -11,8 +11,8 @@ use super::refusing::{is_in_region, lacking_amounts};
 use super::{describe_room, room_on};
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId, Bundle, Hostname};
-use crate::model::record::Placement;
 use crate::model::refusal::{self, OfferRefusal};
+use crate::model::state::Placement;
 use crate::model::target::Target;
 use crate::places::constraints::Spot;
 use crate::places::offers_refused;
@@ -184,6 +184,6 @@ fn first_refusal(
 
 fn lacks_port(model: &Model, agent: &AgentFacts, port: u16) -> bool {
     model.target.reserves_ports()
-        && offers_refused::why_no_port(model, &model.record, &agent.id, port)
+        && offers_refused::why_no_port(model, &model.state, &agent.id, port)
             == Some(PortCause::NotThere)
 }

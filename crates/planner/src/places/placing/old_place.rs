@@ -9,7 +9,7 @@ use super::may_be_elsewhere;
 use crate::model::effect::Operation;
 use crate::model::observed::{RoomSeen, VolumeSeen};
 use crate::model::offer::{AgentId, Offer, OfferId};
-use crate::model::record::{AbandonedPlacement, Fate, Placement, PlacementStage};
+use crate::model::state::{AbandonedPlacement, Fate, Placement, PlacementStage};
 use crate::places::fallback;
 use crate::turn::draft::Draft;
 
@@ -29,41 +29,39 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
             })
         })
     };
-    let others = draft.record.seats.values();
+    let others = draft.state.slots.values();
     let others: Vec<&Placement> =
-        others.filter_map(|seat| seat.placement.as_ref()).collect();
+        others.filter_map(|slot| slot.placement.as_ref()).collect();
     // The executor would refuse data of an unknown member.
-    let known = !draft.seat(index).superseded.is_empty();
+    let known = !draft.slot(index).superseded.is_empty();
     let knows_data = |old: &AbandonedPlacement| known || !old.superseded.is_empty();
-    let found = draft.record.abandoned.iter().rposition(|old| {
+    let found = draft.state.abandoned.iter().rposition(|old| {
         let is_free =
             |agent: &AgentId| others.iter().all(|other| other.agent_id != *agent);
         old.pod == index
             && old.fate != Fate::GiveBack
             && knows_data(old)
-            && fallback::accepts(draft.model, &draft.record, index, &old.placement)
+            && fallback::accepts(draft.model, &draft.state, index, &old.placement)
             && is_free(&old.placement.agent_id)
             && is_shown(&old.placement)
     });
     let Some(found) = found else {
         return false;
     };
-    let until = draft.record.abandoned[found]
-        .since
-        .plus(LOOKS_ELSEWHERE_FOR);
-    let elsewhere = may_be_elsewhere(draft.model, &draft.record, index, true);
+    let until = draft.state.abandoned[found].since.plus(LOOKS_ELSEWHERE_FOR);
+    let elsewhere = may_be_elsewhere(draft.model, &draft.state, index, true);
     if elsewhere && draft.now() < until {
         draft.wake_at(until);
         return false;
     }
-    let old = draft.record.abandoned.remove(found);
+    let old = draft.state.abandoned.remove(found);
     let mut placement = old.placement;
     placement.stage = PlacementStage::Confirmed;
-    let seat = draft.seat_mut(index);
-    seat.generation = seat.generation.next();
-    seat.placement = Some(placement);
-    seat.superseded.extend(old.superseded);
-    seat.note(|place| place.was_used = true);
+    let slot = draft.slot_mut(index);
+    slot.generation = slot.generation.next();
+    slot.placement = Some(placement);
+    slot.superseded.extend(old.superseded);
+    slot.note(|place| place.was_used = true);
     let seen = VolumeSeen {
         present: true,
         since: draft.now(),
@@ -82,7 +80,7 @@ pub(super) fn freed(
     draft: &Draft<'_>,
     index: PodIndex,
 ) -> BTreeMap<OfferId, (Offer, Operation)> {
-    let old = draft.record.abandoned.iter();
+    let old = draft.state.abandoned.iter();
     let old = old.filter(|old| old.pod == index && old.fate != Fate::GiveBack);
     let offers = draft.untaken_offers();
     let shown = old.filter_map(|old| {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use etcd_launch::PodIndex;
 
 use crate::model::offer::{AgentId, Bundle, Disk, Offer};
-use crate::model::record::{Duty, Record};
 use crate::model::refusal::OfferRefusal;
-use crate::model::target::{DiskWish, Target};
+use crate::model::state::{Duty, PersistedState};
+use crate::model::target::{DiskRequirement, Target};
 use crate::model::time::Timestamp;
 use crate::model::{Model, address};
 use crate::places::constraints::Spot;
@@ -28,7 +28,7 @@ const AWAITS_ZONE_FOR: Duration = Duration::from_secs(15);
 pub(super) struct Rules<'a> {
     pub(super) target: &'a Target,
     pub(super) others: &'a [Spot<'a>],
-    pub(super) record: &'a Record,
+    pub(super) state: &'a PersistedState,
     pub(super) pod: PodIndex,
     model: &'a Model,
     now: Timestamp,
@@ -48,7 +48,7 @@ impl<'a> Rules<'a> {
         Rules {
             target,
             others,
-            record: &draft.record,
+            state: &draft.state,
             pod,
             model: draft.model,
             now: draft.now(),
@@ -63,7 +63,7 @@ impl<'a> Rules<'a> {
 
     /// Whether an operator has drained the agent lately. No place has failed there then.
     pub(super) fn was_drained(&self, offer: &Offer) -> bool {
-        let avoided = self.record.avoided.get(&offer.agent_id);
+        let avoided = self.state.avoided.get(&offer.agent_id);
         avoided.is_some_and(|it| {
             it.failures == 0 && self.now.since(it.until) < AVOIDED_IS_FORGOTTEN_AFTER
         })
@@ -71,10 +71,10 @@ impl<'a> Rules<'a> {
 
     /// Whether another agent, which nobody has drained, may soon make an offer.
     fn awaits_another(&self) -> bool {
-        let seats = &self.record.seats;
+        let slots = &self.state.slots;
         let mut names = [self.pod, self.pod.leaving()].into_iter();
         let since =
-            names.find_map(|name| Some(seats.get(name)?.duty.request().as_ref()?.since));
+            names.find_map(|name| Some(slots.get(name)?.duty.request().as_ref()?.since));
         let is_new = |since| self.now.since(since) < PREFERS_OTHERS_FOR;
         since.is_some_and(is_new) && self.has_free_agent(|_| true)
     }
@@ -86,10 +86,10 @@ impl<'a> Rules<'a> {
         offer: &Offer,
     ) -> bool {
         let Some(Duty::HandOver(_, since)) = self
-            .record
-            .seats
+            .state
+            .slots
             .get(self.pod.leaving())
-            .map(|seat| &seat.duty)
+            .map(|slot| &slot.duty)
         else {
             return false;
         };
@@ -105,11 +105,11 @@ impl<'a> Rules<'a> {
 
     /// Whether the master lists such an agent, without a member and allowed for this pod.
     fn has_free_agent(&self, is_wanted: impl Fn(Spot<'_>) -> bool) -> bool {
-        let seats = &self.record.seats;
+        let slots = &self.state.slots;
         let Some(agents) = self.model.observed.agents.as_ref() else {
             return false;
         };
-        let places = seats.values().filter_map(|seat| seat.placement.as_ref());
+        let places = slots.values().filter_map(|slot| slot.placement.as_ref());
         let taken: Vec<&AgentId> = places.map(|place| &place.agent_id).collect();
         let constraints = self.target.placement.constraints();
         agents.values().any(|agent| {
@@ -118,7 +118,7 @@ impl<'a> Rules<'a> {
             is_wanted(spot)
                 && !taken.contains(&&agent.id)
                 && !agent.is_to_be_empty(self.model.to_calendar(self.now))
-                && !self.record.avoided.contains_key(&agent.id)
+                && !self.state.avoided.contains_key(&agent.id)
                 && is_in_region(self.model, spot)
                 && rules.all(|rule| constraints::judge(rule, spot, self.others).is_ok())
         })
@@ -147,7 +147,7 @@ impl<'a> Rules<'a> {
         let region = (!in_region).then(|| OfferRefusal::Region {
             wanted: self.target.region.clone(),
         });
-        let avoided = self.record.avoided.get(&offer.agent_id);
+        let avoided = self.state.avoided.get(&offer.agent_id);
         let has_failed = avoided.is_some_and(|avoided| avoided.until > self.now);
         let is_avoided = has_failed || self.was_drained(offer) && self.awaits_another();
         let avoided = is_avoided.then_some(OfferRefusal::Avoided);
@@ -172,10 +172,10 @@ impl<'a> Rules<'a> {
             return Some(OfferRefusal::InvalidAddress);
         }
         let mut places = self
-            .record
-            .seats
+            .state
+            .slots
             .values()
-            .filter_map(|seat| seat.placement.as_ref());
+            .filter_map(|slot| slot.placement.as_ref());
         let is_shared = places.any(|place| {
             place.address == offer.address
                 && place.agent_id != offer.agent_id
@@ -191,8 +191,8 @@ impl<'a> Rules<'a> {
                 .then_some(OfferRefusal::Port { port })
         };
         let [cpus, mem, root_disk] = lacking_amounts(self.target, free);
-        let lacks_disk =
-            self.target.disk != DiskWish::Root && disk_for(self.target, offer).is_none();
+        let lacks_disk = self.target.disk != DiskRequirement::Root
+            && disk_for(self.target, offer).is_none();
         [
             port(needs.client_port),
             port(needs.peer_port),
@@ -224,7 +224,7 @@ impl<'a> Rules<'a> {
                 .domain
                 .map(|domain| format!("it is in {}", domain.region)),
             OfferRefusal::Avoided => {
-                let avoided = self.record.avoided.get(&offer.agent_id)?;
+                let avoided = self.state.avoided.get(&offer.agent_id)?;
                 Some(avoided.why.clone())
             }
             OfferRefusal::Cpus { .. } => Some(format!("{} offered", free.cpus)),
@@ -234,9 +234,9 @@ impl<'a> Rules<'a> {
                 Some(format!("{} other disks offered", offer.disks.len()))
             }
             OfferRefusal::Port { port } => {
-                let (model, record) = (self.model, self.record);
+                let (model, state) = (self.model, self.state);
                 let cause =
-                    offers_refused::why_no_port(model, record, &offer.agent_id, *port)?;
+                    offers_refused::why_no_port(model, state, &offer.agent_id, *port)?;
                 Some(cause.to_string())
             }
             OfferRefusal::SharedAddress => Some(offer.address.clone()),
@@ -256,8 +256,8 @@ pub(super) fn lacking_amounts(
     let needs = &target.needs;
     let (cpus, mem) = (needs.total_cpus(), needs.total_mem());
     let disk = match target.disk {
-        DiskWish::Root => needs.total_disk(),
-        DiskWish::Path | DiskWish::Mount { .. } => needs.executor_disk,
+        DiskRequirement::Root => needs.total_disk(),
+        DiskRequirement::Path | DiskRequirement::Mount { .. } => needs.executor_disk,
     };
     [
         (available.cpus < cpus).then_some(OfferRefusal::Cpus { wanted: cpus }),
@@ -295,14 +295,14 @@ pub(super) fn disk_for(target: &Target, offer: &Offer) -> Option<Disk> {
         |disk: &&Disk| disk.size >= wanted && target.disk.is_met_by(Some(&disk.source));
     let candidates = offer.disks.iter().filter(fits);
     match target.disk {
-        DiskWish::Root => None,
-        DiskWish::Path => {
+        DiskRequirement::Root => None,
+        DiskRequirement::Path => {
             let disk = candidates.max_by_key(|disk| disk.size)?;
             Some(Disk {
                 source: disk.source.clone(),
                 size: wanted,
             })
         }
-        DiskWish::Mount { .. } => candidates.min_by_key(|disk| disk.size).cloned(),
+        DiskRequirement::Mount { .. } => candidates.min_by_key(|disk| disk.size).cloned(),
     }
 }

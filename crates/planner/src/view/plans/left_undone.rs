@@ -9,12 +9,12 @@ use etcd_launch::PodIndex;
 use super::{maintenance, needs_recovery};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::record::Record;
+use crate::model::state::PersistedState;
 
 /// A sentence for each pod.
 pub(super) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
     if plan == PlanName::Maintenance {
-        return not_defragmented(&model.record);
+        return not_defragmented(&model.state);
     }
     conditions(model, plan)
         .iter()
@@ -24,13 +24,13 @@ pub(super) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
 
 /// The skipped steps of the newest round. They are no warnings of `status`, since a fragmented database is no risk
 /// until it nears its quota, which has a warning of its own.
-fn not_defragmented(record: &Record) -> Vec<String> {
-    let Some(round) = &record.maintenance.round else {
+fn not_defragmented(state: &PersistedState) -> Vec<String> {
+    let Some(round) = &state.maintenance.round else {
         return Vec::new();
     };
     let mut sentences = Vec::new();
     for (pod, step) in &round.steps {
-        if maintenance::is_skipped(record, round, *pod, step) {
+        if maintenance::is_skipped(state, round, *pod, step) {
             sentences.push(format!(
                 "{pod} was not defragmented, because its step was skipped"
             ));
@@ -41,16 +41,16 @@ fn not_defragmented(record: &Record) -> Vec<String> {
 
 pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Condition> {
     let wanted = (0..model.target.members).map(PodIndex);
-    let known = model.record.seats.names();
+    let known = model.state.slots.names();
     let pods: BTreeSet<PodIndex> = wanted.chain(known).collect();
     let undone = pods.into_iter().filter_map(|pod| of_pod(model, plan, pod));
     undone.collect()
 }
 
 fn of_pod(model: &Assessment<'_>, plan: PlanName, index: PodIndex) -> Option<Condition> {
-    let record = &model.record;
-    let seat = record.seats.get(index);
-    let not_replaced = seat.and_then(|seat| seat.duty.given_up());
+    let state = &model.state;
+    let slot = state.slots.get(index);
+    let not_replaced = slot.and_then(|slot| slot.duty.given_up());
     if let (PlanName::Recovery, Some(why)) = (plan, not_replaced) {
         return Some(Condition::new(
             Code::NotReplaced,
@@ -58,16 +58,18 @@ fn of_pod(model: &Assessment<'_>, plan: PlanName, index: PodIndex) -> Option<Con
             format!("{index} was not replaced: {why}"),
         ));
     }
-    if !record.overrides.is_forced(plan, index) {
+    if !state.overrides.is_forced(plan, index) {
         return None;
     }
     let is_undone = match plan {
-        PlanName::Deploy => !seat.is_some_and(|seat| seat.deployed),
+        PlanName::Deploy => !slot.is_some_and(|slot| slot.deployed),
         PlanName::Recovery => needs_recovery(model, index),
-        PlanName::Update => seat.is_some_and(|seat| !model.target.is_recipe_of(seat)),
+        PlanName::Update => {
+            slot.is_some_and(|slot| !model.target.is_launch_config_of(slot))
+        }
         PlanName::RollingRestart => {
-            let runs_since = seat.and_then(|seat| Some(seat.running()?.issued));
-            let asked = record.rolling_restart.as_ref().map(|it| it.since);
+            let runs_since = slot.and_then(|slot| Some(slot.running()?.issued));
+            let asked = state.rolling_restart.as_ref().map(|it| it.since);
             runs_since.is_some() && runs_since < asked
         }
         _ => false,

@@ -9,7 +9,7 @@ use super::{PhaseView, Status, StepView, Strategy, agents, interruption, step_na
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::record::{Record, Round, Stage, Step};
+use crate::model::state::{PersistedState, Round, Stage, Step};
 use crate::words::WaitingReason;
 
 const PLAN: PlanName = PlanName::Maintenance;
@@ -24,7 +24,7 @@ pub(super) fn phases(
     model: &Assessment<'_>,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PhaseView> {
-    let Some(round) = &model.record.maintenance.round else {
+    let Some(round) = &model.state.maintenance.round else {
         let pods = (0..model.target.members).map(PodIndex);
         let idle = pods.map(|pod| view(pod, Status::Pending, None)).collect();
         return vec![agents(model, PLAN, idle)];
@@ -64,14 +64,14 @@ fn without_steps(name: &str, status: Status) -> PhaseView {
 
 /// Whether a step counts as complete without a defragmentation, as after `plan stop` or `plan force-complete`.
 pub(super) fn is_skipped(
-    record: &Record,
+    state: &PersistedState,
     round: &Round,
     pod: PodIndex,
     step: &Step,
 ) -> bool {
     let has_ended_without_error = round.end.as_ref().is_some_and(|end| end.why.is_none());
     step.stage == Stage::Pending
-        && (has_ended_without_error || record.overrides.is_forced(PLAN, pod))
+        && (has_ended_without_error || state.overrides.is_forced(PLAN, pod))
 }
 
 fn step_view(
@@ -86,7 +86,7 @@ fn step_view(
     let status = match step.stage {
         Stage::Done { .. } => Status::Complete,
         Stage::Begun { .. } => Status::Starting,
-        Stage::Pending if is_skipped(&model.record, round, index, step) => {
+        Stage::Pending if is_skipped(&model.state, round, index, step) => {
             Status::Complete
         }
         Stage::Pending if has_failed && round.end.is_some() => Status::Error,

@@ -10,11 +10,11 @@ use super::{
 };
 use crate::changes::update::rolling;
 use crate::changes::{self, decommission};
-use crate::members::recipe;
+use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::record::Seat;
+use crate::model::state::Slot;
 use crate::view::kept_volumes;
 use crate::words::WaitingReason;
 
@@ -50,17 +50,17 @@ fn rolling_step(
     plan: PlanName,
     index: PodIndex,
 ) -> StepView {
-    let record = &model.record;
-    let seat = record.seats.get(index);
-    let kept_back = record
-        .seats
+    let state = &model.state;
+    let slot = state.slots.get(index);
+    let kept_back = state
+        .slots
         .values()
-        .filter(|seat| plan == PlanName::Update && seat.pod == index)
-        .find_map(|seat| recipe::kept_back(model, seat));
-    let is_forced = record.overrides.is_forced(plan, index);
+        .filter(|slot| plan == PlanName::Update && slot.pod == index)
+        .find_map(|slot| launch_config::kept_back(model, slot));
+    let is_forced = state.overrides.is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
-    let is_due = changes::is_due(model, record, plan, index)
-        && !seat.is_some_and(rolling::is_stopping);
+    let is_due = changes::is_due(model, state, plan, index)
+        && !slot.is_some_and(rolling::is_stopping);
     let idle = not_started(model, plan).is_some();
     let (status, said) = if let (Some(kept), false) = (kept_back, is_forced) {
         let reason = WaitingReason::UpdateFailed {
@@ -71,17 +71,17 @@ fn rolling_step(
     } else if idle {
         (Status::Pending, None)
     } else if plan == PlanName::Update
-        && record.cluster.is_formed()
-        && !seat.is_some_and(|seat| {
+        && state.cluster.is_formed()
+        && !slot.is_some_and(|slot| {
             let is_untouched =
-                seat.wish.updating.is_none() && seat.wish.kept_back.is_none();
-            seat.deployed && (seat.votes() || is_untouched)
+                slot.wish.updating.is_none() && slot.wish.kept_back.is_none();
+            slot.deployed && (slot.votes() || is_untouched)
         })
         && !is_forced
     {
         (Status::Pending, waiting.get(&index).cloned())
     } else if plan == PlanName::RollingRestart
-        && !record
+        && !state
             .rolling_restart
             .as_ref()
             .is_some_and(|it| it.is_complete)
@@ -90,11 +90,11 @@ fn rolling_step(
         && !model.status(index).is_serving()
     {
         (Status::Starting, waiting.get(&index).cloned())
-    } else if changes::is_done(model, record, plan, index) {
+    } else if changes::is_done(model, state, plan, index) {
         (Status::Complete, None)
     } else if is_due && interrupted {
         (Status::Waiting, waiting.get(&index).cloned())
-    } else if is_due || !seat.is_some_and(|seat| is_under_way(model, index, seat)) {
+    } else if is_due || !slot.is_some_and(|slot| is_under_way(model, index, slot)) {
         (Status::Pending, waiting.get(&index).cloned())
     } else {
         (Status::Starting, waiting.get(&index).cloned())
@@ -108,9 +108,9 @@ fn rolling_step(
 }
 
 /// Whether a pod is being restarted. Some plans restart a pod several times.
-fn is_under_way(model: &Assessment<'_>, index: PodIndex, seat: &Seat) -> bool {
-    seat.wish.updating.is_some()
-        || rolling::is_stopping(seat)
+fn is_under_way(model: &Assessment<'_>, index: PodIndex, slot: &Slot) -> bool {
+    slot.wish.updating.is_some()
+        || rolling::is_stopping(slot)
         || !model.status(index).is_serving()
 }
 
@@ -120,11 +120,11 @@ pub(super) fn decommissioning(
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> Vec<PhaseView> {
     let plan = PlanName::Decommission;
-    let record = &model.record;
-    let leaving = decommission::surplus(record, &model.target);
+    let state = &model.state;
+    let leaving = decommission::surplus(state, &model.target);
     let is_told = |pod| {
-        let seat = record.seats.get(pod);
-        seat.is_none_or(|seat| !seat.runs() || seat.is_told_to_stop())
+        let slot = state.slots.get(pod);
+        slot.is_none_or(|slot| !slot.runs() || slot.is_told_to_stop())
     };
     let leaving = leaving.into_iter().map(|pod| {
         let status = if is_told(pod) {

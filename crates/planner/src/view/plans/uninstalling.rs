@@ -8,7 +8,7 @@ use etcd_launch::PodIndex;
 use super::{PhaseView, PlanView, Status, StepView, Strategy, step_name};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::record::Uninstall;
+use crate::model::state::Uninstall;
 use crate::words::WaitingReason;
 
 /// The plan. Steps that are done are not listed.
@@ -17,13 +17,13 @@ pub(super) fn plan(
     uninstall: &Uninstall,
     waiting: &BTreeMap<PodIndex, WaitingReason>,
 ) -> PlanView {
-    let tasks = model.record.seats.names().map(|index| StepView {
+    let tasks = model.state.slots.names().map(|index| StepView {
         pod: index,
         name: step_name(index),
         status: Status::Started,
         waiting: waiting.get(&index).cloned(),
     });
-    let places = model.record.abandoned.iter().map(|place| StepView {
+    let places = model.state.abandoned.iter().map(|place| StepView {
         pod: place.pod,
         name: format!("unreserve-{}", place.placement.reservation_id.0),
         status: Status::Pending,

@@ -3,7 +3,7 @@
 use etcd_planner::Effect;
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 use serde_json::{Value, json};
 
 pub(super) fn arguments(effect: &Effect) -> Value {
@@ -58,7 +58,7 @@ pub(super) fn arguments(effect: &Effect) -> Value {
             request,
             ..
         } => json!([agent_id.0, executor_id.0, request]),
-        Effect::TryRecipe {
+        Effect::RunTrial {
             agent_id,
             executor_id,
             id,

@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::conditions::command_for;
-use etcd_planner::model::record::VolumeFault;
+use etcd_planner::model::state::VolumeFault;
 
 use super::shut_out::OBEDIENT;
 use super::{TaskPhase, World};
@@ -72,10 +72,10 @@ impl World {
             Some(Precondition::NoProgress { pod }) => {
                 let launch = self
                     .model
-                    .record
-                    .seats
+                    .state
+                    .slots
                     .get(pod.0)
-                    .and_then(|seat| seat.running());
+                    .and_then(|slot| slot.running());
                 let task = launch.and_then(|launch| self.tasks.get(&launch.task_id));
                 task.is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
             }
@@ -176,8 +176,7 @@ impl World {
         self.repair_volumes(agent);
         remedy.actions.iter().all(|action| match action {
             Action::RestartPod { pod }
-                if self.model.record.volume_fault(pod.0)
-                    == Some(VolumeFault::Missing) =>
+                if self.model.state.volume_fault(pod.0) == Some(VolumeFault::Missing) =>
             {
                 self.has_wal(pod.0)
             }
@@ -195,7 +194,7 @@ impl World {
     }
 
     fn has_wal(&self, pod: PodIndex) -> bool {
-        let id = self.model.record.reservation_of(pod);
+        let id = self.model.state.reservation_of(pod);
         let held = self.agents.iter().find_map(|agent| agent.reserved.get(id?));
         held.is_some_and(|held| held.volumes.values().any(|disk| disk.wal.is_some()))
     }

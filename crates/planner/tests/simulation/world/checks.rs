@@ -1,6 +1,6 @@
 //! What must hold after every step, and in the end.
 
-use etcd_planner::model::record::Fate;
+use etcd_planner::model::state::Fate;
 
 use super::*;
 
@@ -20,7 +20,7 @@ impl World {
                 }
                 for operation in operations {
                     if let Operation::Launch(order) = operation {
-                        self.check_launch(&order.spec, &decision.record)?;
+                        self.check_launch(&order.spec, &decision.state)?;
                         self.note_adopted_start(
                             &order.spec,
                             &order.placement.reservation_id,
@@ -31,8 +31,8 @@ impl World {
         }
         self.check_snapshot(decision)?;
         let hosts: Vec<_> = decision
-            .record
-            .seats
+            .state
+            .slots
             .values()
             .filter_map(|pod| Some(&pod.placement.as_ref()?.hostname))
             .collect();
@@ -49,7 +49,7 @@ impl World {
             return Ok(());
         }
         // What a member goes back to is among them.
-        let mut known = self.stored.recipes().peekable();
+        let mut known = self.stored.launch_configs().peekable();
         if known.peek().is_none() {
             return Ok(());
         }
@@ -60,14 +60,16 @@ impl World {
         if voters.iter().filter(is_well).count() < quorum::majority(voters.len()) {
             return Ok(());
         }
-        let known: Vec<_> = known.map(|recipe| &recipe.program).collect();
-        let record = &decision.record;
-        let is_new = record
-            .recipes_in_use()
-            .any(|recipe| !known.iter().any(|it| it.has_same_etcd(&recipe.program)));
-        let snapshot = record.snapshot.as_ref();
+        let known: Vec<_> = known.map(|launch_config| &launch_config.program).collect();
+        let state = &decision.state;
+        let is_new = state.launch_configs_in_use().any(|launch_config| {
+            !known
+                .iter()
+                .any(|it| it.has_same_etcd(&launch_config.program))
+        });
+        let snapshot = state.snapshot.as_ref();
         // A restore saves the data, too.
-        let is_restored = record.restore.as_ref().is_some_and(Restore::is_under_way);
+        let is_restored = state.restore.as_ref().is_some_and(Restore::is_under_way);
         if is_new
             && !is_restored
             && snapshot.is_none_or(|it| it.target != self.model.target_id)
@@ -77,18 +79,18 @@ impl World {
         Ok(())
     }
 
-    /// The record stays small, and is read as it was written.
+    /// The state stays small, and is read as it was written.
     /// Looked at now and then, since writing it out
     /// costs more than planning.
-    pub(super) fn check_record_size(&self) -> Result<(), String> {
+    pub(super) fn check_state_size(&self) -> Result<(), String> {
         let json = serde_json::to_vec(&self.stored).unwrap();
         if self.tick == 100
-            && serde_json::from_slice::<Record>(&json).unwrap() != self.stored
+            && serde_json::from_slice::<PersistedState>(&json).unwrap() != self.stored
         {
             return Err("the record is not read as it was written".into());
         }
         let bytes = json.len();
-        if bytes > etcd_planner::model::record::RECORD_LIMIT_BYTES {
+        if bytes > etcd_planner::model::state::STATE_LIMIT_BYTES {
             return Err(format!("the record has {bytes} bytes"));
         }
         Ok(())
@@ -110,7 +112,7 @@ impl World {
         self.check_replaced()?;
         self.check_promise()?;
         match &self.stored.cluster {
-            // After the loss of the record, its members still have to tell its id.
+            // After the loss of the state, its members still have to tell its id.
             Cluster::Formed(incarnation) if incarnation.cluster_id == ClusterId(0) => {}
             Cluster::Formed(incarnation) => {
                 self.formed.insert(incarnation.cluster_id);
@@ -139,7 +141,11 @@ impl World {
         Ok(())
     }
 
-    fn check_launch(&self, spec: &LaunchSpec, next: &Record) -> Result<(), String> {
+    fn check_launch(
+        &self,
+        spec: &LaunchSpec,
+        next: &PersistedState,
+    ) -> Result<(), String> {
         let stage = next.restore.as_ref().map(|restore| &restore.stage);
         let is_replaced = |id: &ClusterId| matches!(stage, Some(RestoreStage::Restoring { replaces, .. }) if [Some(*id), Some(ClusterId(0))].contains(replaces));
         if spec.start == ClusterStart::New && !self.formed.iter().all(is_replaced) {
@@ -163,13 +169,13 @@ impl World {
     /// All wanted pods are healthy voters of the one formed cluster, and nothing is
     /// to be done about them.
     pub(crate) fn is_well(&self) -> bool {
-        let record = &self.model.record;
-        let asked = record.rolling_restart.as_ref().map(|asked| asked.since);
-        let restarted_since = |pod: &etcd_planner::model::record::Seat| {
+        let state = &self.model.state;
+        let asked = state.rolling_restart.as_ref().map(|asked| asked.since);
+        let restarted_since = |pod: &etcd_planner::model::state::Slot| {
             let issued = pod.launch.as_ref().map(|launch| launch.issued);
             asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
         };
-        let decided = record.abandoned.iter().all(|place| {
+        let decided = state.abandoned.iter().all(|place| {
             let id = &place.placement.reservation_id;
             let is_offered = || {
                 self.agents
@@ -177,21 +183,21 @@ impl World {
                     .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
             };
             place.fate != Fate::KeepForOperator
-                && !(record.unread_volumes.contains(id) && is_offered())
+                && !(state.unread_volumes.contains(id) && is_offered())
         });
         let nobody_else = decided
-            && record.seats.values().len() == usize::from(self.model.target.members);
-        matches!(record.cluster, Cluster::Formed(_))
-            && record.maintenance.open().is_none()
-            && record.authority.rotation.is_none()
-            && !record.restore.as_ref().is_some_and(Restore::is_under_way)
+            && state.slots.values().len() == usize::from(self.model.target.members);
+        matches!(state.cluster, Cluster::Formed(_))
+            && state.maintenance.open().is_none()
+            && state.authority.rotation.is_none()
+            && !state.restore.as_ref().is_some_and(Restore::is_under_way)
             && nobody_else
             && self.are_volumes_tidy()
             && !self.is_saving()
             && !self.is_stalled()
             && !self.has_hidden_fault()
             && (0..self.model.target.members).map(PodIndex).all(|index| {
-                record.seats.get(index).is_some_and(|pod| {
+                state.slots.get(index).is_some_and(|pod| {
                     pod.deployed
                         && !pod.wish.restart_asked
                         && pod.duty.request().is_none()
@@ -202,8 +208,10 @@ impl World {
                             .launch
                             .as_ref()
                             .is_some_and(|it| it.stop_asked.is_none())
-                        && pod.wish.recipe.as_ref()
-                            == Some(&self.model.target.recipe(self.model.target.tls))
+                        && pod.wish.launch_config.as_ref()
+                            == Some(
+                                &self.model.target.launch_config(self.model.target.tls),
+                            )
                         && pod.placement.as_ref().is_some_and(|placement| {
                             placement.needs == self.model.target.needs
                                 && placement.user.as_ref()
@@ -237,7 +245,7 @@ impl World {
 
     /// Old places that nobody needs any more.
     pub(crate) fn places_to_give_back(&self) -> u64 {
-        let places = self.model.record.abandoned.iter();
+        let places = self.model.state.abandoned.iter();
         places.filter(|place| place.fate.is_due()).count() as u64
     }
 
@@ -268,17 +276,17 @@ impl World {
         self.check_reserved()
     }
 
-    /// What agents have reserved for members is what the record says, and nothing else
+    /// What agents have reserved for members is what the state says, and nothing else
     /// is reserved but what is to be given back.
     fn check_reserved(&self) -> Result<(), String> {
-        let record = &self.model.record;
-        let of_pods = record
-            .seats
+        let state = &self.model.state;
+        let of_pods = state
+            .slots
             .values()
             .filter_map(|pod| pod.placement.as_ref());
         let of_pods: BTreeMap<&ReservationId, &Placement> =
             of_pods.map(|at| (&at.reservation_id, at)).collect();
-        let given_up = record
+        let given_up = state
             .abandoned
             .iter()
             .map(|old| &old.placement.reservation_id);
@@ -302,7 +310,7 @@ impl World {
 
     /// Whether so few voters have their data left that nobody but an operator
     /// may decide how to go on. That can happen with one lost disk, if it is
-    /// lost before the last founder has ever started.
+    /// lost before the last initial member has ever started.
     pub(crate) fn is_quorum_lost_for_good(&self) -> bool {
         let Some(cluster) = self
             .formed
@@ -333,7 +341,7 @@ impl World {
 
     /// Whether a member had more than this log.
     pub(super) fn is_older_copy(&self, wal: &Wal) -> bool {
-        let mut pods = self.stored.seats.values();
+        let mut pods = self.stored.slots.values();
         let its =
             pods.find(|pod| pod.membership.member_id() == Some(wal.identity.member_id));
         let reached = its.and_then(|pod| pod.reached());

@@ -40,7 +40,7 @@ impl World {
 
         let copies = self
             .model
-            .record
+            .state
             .replaced
             .iter()
             .map(|data| data.copies.len())

@@ -2,7 +2,7 @@
 //!
 //! The samples come from the simulated worlds of those releases. Never edit them.
 
-use etcd_planner::model::record::upgrade;
+use etcd_planner::model::state::upgrade;
 use serde::Deserialize;
 
 use super::*;
@@ -20,7 +20,8 @@ pub(crate) struct Sample {
     now: Timestamp,
     /// The member of etcd-1 before the procedure.
     pub(crate) old_member: MemberId,
-    pub(crate) record: Record,
+    #[serde(rename = "record")]
+    pub(crate) state: PersistedState,
     target: Target,
     tasks: BTreeMap<TaskId, LaunchSpec>,
 }
@@ -29,41 +30,41 @@ pub(crate) fn samples() -> impl Iterator<Item = Sample> {
     let lines = SAMPLES.into_iter().flat_map(str::lines);
     lines.map(|line| {
         let mut sample: Sample = serde_json::from_str(line).unwrap();
-        convert(&mut sample.record, &sample.target, line);
+        convert(&mut sample.state, &sample.target, line);
         sample
     })
 }
 
-/// Converts the record of the sample in this line, as the scheduler does at its first start.
-pub(super) fn convert(record: &mut Record, target: &Target, line: &str) {
+/// Converts the state of the sample in this line, as the scheduler does at its first start.
+pub(super) fn convert(state: &mut PersistedState, target: &Target, line: &str) {
     #[derive(Deserialize)]
     struct Earlier {
-        record: upgrade::EarlierSeats,
+        #[serde(rename = "record")]
+        state: upgrade::EarlierSlots,
     }
     let earlier: Earlier = serde_json::from_str(line).unwrap();
-    record.seats = earlier.record.into();
-    let targets = [(record.target.clone(), target.clone())].into();
-    upgrade::convert(record, &targets);
+    state.slots = earlier.state.into();
+    let targets = [(state.target.clone(), target.clone())].into();
+    upgrade::convert(state, &targets);
 }
 
-/// Agents, members and tasks as the record has them.
+/// Agents, members and tasks as the state has them.
 pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
-    let record = &sample.record;
+    let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
-    world.model =
-        Model::new(record.target.clone(), sample.target.clone(), record.clone());
-    (world.stored, world.now) = (record.clone(), sample.now);
-    for old in &record.abandoned {
+    world.model = Model::new(state.target.clone(), sample.target.clone(), state.clone());
+    (world.stored, world.now) = (state.clone(), sample.now);
+    for old in &state.abandoned {
         reserve(&mut world, old.pod, &old.placement, Disk::default());
     }
-    let reached = record.seats.values().filter_map(|seat| seat.reached());
+    let reached = state.slots.values().filter_map(|slot| slot.reached());
     let log = reached.map(|it| it.index).max().unwrap_or_default();
-    for (name, seat) in record.seats.iter() {
+    for (name, slot) in state.slots.iter() {
         let (placement, identity) = (
-            seat.placement.clone().unwrap(),
-            record.identity_of(name).unwrap(),
+            slot.placement.clone().unwrap(),
+            state.identity_of(name).unwrap(),
         );
-        let is_learner = !seat.membership.has_vote();
+        let is_learner = !slot.membership.has_vote();
         let url = format!("http://{}:2380", placement.address);
         let cluster = world.etcd.clusters.entry(identity.cluster_id).or_default();
         cluster.committed = log;
@@ -76,8 +77,8 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
             wal: Some(crate::etcd::Wal::new(identity, log, FIRST_ETCD.minor)),
             ..Disk::default()
         };
-        let agent = reserve(&mut world, seat.pod, &placement, disk);
-        if let Some(launch) = seat.running() {
+        let agent = reserve(&mut world, slot.pod, &placement, disk);
+        if let Some(launch) = slot.running() {
             let task = task(
                 launch,
                 agent,
@@ -92,7 +93,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
 
 /// The task of a stored launch. Earlier releases set no cluster label.
 pub(super) fn task(
-    launch: &etcd_planner::model::record::Launch,
+    launch: &etcd_planner::model::state::Launch,
     agent: usize,
     placement: Placement,
     spec: LaunchSpec,

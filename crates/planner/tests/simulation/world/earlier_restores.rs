@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use etcd_launch::{ClusterId, Identity, LaunchSpec, MemberId};
 use etcd_planner::model::offer::{ReservationId, TaskId};
-use etcd_planner::{Model, Record, Target, Timestamp};
+use etcd_planner::{Model, PersistedState, Target, Timestamp};
 use serde::Deserialize;
 
 use super::earlier_release::{reserve, task};
@@ -19,7 +19,8 @@ const SAMPLES: &str = include_str!("../../samples/restores-of-40f0a964.jsonl");
 pub(crate) struct Sample {
     pub(crate) amid: String,
     now: Timestamp,
-    pub(crate) record: Record,
+    #[serde(rename = "record")]
+    pub(crate) state: PersistedState,
     target: Target,
     tasks: BTreeMap<TaskId, LaunchSpec>,
     clusters: Vec<SampleCluster>,
@@ -71,18 +72,17 @@ impl SampleVolume {
 pub(crate) fn samples() -> impl Iterator<Item = Sample> {
     SAMPLES.lines().map(|line| {
         let mut sample: Sample = serde_json::from_str(line).unwrap();
-        super::earlier_release::convert(&mut sample.record, &sample.target, line);
+        super::earlier_release::convert(&mut sample.state, &sample.target, line);
         sample
     })
 }
 
 /// A world in which the scheduler of this release starts on the stored state.
 pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
-    let record = &sample.record;
+    let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
-    world.model =
-        Model::new(record.target.clone(), sample.target.clone(), record.clone());
-    (world.stored, world.now) = (record.clone(), sample.now);
+    world.model = Model::new(state.target.clone(), sample.target.clone(), state.clone());
+    (world.stored, world.now) = (state.clone(), sample.now);
 
     for stored in &sample.clusters {
         let cluster = world.etcd.clusters.entry(stored.id).or_default();
@@ -92,7 +92,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
             cluster.members.insert(*id, member);
         }
     }
-    for unsaved in record.unsaved() {
+    for unsaved in state.unsaved() {
         world.restores.protected.insert(unsaved.cluster_id, 0);
     }
 
@@ -100,17 +100,17 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         let volume = sample.volumes.get(id);
         volume.map(SampleVolume::to_disk).unwrap_or_default()
     };
-    for former in &record.abandoned {
+    for former in &state.abandoned {
         let disk = disk_of(&former.placement.reservation_id);
         reserve(&mut world, former.pod, &former.placement, disk);
     }
-    for seat in record.seats.values() {
-        let Some(placement) = &seat.placement else {
+    for slot in state.slots.values() {
+        let Some(placement) = &slot.placement else {
             continue;
         };
         let disk = disk_of(&placement.reservation_id);
-        let agent = reserve(&mut world, seat.pod, placement, disk);
-        let Some(launch) = seat.running() else {
+        let agent = reserve(&mut world, slot.pod, placement, disk);
+        let Some(launch) = slot.running() else {
             continue;
         };
         // The state is stored before a launch is sent.

@@ -142,7 +142,7 @@ impl World {
         if never_start.contains(&spec.tuning.heartbeat_interval_ms) {
             return self.crash_again(id);
         }
-        let Some(identity) = lost_record::identity_on(disk, &spec) else {
+        let Some(identity) = lost_state::identity_on(disk, &spec) else {
             return self.refuse_without_data(id);
         };
         if let Some(task) = self.tasks.get_mut(id) {
@@ -188,11 +188,12 @@ impl World {
         disk.guard = Some((identity.clone(), disk.wal.is_some()));
         disk.started = (self.liar.calendar(self.now).0, spec.peers.len());
         let (_, ids) = identify(&identity.token, &spec.peers)?;
-        let founders = ids.into_iter().zip(spec.peers.clone());
-        let founders: Vec<(MemberId, String, String)> = founders
+        let initial_members = ids.into_iter().zip(spec.peers.clone());
+        let initial_members: Vec<(MemberId, String, String)> = initial_members
             .map(|(id, it)| (id, it.name, it.peer_url))
             .collect();
-        let founders = (spec.start == ClusterStart::New).then_some(&founders[..]);
+        let initial_members =
+            (spec.start == ClusterStart::New).then_some(&initial_members[..]);
         let mut copy = disk.clone();
         // The agent has this on its disk before etcd starts.
         self.update(
@@ -219,8 +220,13 @@ impl World {
             signed_by: authority.signs_for_peers(),
             trusts: authority.trusted(),
         };
-        self.etcd
-            .start(&identity, &mut copy, founders, (version, tls), self.tick)?;
+        self.etcd.start(
+            &identity,
+            &mut copy,
+            initial_members,
+            (version, tls),
+            self.tick,
+        )?;
         self.etcd
             .name(&identity, &spec.pod.task_name(), &spec.advertise_host);
         copy.guard = Some((identity, true));
@@ -358,10 +364,10 @@ impl World {
         })
     }
 
-    /// The scheduler asks where its record has a task.
+    /// The scheduler asks where its state has a task.
     pub(super) fn probe(&mut self) {
-        for (pod, seat) in self.model.record.seats.iter() {
-            let Some(launch) = seat.running() else {
+        for (pod, slot) in self.model.state.slots.iter() {
+            let Some(launch) = slot.running() else {
                 continue;
             };
             let task = self.tasks.get(&launch.task_id);
@@ -409,7 +415,7 @@ impl World {
         if !self.tick.is_multiple_of(SEES_CERTIFICATES_EVERY) {
             return;
         }
-        for (index, pod) in self.model.record.seats.iter() {
+        for (index, pod) in self.model.state.slots.iter() {
             let member_id = pod.membership.member_id();
             let mut clusters = self.etcd.clusters.values();
             let member = clusters.find_map(|it| it.members.get(&member_id?));

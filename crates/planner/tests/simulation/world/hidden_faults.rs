@@ -8,7 +8,7 @@ use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::event::TaskStatus;
 use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::model::record::{Cluster, HowToReplace, NewPlace, VolumeFault};
+use etcd_planner::model::state::{Cluster, HowToReplace, NewPlace, VolumeFault};
 
 use super::sources::Source;
 use super::{TaskPhase, World};
@@ -369,12 +369,12 @@ impl World {
     pub(super) fn has_expired_certificate(&self) -> bool {
         let members = self
             .model
-            .record
-            .seats
+            .state
+            .slots
             .values()
-            .filter(|seat| seat.membership.has_vote());
+            .filter(|slot| slot.membership.has_vote());
         let mut tasks =
-            members.filter_map(|seat| self.tasks.get(&seat.running()?.task_id));
+            members.filter_map(|slot| self.tasks.get(&slot.running()?.task_id));
         tasks.any(|task| self.hidden.expired.contains(&task.agent))
     }
 
@@ -411,14 +411,14 @@ impl World {
             status.report.as_ref().map(|report| &report.phase)
             && refusal.is_volume_unwritable()
         {
-            let mut seats = self.model.record.seats.values();
-            let seat = seats.find(|seat| {
-                seat.running()
+            let mut slots = self.model.state.slots.values();
+            let slot = slots.find(|slot| {
+                slot.running()
                     .is_some_and(|launch| launch.task_id == status.task_id)
             });
             self.hidden.known_read_only.extend(
-                seat.and_then(|seat| {
-                    Some(seat.placement.as_ref()?.reservation_id.clone())
+                slot.and_then(|slot| {
+                    Some(slot.placement.as_ref()?.reservation_id.clone())
                 }),
             );
         }

@@ -7,7 +7,7 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::quorum;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::record::{Cluster, HowToReplace, RestoreStage};
+use etcd_planner::model::state::{Cluster, HowToReplace, RestoreStage};
 
 use super::World;
 
@@ -97,19 +97,22 @@ impl World {
             let known = seen.len();
             let waiting = self.decide().waiting;
             seen.extend(waiting.values().map(|reason| reason.code().to_owned()));
-            let record = &self.stored;
+            let state = &self.stored;
             seen.insert(format!(
                 "{:?}",
                 (
-                    std::mem::discriminant(&record.cluster),
-                    record.restore.as_ref().map(|restore| &restore.stage),
-                    record.replaced.iter().any(|data| data.upload.is_some()),
-                    record
+                    std::mem::discriminant(&state.cluster),
+                    state.restore.as_ref().map(|restore| &restore.stage),
+                    state.replaced.iter().any(|data| data.upload.is_some()),
+                    state
                         .authority
                         .rotation
                         .as_ref()
                         .map(|rotation| rotation.stage),
-                    record.recipes_in_use().map(|recipe| recipe.tls).max(),
+                    state
+                        .launch_configs_in_use()
+                        .map(|launch_config| launch_config.tls)
+                        .max(),
                 )
             ));
             if seen.len() > known {
@@ -199,7 +202,7 @@ impl World {
 
     /// The validation of a command is its dry run.
     fn request(&mut self, row: Row) -> Result<(), String> {
-        let pods = self.stored.seats.names();
+        let pods = self.stored.slots.names();
         let fenced = pods
             .filter(|pod| {
                 self.agent_of(*pod)
@@ -271,13 +274,13 @@ impl World {
     }
 
     pub(super) fn agent_of(&self, pod: PodIndex) -> Option<usize> {
-        self.agent_number(&self.stored.seats.get(pod)?.placement.as_ref()?.agent_id)
+        self.agent_number(&self.stored.slots.get(pod)?.placement.as_ref()?.agent_id)
     }
 
     fn kill_a_members_host(&mut self) {
         let agents: Vec<usize> = self
             .stored
-            .seats
+            .slots
             .names()
             .filter_map(|pod| self.agent_of(pod))
             .collect();

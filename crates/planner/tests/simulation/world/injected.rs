@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Action, Code, Condition, Subject};
 use etcd_launch::{MemberId, PodIndex};
-use etcd_planner::model::record::Seat;
+use etcd_planner::model::state::Slot;
 
 use super::hidden_faults::LOCKS_OUT;
 use super::{TaskPhase, World};
@@ -65,11 +65,11 @@ impl Injected {
 
 impl World {
     pub(super) fn injected_faults(&self) -> Vec<Injected> {
-        let record = &self.model.record;
-        let incarnation = record
+        let state = &self.model.state;
+        let incarnation = state
             .cluster
             .incarnation()
-            .filter(|_| record.cluster.is_formed());
+            .filter(|_| state.cluster.is_formed());
         let Some(cluster) =
             incarnation.and_then(|known| self.etcd.clusters.get(&known.cluster_id))
         else {
@@ -83,19 +83,19 @@ impl World {
         let mut faults: Vec<Injected> =
             by_hand.map(|(id, _)| Injected::AddedByHand(*id)).collect();
         // The fault of a member that is given up does not matter any more.
-        for seat in record
-            .seats
+        for slot in state
+            .slots
             .values()
-            .filter(|seat| !seat.is_to_be_replaced() && !seat.name().is_leaving())
+            .filter(|slot| !slot.is_to_be_replaced() && !slot.name().is_leaving())
         {
-            faults.extend(self.faults_of(seat, cluster).unwrap_or_default());
+            faults.extend(self.faults_of(slot, cluster).unwrap_or_default());
         }
         faults
     }
 
-    fn faults_of(&self, seat: &Seat, cluster: &Cluster) -> Option<Vec<Injected>> {
-        let (pod, place) = (seat.name(), seat.placement.as_ref()?);
-        let member_id = seat.membership.enrolled()?.member_id;
+    fn faults_of(&self, slot: &Slot, cluster: &Cluster) -> Option<Vec<Injected>> {
+        let (pod, place) = (slot.name(), slot.placement.as_ref()?);
+        let member_id = slot.membership.enrolled()?.member_id;
         let member = cluster.members.get(&member_id)?;
         let agent = self
             .agents
@@ -103,10 +103,10 @@ impl World {
             .position(|agent| agent.id == place.agent_id)?;
         let of_pod = |code| Injected::OfPod(code, pod);
         if self.agents[agent].is_dead {
-            return (!seat.notes().host_gone)
+            return (!slot.notes().host_gone)
                 .then(|| vec![of_pod(Code::AgentUnreachable)]);
         }
-        let launch = seat.running().filter(|launch| {
+        let launch = slot.running().filter(|launch| {
             self.tasks
                 .get(&launch.task_id)
                 .is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
@@ -125,10 +125,10 @@ impl World {
                 _ => return None,
             };
             // Without a quorum, a learner is not launched, so nobody looks at its volume.
-            let is_launched = seat.wish.paused.is_none()
+            let is_launched = slot.wish.paused.is_none()
                 && (!member.is_learner || cluster.leader.is_some());
             // A running task is still finding it out.
-            return (is_launched && seat.running().is_none()).then(|| vec![of_pod(code)]);
+            return (is_launched && slot.running().is_none()).then(|| vec![of_pod(code)]);
         };
         let mut faults = Vec::new();
         if self.runs_on_deleted_data(&launch.task_id) {
@@ -147,7 +147,7 @@ impl World {
         } else if member.hangs {
             // Without a quorum, a learner would not answer anyway.
             let is_expected_to_answer =
-                seat.membership.has_vote() || cluster.leader.is_some();
+                slot.membership.has_vote() || cluster.leader.is_some();
             faults.extend(is_expected_to_answer.then_some(Injected::Hang(pod)));
         } else {
             if self.hidden.expired.contains(&agent) && member.serving {

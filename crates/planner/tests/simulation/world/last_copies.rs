@@ -31,23 +31,23 @@ impl LastCopies {
 impl World {
     /// Notes the data that an operator's command gives up, before the scheduler takes it in.
     pub(super) fn note_discarded(&mut self, event: &Event) {
-        let (record, copies) = (&self.model.record, &mut self.last_copies);
+        let (state, copies) = (&self.model.state, &mut self.last_copies);
         match event {
             Event::VolumesDiscarded { pod } => {
-                let of_pod = record.abandoned.iter().filter(|former| former.pod == *pod);
+                let of_pod = state.abandoned.iter().filter(|former| former.pod == *pod);
                 let volumes =
                     of_pod.map(|former| former.placement.reservation_id.clone());
                 copies.discarded_volumes.extend(volumes);
             }
             Event::KeptDataDiscarded => {
-                let clusters = record.unsaved().map(|data| data.cluster_id);
+                let clusters = state.unsaved().map(|data| data.cluster_id);
                 copies.discarded_clusters.extend(clusters);
             }
             Event::RestoreAsked {
                 without_saving: true,
                 ..
             } => {
-                let current = record.cluster.incarnation();
+                let current = state.cluster.incarnation();
                 copies
                     .discarded_clusters
                     .extend(current.map(|cluster| cluster.cluster_id));

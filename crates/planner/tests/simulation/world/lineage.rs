@@ -8,7 +8,7 @@ use etcd_conditions::Action;
 use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId};
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::offer::ReservationId;
-use etcd_planner::model::record::{Membership, Record, RestoreSource};
+use etcd_planner::model::state::{Membership, PersistedState, RestoreSource};
 
 use super::{Agent, World};
 use crate::etcd::Wal;
@@ -197,13 +197,13 @@ impl World {
         let mut model = self.model.clone();
         model.apply(event, self.now);
         let restore = model
-            .record
+            .state
             .restore
             .filter(|_| matches!(action, Action::Reseed { .. }))?;
         let Some(&RestoreSource::Member { pod, identity }) = restore.source() else {
             return None;
         };
-        let volume = model.record.seats[pod]
+        let volume = model.state.slots[pod]
             .placement
             .as_ref()?
             .reservation_id
@@ -233,8 +233,8 @@ impl World {
             };
             // No command starts from a learner's data. A restore saves it, which `check_deleted` holds it to.
             let is_learner = |wal: &&Wal| {
-                self.stored.seats.values().any(|seat| {
-                    matches!(&seat.membership, Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
+                self.stored.slots.values().any(|slot| {
+                    matches!(&slot.membership, Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
                 })
             };
             let mut all = wals(agent, true).filter(|wal| !is_learner(wal));
@@ -275,12 +275,12 @@ impl World {
     }
 
     /// Checks what the next stored state decides: the source of a rollback, and the agent of a learner.
-    pub(super) fn check_choices(&mut self, next: &Record) -> Result<(), String> {
-        for (pod, seat) in next.seats.iter() {
-            let before = self.stored.seats.get(pod).map(|seat| &seat.membership);
-            let is_new = matches!(seat.membership, Membership::Adding { .. })
+    pub(super) fn check_choices(&mut self, next: &PersistedState) -> Result<(), String> {
+        for (pod, slot) in next.slots.iter() {
+            let before = self.stored.slots.get(pod).map(|slot| &slot.membership);
+            let is_new = matches!(slot.membership, Membership::Adding { .. })
                 && before == Some(&Membership::Absent);
-            let agent = seat
+            let agent = slot
                 .placement
                 .as_ref()
                 .and_then(|placement| self.agent_number(&placement.agent_id));
@@ -293,8 +293,8 @@ impl World {
             }
         }
 
-        let is_rollback = |record: &Record| {
-            let restore = record.restore.as_ref();
+        let is_rollback = |state: &PersistedState| {
+            let restore = state.restore.as_ref();
             restore.is_some_and(|restore| restore.what == "the data from before")
         };
         let Some(restore) = next

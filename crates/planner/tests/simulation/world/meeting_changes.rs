@@ -7,8 +7,8 @@ use etcd_planner::health::assess;
 use etcd_planner::health::member_status;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::record::HowToReplace;
-use etcd_planner::model::record::ReplaceCause;
+use etcd_planner::model::state::HowToReplace;
+use etcd_planner::model::state::ReplaceCause;
 
 use super::World;
 
@@ -95,8 +95,8 @@ impl World {
     }
 
     fn tolerates_a_failure(&self) -> bool {
-        let is_stopping = self.stored.seats.values().any(|seat| {
-            seat.running()
+        let is_stopping = self.stored.slots.values().any(|slot| {
+            slot.running()
                 .is_some_and(|launch| launch.stop_asked.is_some())
         });
         !is_stopping && self.current_cluster().unwrap().tolerates(1, &[], self.tick)
@@ -125,8 +125,8 @@ impl World {
         if self.model.target.replace_after_ms.is_some() {
             return;
         }
-        for (pod, seat) in self.stored.seats.clone().iter() {
-            let agent = seat
+        for (pod, slot) in self.stored.slots.clone().iter() {
+            let agent = slot
                 .placement
                 .as_ref()
                 .and_then(|placement| self.agent_number(&placement.agent_id));

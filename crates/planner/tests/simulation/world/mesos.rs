@@ -1,7 +1,7 @@
 //! The stand-in for Mesos: offers, operations, statuses.
 
 use etcd_planner::model::offer;
-use etcd_planner::model::target::DiskWish;
+use etcd_planner::model::target::DiskRequirement;
 
 use super::updates::Value;
 use super::*;
@@ -198,7 +198,7 @@ impl World {
             kind: target.disk.kind()?,
             root: Some(format!("/mnt/{}", agent.reserved.len())),
             profile: match &target.disk {
-                DiskWish::Mount { profiles } => profiles.first().cloned(),
+                DiskRequirement::Mount { profiles } => profiles.first().cloned(),
                 _ => None,
             },
             id: None,
@@ -213,7 +213,7 @@ impl World {
     }
 
     /// What the executor of an agent's member answers, if it can.
-    fn try_recipe(&mut self, agent: &AgentId, id: &str, heartbeat: u64) {
+    fn run_trial(&mut self, agent: &AgentId, id: &str, heartbeat: u64) {
         let not_had = self.faulty() && self.chance.once_in(5);
         let verdict = match heartbeat {
             _ if not_had => TrialVerdict::NotHad { why: "404".into() },
@@ -402,7 +402,7 @@ impl World {
             }),
             Effect::RenewCertificates { pod, .. } => {
                 let signed_by = self.stored.authority.signs_for_peers();
-                let pod = self.stored.seats.get(*pod);
+                let pod = self.stored.slots.get(*pod);
                 let id = pod.and_then(|pod| pod.membership.member_id());
                 let mut clusters = self.etcd.clusters.values_mut();
                 if let Some(member) = clusters.find_map(|it| it.members.get_mut(&id?)) {
@@ -411,7 +411,7 @@ impl World {
                 Ok(())
             }
             Effect::Drain { .. } | Effect::SwitchAuthentication { .. } => Ok(()),
-            Effect::TryRecipe {
+            Effect::RunTrial {
                 agent_id,
                 id,
                 tuning,
@@ -419,7 +419,7 @@ impl World {
             } => {
                 let is_lost = self.faulty() && self.chance.once_in(3);
                 if !is_lost {
-                    self.try_recipe(agent_id, id, tuning.heartbeat_interval_ms);
+                    self.run_trial(agent_id, id, tuning.heartbeat_interval_ms);
                 }
                 Ok(())
             }

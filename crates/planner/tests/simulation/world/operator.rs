@@ -9,11 +9,11 @@ use etcd_planner::health::assess;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::record::ReplaceCause;
-use etcd_planner::model::record::{
-    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Placement, Seat,
-};
 use etcd_planner::model::retained::VolumeState;
+use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::{
+    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Placement, Slot,
+};
 use etcd_planner::model::versions;
 
 use super::*;
@@ -110,17 +110,17 @@ impl World {
                     self.release_volumes(former.pod);
                 }
             }
-            let forced = self.model.record.overrides.forced.iter();
+            let forced = self.model.state.overrides.forced.iter();
             let forced: BTreeSet<PlanName> = forced.map(|step| step.plan).collect();
             for plan in forced {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(plan));
             }
-            let mut pods = self.model.record.seats.values();
+            let mut pods = self.model.state.slots.values();
             if pods.any(|pod| pod.wish.kept_back.is_some()) {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(PlanName::Update));
             }
             // Also those that are not wanted any more: a paused one does not leave.
-            let pods = self.model.record.seats.names();
+            let pods = self.model.state.slots.names();
             let resumed = pods.map(|pod| Event::ResumeAsked { pod });
             self.inbox.extend(resumed);
             let dead = self.agents.iter().filter(|agent| agent.is_dead);
@@ -149,7 +149,7 @@ impl World {
 
     /// An agent has returned as another one, without the pod's reservation.
     fn give_up_unknown_agents(&mut self) {
-        for place in self.stored.seats.values().flat_map(|seat| &seat.placement) {
+        for place in self.stored.slots.values().flat_map(|slot| &slot.placement) {
             let has_it = |it: &Agent| {
                 it.id == place.agent_id || it.reserved.contains_key(&place.reservation_id)
             };
@@ -175,7 +175,7 @@ impl World {
     fn begin_without_data(&mut self) {
         let conditions = self.conditions();
         let awaits_backup = |condition: &Condition| {
-            condition.code == Code::NoQuorum && !self.model.record.cluster.is_formed()
+            condition.code == Code::NoQuorum && !self.model.state.cluster.is_formed()
         };
         if conditions.iter().any(awaits_backup)
             && restore::judge(&self.model, &[]).is_ok()
@@ -188,7 +188,7 @@ impl World {
             && self.formed.is_empty()
         {
             self.install_again();
-        } else if self.model.record.is_cluster_unknown() {
+        } else if self.model.state.is_cluster_unknown() {
             // In doubt, an adoption leaves the choice to the operator.
             let has_choice = |condition: &&Condition| {
                 let needs_choice = |row: &etcd_conditions::Candidate| {
@@ -208,7 +208,7 @@ impl World {
         let can_begin = |pod: &PodIndex| {
             self.faults.reseeds && restore::judge_member(&self.model, *pod, &[]).is_ok()
         };
-        let pods = self.model.record.seats.names().filter(can_begin);
+        let pods = self.model.state.slots.names().filter(can_begin);
         // The command shows how new the data of each member is.
         let newest = pods.max_by_key(|pod| self.log_of(*pod));
         if let Some(pod) = newest {
@@ -219,7 +219,7 @@ impl World {
     }
 
     fn log_of(&self, pod: PodIndex) -> u64 {
-        let id = self.model.record.identity_of(pod).map(|it| it.member_id);
+        let id = self.model.state.identity_of(pod).map(|it| it.member_id);
         let reserved = self.agents.iter().flat_map(|agent| agent.reserved.values());
         let disks = reserved.flat_map(|held| held.volumes.values());
         let logs = disks.filter_map(|disk| disk.wal.as_ref());
@@ -233,12 +233,12 @@ impl World {
             place: NewPlace::InPlace,
             force: false,
         };
-        let pods = self.model.record.seats.iter().filter(|(_, pod)| {
+        let pods = self.model.state.slots.iter().filter(|(_, pod)| {
             let end = pod.launch.as_ref().and_then(|launch| launch.end.as_ref());
             end.is_some_and(|end| end.kind == EndKind::DataBehind)
         });
         // Or those that are silent while the others serve.
-        let silent = self.model.record.seats.iter().filter(|(name, _)| {
+        let silent = self.model.state.slots.iter().filter(|(name, _)| {
             let since = self.model.seen(*name).silent_since();
             since.is_some_and(|since| self.now.since(since) >= LONG_SILENT)
         });
@@ -292,7 +292,7 @@ impl World {
             replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
                 .is_ok();
         self.note(|| format!("replace {pod}, {how:?}: {taken}"));
-        if taken && self.model.record.seats.has(pod) {
+        if taken && self.model.state.slots.has(pod) {
             self.inbox.push(Event::ReplaceAsked { pod, how });
         }
     }
@@ -403,9 +403,9 @@ impl World {
     fn change_what_is_wanted(&mut self) {
         let before = &self.model.target;
         let (members, heartbeat) = (before.members, before.tuning.heartbeat_interval_ms);
-        let kind = match self.faults.lost_records {
+        let kind = match self.faults.lost_states {
             0 => self.pick(15),
-            // A scheduler without its record does not know the other options of members.
+            // A scheduler without its state does not know the other options of members.
             _ => [0, 2, 3, 14][self.pick(4)],
         };
         match kind {
@@ -499,9 +499,9 @@ impl World {
 
     /// Whether members do not get the etcd of a target.
     fn is_refused(&self, target: &Target) -> bool {
-        let recipes = self.model.record.recipes_in_use();
+        let launch_configs = self.model.state.launch_configs_in_use();
         let running: Vec<EtcdVersion> =
-            recipes.filter_map(|it| it.program.version).collect();
+            launch_configs.filter_map(|it| it.program.version).collect();
         let wanted = target.program.version;
         wanted.is_some_and(|wanted| versions::judge(&running, wanted).is_err())
     }
@@ -512,8 +512,8 @@ impl World {
         if !self.is_refused(&self.model.target) {
             return;
         }
-        let recipes = self.model.record.recipes_in_use();
-        let Some(newest) = recipes.max_by_key(|it| it.program.version) else {
+        let launch_configs = self.model.state.launch_configs_in_use();
+        let Some(newest) = launch_configs.max_by_key(|it| it.program.version) else {
             return;
         };
         let mut target = Box::new(self.model.target.clone());
@@ -574,7 +574,7 @@ impl World {
     fn work_by_hand(&mut self) {
         let members = u64::from(self.model.target.members);
         let pod = PodIndex(u16::try_from(self.pick(members)).unwrap());
-        let member = self.model.record.seats.get(pod).map(|pod| &pod.membership);
+        let member = self.model.state.slots.get(pod).map(|pod| &pod.membership);
         let enrolled = member.and_then(Membership::enrolled).cloned();
         match (self.pick(4), enrolled) {
             (0 | 1, _) => {
@@ -594,8 +594,8 @@ impl World {
                 if self.faults.breakage == u64::MAX
                     && self
                         .model
-                        .record
-                        .seats
+                        .state
+                        .slots
                         .values()
                         .any(|it| it.wish.paused.is_some()) => {}
             (_, Some(enrolled)) => {
@@ -613,7 +613,7 @@ impl World {
 
     /// A member that was added by hand for a place that was given up since.
     fn remove_what_is_no_pods(&mut self) {
-        let pods = self.model.record.seats.values();
+        let pods = self.model.state.slots.values();
         let known: BTreeSet<MemberId> = pods
             .clone()
             .filter_map(|pod| pod.membership.member_id())
@@ -703,12 +703,12 @@ impl World {
     /// often the scheduler was killed meanwhile.
     pub(super) fn check_paused(
         &mut self,
-        next: &Record,
+        next: &PersistedState,
         command: Option<&PlanCommand>,
     ) -> Result<(), String> {
-        let deploying = |record: &Record, index: PodIndex| {
-            let deployed = record.seats.get(index).is_some_and(|pod| pod.deployed);
-            !deployed && !record.overrides.is_forced(PlanName::Deploy, index)
+        let deploying = |state: &PersistedState, index: PodIndex| {
+            let deployed = state.slots.get(index).is_some_and(|pod| pod.deployed);
+            !deployed && !state.overrides.is_forced(PlanName::Deploy, index)
         };
         let wanted = (0..self.model.target.members).map(PodIndex);
         let complete = !wanted.clone().any(|index| deploying(next, index));
@@ -717,20 +717,21 @@ impl World {
         if !self.operator.paused || command.is_some() {
             return Ok(());
         }
-        let is_held = |(index, seat): (PodIndex, &Seat)| {
-            matches!(seat.membership, Membership::Founder(_)) && deploying(next, index)
+        let is_held = |(index, slot): (PodIndex, &Slot)| {
+            matches!(slot.membership, Membership::InitialMember(_))
+                && deploying(next, index)
         };
-        if self.stored.cluster == Cluster::Unborn && next.seats.iter().any(is_held) {
+        if self.stored.cluster == Cluster::Unborn && next.slots.iter().any(is_held) {
             return Err("a cluster was founded while the plan was paused".into());
         }
         for index in wanted.filter(|index| deploying(next, *index)) {
             let (Some(before), Some(after)) =
-                (self.stored.seats.get(index), next.seats.get(index))
+                (self.stored.slots.get(index), next.slots.get(index))
             else {
                 continue;
             };
             // An old member that gets its pod back brings its place along.
-            let old = self.stored.seats.get(index.leaving());
+            let old = self.stored.slots.get(index.leaving());
             let is_new = |place: &Placement| {
                 let old = old.and_then(|old| old.placement.as_ref());
                 old.is_none_or(|old| old.reservation_id != place.reservation_id)

@@ -11,7 +11,7 @@ use etcd_planner::health::quorum;
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::record::{Cluster, HowToReplace};
+use etcd_planner::model::state::{Cluster, HowToReplace};
 
 use super::World;
 
@@ -81,7 +81,7 @@ impl World {
         let mut returns = self.lose_hosts();
         returns.retain(|(_, agent)| !never_return.contains(agent));
         if is_outdated || !self.chance.once_in(4) {
-            if !self.lose_the_state() {
+            if !self.try_to_lose_state() {
                 return Ok(());
             }
             last = None;
@@ -225,14 +225,14 @@ impl World {
     }
 
     fn has_all_voters(&self) -> bool {
-        let (record, members) = (&self.stored, self.model.target.members);
-        let is_restoring = record
+        let (state, members) = (&self.stored, self.model.target.members);
+        let is_restoring = state
             .restore
             .as_ref()
             .is_some_and(|restore| restore.is_under_way());
-        record.cluster.is_formed()
+        state.cluster.is_formed()
             && !is_restoring
-            && record.seats.values().len() == usize::from(members)
+            && state.slots.values().len() == usize::from(members)
             && (0..members)
                 .all(|pod| member_status::of(&self.model, PodIndex(pod)).is_serving())
     }
@@ -245,7 +245,7 @@ impl World {
     fn lose_hosts(&mut self) -> Vec<(u64, usize)> {
         let of_members: Vec<usize> = self
             .stored
-            .seats
+            .slots
             .names()
             .filter_map(|pod| self.agent_of(pod))
             .collect();
@@ -285,7 +285,7 @@ impl World {
     }
 
     /// Returns whether the next scheduler can know that there was a service.
-    fn lose_the_state(&mut self) -> bool {
+    fn try_to_lose_state(&mut self) -> bool {
         if let Some(&cluster) = self.lineage.clusters.last() {
             let saved = self.backed_up(cluster);
             self.restores.protected.entry(cluster).or_insert(saved);
@@ -298,9 +298,9 @@ impl World {
                 self.end_task(&id, TaskEnd::Gone, None);
             }
         }
-        self.faults.lost_records = 1;
+        self.faults.lost_states = 1;
         self.faults.teardowns = self.chance.once_in(4);
-        self.lose_the_record();
+        self.lose_the_state();
         (self.lineage.is_state_lost, self.lineage.is_state_outdated) = (true, false);
         self.lineage.is_replacement_ordered = false;
         self.lineage.given_up.clear();

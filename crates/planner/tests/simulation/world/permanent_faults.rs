@@ -78,13 +78,13 @@ impl World {
         self.run_until(REPAIRED_WITHIN, |world| {
             let mut tasks = world
                 .model
-                .record
-                .seats
+                .state
+                .slots
                 .values()
-                .filter_map(|seat| world.tasks.get(&seat.running()?.task_id));
+                .filter_map(|slot| world.tasks.get(&slot.running()?.task_id));
             tasks.all(|task| !world.permanent.by_agent.contains_key(&task.agent))
                 && Verdict::of(&world.conditions()) == Verdict::Healthy
-                && world.model.record.seats.values().len()
+                && world.model.state.slots.values().len()
                     == usize::from(world.model.target.members)
         })?;
         // Within one cluster, each step has checked that no acknowledged write is lost.

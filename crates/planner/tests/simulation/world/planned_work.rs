@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::record::{HowToReplace, NewPlace};
+use etcd_planner::model::state::{HowToReplace, NewPlace};
 
 use super::World;
 
@@ -30,7 +30,7 @@ impl World {
             },
             dry_run: false,
         };
-        let host = self.model.record.seats[pod]
+        let host = self.model.state.slots[pod]
             .placement
             .as_ref()
             .unwrap()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use etcd_launch::{MemberId, PodIndex};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::offer::VolumeId;
-use etcd_planner::model::record::{HowToReplace, NewPlace};
+use etcd_planner::model::state::{HowToReplace, NewPlace};
 
 use super::World;
 use crate::chance::by_seed;
@@ -287,10 +287,10 @@ impl World {
         pod: PodIndex,
         cancel_at: Option<u64>,
     ) -> Result<Outcome, String> {
-        let seat = &self.stored.seats[pod];
+        let slot = &self.stored.slots[pod];
         let (old_id, placement) = (
-            seat.membership.member_id().unwrap(),
-            seat.placement.as_ref().unwrap(),
+            slot.membership.member_id().unwrap(),
+            slot.placement.as_ref().unwrap(),
         );
         let initial: BTreeSet<MemberId> = self
             .current_cluster()
@@ -346,9 +346,9 @@ impl World {
         }
         outcome.is_pending = self
             .stored
-            .seats
+            .slots
             .values()
-            .any(|seat| seat.duty.request().is_some());
+            .any(|slot| slot.duty.request().is_some());
         Ok(outcome)
     }
 }

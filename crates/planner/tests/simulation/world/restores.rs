@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_planner::changes::restore::preview::{self, SafetyBackup};
 use etcd_planner::model::offer::{ExecutorId, ReservationId};
-use etcd_planner::model::record::VolumeFault;
+use etcd_planner::model::state::VolumeFault;
 
 use super::shut_out::OBEDIENT;
 use super::*;
@@ -33,30 +33,29 @@ pub(super) struct Restores {
 impl World {
     /// Applies an event. Only `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
-        let retained = |record: &Record| -> BTreeSet<ReservationId> {
-            let places = record.abandoned.iter();
+        let retained = |state: &PersistedState| -> BTreeSet<ReservationId> {
+            let places = state.abandoned.iter();
             let ids = places.map(|place| place.placement.reservation_id.clone());
-            ids.filter(|id| record.unread_volumes.contains(id))
-                .collect()
+            ids.filter(|id| state.unread_volumes.contains(id)).collect()
         };
         let before = matches!(event, Event::VolumesDiscarded { .. })
-            .then(|| retained(&self.model.record));
+            .then(|| retained(&self.model.state));
         self.note_discarded(&event);
         if matches!(event, Event::KeptDataDiscarded)
             && (self.faults.restores > 0 || self.lineage.is_checked)
         {
             // Only what `status` has named.
-            for data in self.model.record.unsaved() {
+            for data in self.model.state.unsaved() {
                 self.restores.protected.remove(&data.cluster_id);
             }
         }
         if let Event::VolumeTold(report) = &event
             && let Some(pod) = self
                 .model
-                .record
-                .seat_of_executor(report.pod, report.generation)
-            && self.model.record.seats[pod].runs()
-            && matches!(self.model.record.cluster, Cluster::Forming(_))
+                .state
+                .slot_of_executor(report.pod, report.generation)
+            && self.model.state.slots[pod].runs()
+            && matches!(self.model.state.cluster, Cluster::Forming(_))
         {
             let kept = report.kept.iter().flatten();
             self.lineage
@@ -67,7 +66,7 @@ impl World {
             .set_calendar(self.now, self.liar.calendar(self.now));
         self.model.apply(event, self.now);
         if let Some(before) = before {
-            for volume in &before - &retained(&self.model.record) {
+            for volume in &before - &retained(&self.model.state) {
                 self.note_released(volume);
             }
         }
@@ -95,17 +94,17 @@ impl World {
     /// If the preview promises a safety backup, volumes have every acknowledged write. From the stop on,
     /// `check_deleted` protects them.
     pub(super) fn check_promise(&self) -> Result<(), String> {
-        let Cluster::Formed(cluster) = &self.model.record.cluster else {
+        let Cluster::Formed(cluster) = &self.model.state.cluster else {
             return Ok(());
         };
-        let is_promised = self.model.record.uninstall.is_none()
+        let is_promised = self.model.state.uninstall.is_none()
             && !self.lineage.is_state_outdated
             && preview::safety_backup(&self.model, &[]) == SafetyBackup::Complete;
         // The scheduler cannot know of a loss that nobody has reported yet.
         let is_reported = |pod: &PodIndex| {
-            let record = &self.model.record;
-            let seat = &record.seats[*pod];
-            let place = seat.placement.as_ref();
+            let state = &self.model.state;
+            let slot = &state.slots[*pod];
+            let place = slot.placement.as_ref();
             let held = self
                 .agents
                 .iter()
@@ -117,9 +116,9 @@ impl World {
                 disks.any(|disk| disk.wal.as_ref().is_some_and(|wal| !wal.is_damaged));
             is_intact
                 || place.is_none()
-                || seat.notes().host_gone
+                || slot.notes().host_gone
                 || matches!(
-                    record.volume_fault(*pod),
+                    state.volume_fault(*pod),
                     Some(VolumeFault::Missing | VolumeFault::Damaged)
                 )
         };
@@ -135,7 +134,7 @@ impl World {
             .unwrap_or(0);
         if is_promised
             && left < acknowledged
-            && self.model.record.seats.names().all(|pod| is_reported(&pod))
+            && self.model.state.slots.names().all(|pod| is_reported(&pod))
         {
             return Err(format!(
                 "a safety backup is promised, and volumes have {left} of {acknowledged} writes"
@@ -145,8 +144,8 @@ impl World {
     }
 
     /// Notes the cluster that a decision stops for other data, whether or not it was seen to serve.
-    pub(super) fn note_replaced(&mut self, next: &Record) {
-        let live = |record: &Record| match &record.cluster {
+    pub(super) fn note_replaced(&mut self, next: &PersistedState) {
+        let live = |state: &PersistedState| match &state.cluster {
             Cluster::Forming(cluster) | Cluster::Formed(cluster) => {
                 Some(cluster.cluster_id)
             }
@@ -215,12 +214,12 @@ impl World {
         };
         let former = &spec.history.superseded;
         let is_former = |found: &Identity| {
-            let is_named = [lost_record::ids(found), SupersededIdentity::ANY]
+            let is_named = [lost_state::ids(found), SupersededIdentity::ANY]
                 .iter()
                 .any(|it| former.contains(it));
             is_named
                 && !spec.identity.is_unknown()
-                && lost_record::ids(found) != lost_record::ids(&spec.identity)
+                && lost_state::ids(found) != lost_state::ids(&spec.identity)
         };
         let staged = disk.staged.take_if(|_| is_first);
         let staged = staged.filter(|it| it.identity == spec.identity);
@@ -230,7 +229,7 @@ impl World {
         }
         let is_source = |wal: &&Wal| {
             spec.reseed_from.is_some_and(|from| {
-                [lost_record::ids(&wal.identity), SupersededIdentity::ANY].contains(&from)
+                [lost_state::ids(&wal.identity), SupersededIdentity::ANY].contains(&from)
             })
         };
         let source = old
@@ -285,7 +284,7 @@ impl World {
         executor: &ExecutorId,
         request: &VolumeRequest,
     ) {
-        let launch = self.stored.seats.get(pod).and_then(|it| it.running());
+        let launch = self.stored.slots.get(pod).and_then(|it| it.running());
         // A reader's task has the ID of its executor.
         let id = match launch {
             Some(launch) if launch.executor_id == *executor => launch.task_id.clone(),
@@ -427,7 +426,7 @@ impl World {
             let in_place = guard.map(|(identity, _)| match &disk.wal {
                 Some(wal) if wal.term > 1 => kept_data(wal),
                 _ => KeptData {
-                    owner: lost_record::ids(identity),
+                    owner: lost_state::ids(identity),
                     log_end: LogPosition::default(),
                     lacks_wal: false,
                 },
@@ -477,10 +476,10 @@ impl World {
 
     /// The operator gives up data only if `status` has long said that the hosts with it are gone.
     pub(super) fn discard_what_cannot_be_saved(&mut self) {
-        let is_hopeless = |data: &etcd_planner::model::record::ReplacedData| {
-            let is_seat = |id| {
+        let is_hopeless = |data: &etcd_planner::model::state::ReplacedData| {
+            let is_slot = |id| {
                 self.stored
-                    .seats
+                    .slots
                     .names()
                     .any(|pod| self.stored.reservation_of(pod) == Some(id))
             };
@@ -490,7 +489,7 @@ impl World {
                     .last
                     .as_ref()
                     .is_some_and(|it| it.contains("no running pod"))
-                && !data.copies.iter().all(|it| is_seat(&it.reservation_id))
+                && !data.copies.iter().all(|it| is_slot(&it.reservation_id))
         };
         if self.stored.unsaved().any(is_hopeless) {
             self.note(|| "discard the kept data".into());
@@ -504,7 +503,7 @@ impl World {
 
 fn kept_data(wal: &Wal) -> KeptData {
     KeptData {
-        owner: lost_record::ids(&wal.identity),
+        owner: lost_state::ids(&wal.identity),
         log_end: wal.end(),
         lacks_wal: false,
     }

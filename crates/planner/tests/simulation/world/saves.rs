@@ -9,7 +9,7 @@ use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::retained::{BackupChecks, VolumeBackup, VolumeState};
 
-use super::{World, lost_record};
+use super::{World, lost_state};
 use crate::etcd::Wal;
 
 const RETENTION_EVERY: u64 = 9;
@@ -106,7 +106,7 @@ impl World {
 
     /// What the operator, the scheduler's backup workers and the store do in one tick.
     pub(super) fn saves_step(&mut self) {
-        let former = &self.model.record.abandoned;
+        let former = &self.model.state.abandoned;
         if self.faults.saves > 0 && !former.is_empty() && self.faulty() {
             let pods: Vec<PodIndex> = former.iter().map(|former| former.pod).collect();
             if self.chance.once_in(self.faults.saves) {
@@ -118,7 +118,7 @@ impl World {
             }
         }
         self.finish_uploads();
-        if self.saves.catalog.is_empty() && self.model.record.abandoned.is_empty() {
+        if self.saves.catalog.is_empty() && self.model.state.abandoned.is_empty() {
             return;
         }
 
@@ -159,7 +159,7 @@ impl World {
 
     /// The results that the API reports, and `status` with it, are true.
     pub(super) fn check_saves(&mut self) -> Result<(), String> {
-        if self.model.record.abandoned.is_empty() {
+        if self.model.state.abandoned.is_empty() {
             return Ok(());
         }
         for volume in retained::volumes(&self.model) {
@@ -197,7 +197,7 @@ impl World {
         wals.filter(|wal| wal.term > 1).find(|wal| {
             !backups.iter().any(|backup| {
                 (&backup.volume, backup.member)
-                    == (volume, lost_record::ids(&wal.identity))
+                    == (volume, lost_state::ids(&wal.identity))
                     && backup.writes >= wal.log
             })
         })

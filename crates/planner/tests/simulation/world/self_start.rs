@@ -7,7 +7,7 @@ use etcd_launch::{ClusterId, MemberId};
 use etcd_planner::Target;
 use etcd_planner::health::quorum;
 use etcd_planner::model::offer::TaskId;
-use etcd_planner::model::record::Record;
+use etcd_planner::model::state::PersistedState;
 
 use super::lineage::wals;
 use super::{TaskPhase, World};
@@ -20,7 +20,7 @@ const OLDER_STATE_RUNS: u64 = 200;
 
 /// A copy of the state store.
 pub(super) struct OlderState {
-    record: Record,
+    state: PersistedState,
     target: Target,
 }
 
@@ -80,7 +80,7 @@ impl World {
 
     pub(super) fn copy_state(&self) -> OlderState {
         OlderState {
-            record: self.stored.clone(),
+            state: self.stored.clone(),
             target: self.model.target.clone(),
         }
     }
@@ -100,17 +100,17 @@ impl World {
             .filter(|(_, task)| task.spec.identity.cluster_id == newest)
             .map(|(id, task)| (id.clone(), task.spec.identity.member_id))
             .collect();
-        let recorded = copy.record.cluster.incarnation().ok_or("no cluster")?;
+        let recorded = copy.state.cluster.incarnation().ok_or("no cluster")?;
         let recorded = recorded.cluster_id;
         let is_known = |member: MemberId| {
-            let mut seats = copy.record.seats.values();
-            seats.any(|seat| seat.membership.member_id() == Some(member))
+            let mut slots = copy.state.slots.values();
+            slots.any(|slot| slot.membership.member_id() == Some(member))
         };
         // After a shrink alone, nothing runs that the copy lacks, and the scheduler carries on.
         let must_hold = serving.iter().any(|(_, member)| !is_known(*member));
 
         let current = (self.model.target_id.clone(), self.model.target.clone());
-        self.stored = copy.record;
+        self.stored = copy.state;
         if must_hold && self.chance.once_in(2) {
             self.model.target_id = self.stored.target.clone();
             self.model.target = copy.target;

@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// Tells the planner of the best backup of each cluster, while the record knows none that serves.
+    /// Tells the planner of the best backup of each cluster, while the state knows none that serves.
     pub(super) fn list_backups(&mut self) {
         if self.stored.cluster.is_formed() && self.reaches_the_cluster() {
             return;

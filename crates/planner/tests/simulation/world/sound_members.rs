@@ -30,14 +30,14 @@ impl World {
         }
         (self.sound.epoch, self.sound.checked_at) = (self.epoch, self.tick);
         let mut doubted = Vec::new();
-        for (pod, seat) in self.model.record.seats.iter() {
-            let Some((id, task)) = seat
+        for (pod, slot) in self.model.state.slots.iter() {
+            let Some((id, task)) = slot
                 .running()
                 .and_then(|launch| self.tasks.get_key_value(&launch.task_id))
             else {
                 continue;
             };
-            if !seat.membership.has_vote() || !self.is_sound_and_seen(task) {
+            if !slot.membership.has_vote() || !self.is_sound_and_seen(task) {
                 continue;
             }
             let since = before.get(id).copied().unwrap_or(self.tick);

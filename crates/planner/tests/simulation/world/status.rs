@@ -87,7 +87,7 @@ impl World {
             return Ok(());
         }
         let decision = self.decide();
-        if decision.record != self.model.record {
+        if decision.state != self.model.state {
             // The scheduler publishes these reasons only together with the next state.
             return Ok(());
         }
@@ -117,7 +117,7 @@ impl World {
     fn serves_with_all_voters(&self) -> bool {
         let id = self
             .model
-            .record
+            .state
             .cluster
             .incarnation()
             .map(|cluster| cluster.cluster_id);

@@ -37,7 +37,7 @@ pub(super) struct Symptoms {
 
 impl World {
     pub(super) fn current_cluster(&self) -> Option<&Cluster> {
-        let cluster = &self.model.record.cluster;
+        let cluster = &self.model.state.cluster;
         let formed = cluster.incarnation().filter(|_| cluster.is_formed())?;
         self.etcd.clusters.get(&formed.cluster_id)
     }
@@ -46,12 +46,12 @@ impl World {
     fn is_anything_heard(&self, cluster: &Cluster) -> bool {
         let voters = self
             .model
-            .record
-            .seats
+            .state
+            .slots
             .values()
-            .filter(|seat| seat.membership.has_vote());
+            .filter(|slot| slot.membership.has_vote());
         let mut tasks =
-            voters.filter_map(|seat| self.tasks.get(&seat.running()?.task_id));
+            voters.filter_map(|slot| self.tasks.get(&slot.running()?.task_id));
         tasks.any(|task| {
             let answers = self.answer_of(&task.spec.identity).is_some()
                 && self.why_unheard(task.agent).is_none()
@@ -72,10 +72,8 @@ impl World {
             before = Symptoms::default();
         }
         self.symptoms.epoch = self.epoch;
-        let record = &self.model.record;
-        let Some(cluster) = self
-            .current_cluster()
-            .filter(|_| record.uninstall.is_none())
+        let state = &self.model.state;
+        let Some(cluster) = self.current_cluster().filter(|_| state.uninstall.is_none())
         else {
             return;
         };
@@ -100,21 +98,21 @@ impl World {
             before.unavailable_since.remove(id);
         }
         let (mut unavailable, mut silent) = (BTreeMap::new(), BTreeMap::new());
-        for (pod, seat) in record
-            .seats
+        for (pod, slot) in state
+            .slots
             .iter()
-            .filter(|(_, seat)| seat.wish.paused.is_none())
+            .filter(|(_, slot)| slot.wish.paused.is_none())
         {
-            let id = seat.membership.enrolled().map(|member| member.member_id);
+            let id = slot.membership.enrolled().map(|member| member.member_id);
             let Some((id, member)) = id.and_then(|id| cluster.members.get_key_value(&id))
             else {
                 continue;
             };
             // Only a probe tells of a promotion, and learners get no client check.
-            if member.is_learner || is_misled && !seat.membership.has_vote() {
+            if member.is_learner || is_misled && !slot.membership.has_vote() {
                 continue;
             }
-            let task_id = seat.running().map(|launch| &launch.task_id);
+            let task_id = slot.running().map(|launch| &launch.task_id);
             if cluster.leader.is_none() || !member.serves(tick) {
                 let since = before
                     .unavailable_since

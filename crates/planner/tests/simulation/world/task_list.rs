@@ -26,8 +26,7 @@ impl World {
             let mut listed =
                 LabelledTask::new(&found, task.spec.pod.successor(), task.label?);
             listed.is_reachable = !task.told_unreachable;
-            if listed.is_reachable && is_unknown_member_task(&self.model.record, &listed)
-            {
+            if listed.is_reachable && is_unknown_member_task(&self.model.state, &listed) {
                 listed.answer = self.answer_of(&task.spec.identity);
             }
             Some(listed)

@@ -10,7 +10,7 @@ use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, Misfit, Outage, Prerequisite, Rollout,
 };
 use etcd_planner::model::offer::{AgentFacts, ReservedFor, TaskId};
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use etcd_planner::{Event, Model, Target, restart_order};
 
 pub(crate) use super::update_table::Case;
@@ -126,14 +126,14 @@ impl World {
     /// The persisted progress of each member slot, without its times.
     fn stage(&self) -> String {
         let mut text = String::new();
-        for (name, seat) in self.stored.seats.iter() {
-            let placement = seat.placement.as_ref();
-            let launch = seat.launch.as_ref();
+        for (name, slot) in self.stored.slots.iter() {
+            let placement = slot.placement.as_ref();
+            let launch = slot.launch.as_ref();
             let progress = (
-                discriminant(&seat.duty),
-                discriminant(&seat.membership),
-                seat.generation,
-                seat.wish.updating.is_some(),
+                discriminant(&slot.duty),
+                discriminant(&slot.membership),
+                slot.generation,
+                slot.wish.updating.is_some(),
                 placement.map(|placement| discriminant(&placement.stage)),
                 placement.and_then(|placement| {
                     Some(discriminant(&placement.resize.as_ref()?.stage))
@@ -148,7 +148,7 @@ impl World {
     /// As the scheduler's API does it: on a model without the members' probes.
     fn preview_of(&self, target: &Target) -> Rollout {
         let id = TargetId("previewed".into());
-        let mut model = Model::new(id, target.clone(), self.model.record.clone());
+        let mut model = Model::new(id, target.clone(), self.model.state.clone());
         let (agents, totals) = self.agents_with_totals();
         let by_id = agents.into_iter().map(|agent| (agent.id.clone(), agent));
         model.observed.agents = Some(by_id.collect());
@@ -179,12 +179,12 @@ impl World {
 
     /// While a pod has two voters, its old one counts.
     fn voters_by_pod(&self) -> BTreeMap<PodIndex, MemberId> {
-        let seats = self.model.record.seats.values();
-        let voters = seats.filter(|seat| {
-            seat.membership.has_vote() && seat.membership.enrolled().is_some()
+        let slots = self.model.state.slots.values();
+        let voters = slots.filter(|slot| {
+            slot.membership.has_vote() && slot.membership.enrolled().is_some()
         });
         voters
-            .filter_map(|seat| Some((seat.pod, seat.membership.member_id()?)))
+            .filter_map(|slot| Some((slot.pod, slot.membership.member_id()?)))
             .collect()
     }
 

@@ -7,8 +7,8 @@ use etcd_conditions::{Action, Code};
 use etcd_launch::{AutoCompaction, EtcdVersion, PodIndex, TlsStage};
 use etcd_planner::changes::rollout;
 use etcd_planner::model::offer::TaskId;
-use etcd_planner::model::record::TargetId;
-use etcd_planner::model::target::{DiskWish, Network, VirtualNetwork};
+use etcd_planner::model::state::TargetId;
+use etcd_planner::model::target::{DiskRequirement, Network, VirtualNetwork};
 use etcd_planner::{Target, restart_order};
 
 use super::{Task, TaskPhase, World};
@@ -115,9 +115,11 @@ pub(super) const RESOURCES: [(&str, Resize); 11] = [
     ("scheduler.executor_disk", |target, steps| {
         target.needs.executor_disk.0 += 100 * u64::from(steps)
     }),
-    ("node.disk_type", |target, _| target.disk = DiskWish::Path),
     ("node.disk_type", |target, _| {
-        target.disk = DiskWish::Mount {
+        target.disk = DiskRequirement::Path
+    }),
+    ("node.disk_type", |target, _| {
+        target.disk = DiskRequirement::Mount {
             profiles: vec!["fast".into()],
         }
     }),
@@ -221,7 +223,7 @@ impl World {
                 .is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }));
             let has_passed = self.updates.tried.contains(pod)
                 && self.updates.value != Value::RefusedByTrial;
-            let is_replaced = self.stored.seats[*pod].is_to_be_replaced();
+            let is_replaced = self.stored.slots[*pod].is_to_be_replaced();
             if (!runs || is_replaced) && !has_passed {
                 return Err(format!("{pod} is changed, and no trial has passed there"));
             }

@@ -1,12 +1,12 @@
 //! No decision drops a restart, pause or update that has not been carried out.
 
-use etcd_planner::model::record::{Seat, StopCause};
-use etcd_planner::{Model, Record};
+use etcd_planner::model::state::{Slot, StopCause};
+use etcd_planner::{Model, PersistedState};
 
-pub(super) fn check(model: &Model, next: &Record) -> Result<(), String> {
-    for (pod, before) in model.record.seats.iter() {
+pub(super) fn check(model: &Model, next: &PersistedState) -> Result<(), String> {
+    for (pod, before) in model.state.slots.iter() {
         if let Some(wish) = next
-            .seats
+            .slots
             .get(pod)
             .and_then(|after| dropped(model, before, after))
         {
@@ -16,7 +16,7 @@ pub(super) fn check(model: &Model, next: &Record) -> Result<(), String> {
     Ok(())
 }
 
-fn dropped(model: &Model, before: &Seat, after: &Seat) -> Option<&'static str> {
+fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
     let (old, new) = (&before.wish, &after.wish);
     let same_task = after
         .running()

@@ -41,7 +41,7 @@ impl World {
     }
 
     fn lose_a_zone(&mut self) -> Result<(), String> {
-        let placement = self.stored.seats[PodIndex(0)].placement.clone().unwrap();
+        let placement = self.stored.slots[PodIndex(0)].placement.clone().unwrap();
         let is_there = |it: &Agent| it.domain == placement.domain && !it.is_dead;
         let mut zone: Vec<usize> = (0..self.agents.len()).collect();
         zone.retain(|number| is_there(&self.agents[*number]));
@@ -67,11 +67,11 @@ impl World {
     fn become_well(&mut self, after: &str) -> Result<(), String> {
         let is_up = |task: &Task| matches!(task.phase, TaskPhase::Up { .. });
         self.wait_for(&format!("health after {after}"), |world| {
-            let mut seats = world.stored.seats.values();
+            let mut slots = world.stored.slots.values();
             let members = usize::from(world.model.target.members);
             world.tasks.values().filter(|it| is_up(it)).count() == members
                 && world.is_well()
-                && seats.all(|seat| seat.wish.updating.is_none())
+                && slots.all(|slot| slot.wish.updating.is_none())
         })
     }
 

@@ -1,7 +1,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use axum::Router;
-use etcd_planner::model::record::StopCause;
+use etcd_planner::model::state::StopCause;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -112,12 +112,12 @@ async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing(
     let breaker = site.scheduler();
     let permit = site.snapshot(&breaker, 1).await.unwrap();
     site.published.send_modify(|published| {
-        let seat = Arc::make_mut(published)
-            .record
-            .seats
+        let slot = Arc::make_mut(published)
+            .state
+            .slots
             .get_mut(PodIndex(1))
             .unwrap();
-        seat.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+        slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     });
     site.restart_member();
     drop(permit);
@@ -130,12 +130,12 @@ async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
     let breaker = site.scheduler();
     drop(site.snapshot(&breaker, 1).await.unwrap());
     site.published.send_modify(|published| {
-        let seat = Arc::make_mut(published)
-            .record
-            .seats
+        let slot = Arc::make_mut(published)
+            .state
+            .slots
             .get_mut(PodIndex(1))
             .unwrap();
-        seat.launch.as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);
+        slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);
     });
     site.restart_member();
     assert!(site.snapshot(&breaker, 2).await.is_ok());

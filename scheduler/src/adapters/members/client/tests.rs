@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use etcd_launch::EtcdVersion;
 use etcd_planner::Event;
-use etcd_planner::model::record::{Cluster, UnmanagedMember, Updating};
+use etcd_planner::model::state::{Cluster, UnmanagedMember, Updating};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
@@ -129,13 +129,13 @@ impl Site {
         tokio::spawn(relay(listener, target_port.subscribe()));
 
         let mut published = with_versions(["3.7.4"; 3]);
-        let Cluster::Formed(cluster) = &mut published.record.cluster else {
+        let Cluster::Formed(cluster) = &mut published.state.cluster else {
             unreachable!("the sample has formed");
         };
         cluster.cluster_id = ClusterId(etcd.client.status().await.unwrap().cluster_id);
         let placement = published
-            .record
-            .seats
+            .state
+            .slots
             .get_mut(POD)
             .unwrap()
             .placement
@@ -310,7 +310,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
     for (version, is_set, seconds) in [("3.4.8", true, 30), ("3.4.7", false, 1)] {
         let mut published = with_versions([version; 3]);
         published.healthy.clear();
-        published.record.authentication = true;
+        published.state.authentication = true;
         published.target.root_password = Some(file.path().display().to_string());
         let published = tokio::sync::watch::Sender::new(Arc::new(published));
         let (results, mut events) = mpsc::channel(1);
@@ -336,11 +336,12 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
 fn with_versions(versions: [&str; 3]) -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.target.program.version = EtcdVersion::parse(versions[0]);
-    for (seat, version) in published.record.seats.values_mut().zip(versions) {
-        seat.wish.recipe.as_mut().unwrap().program.version = EtcdVersion::parse(version);
+    for (slot, version) in published.state.slots.values_mut().zip(versions) {
+        slot.wish.launch_config.as_mut().unwrap().program.version =
+            EtcdVersion::parse(version);
         published
             .probes
-            .get_mut(&seat.pod)
+            .get_mut(&slot.pod)
             .unwrap()
             .answer
             .as_mut()
@@ -375,23 +376,23 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
     let unchanged: Change = |_| {};
     let last_is_down: Change = |published| drop(published.probes.pop_last());
     let may_roll_back: Change = |published| {
-        let seat = published.record.seats.get_mut(POD).unwrap();
-        let mut from = seat.wish.recipe.clone();
+        let slot = published.state.slots.get_mut(POD).unwrap();
+        let mut from = slot.wish.launch_config.clone();
         from.as_mut().unwrap().program.version = EtcdVersion::parse("3.4.16");
-        seat.wish.updating = Some(Updating {
+        slot.wish.updating = Some(Updating {
             since: samples::NOW,
-            generation: seat.generation,
+            generation: slot.generation,
             from,
             needs: None,
             moves: false,
         });
     };
     let adopted_and_down: Change = |published| {
-        published.record.adopted = Some(samples::NOW);
+        published.state.adopted = Some(samples::NOW);
         published.probes.pop_last();
     };
     let added_by_hand: Change = |published| {
-        published.record.unmanaged.push(UnmanagedMember {
+        published.state.unmanaged.push(UnmanagedMember {
             member_id: MemberId(7),
             peer_urls: Vec::new(),
             is_voter: false,

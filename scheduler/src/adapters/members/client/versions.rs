@@ -56,24 +56,28 @@ impl Versions {
 
     /// What members say, what they are launched with if they are down, and what an update or its rollback gives them.
     pub(super) fn of(published: &Published) -> Self {
-        let record = &published.record;
-        let recipes = record.recipes().map(|recipe| recipe.program.version);
-        let mut all: Vec<_> = recipes.chain([published.target.program.version]).collect();
-        for (pod, seat) in record.seats.iter() {
+        let state = &published.state;
+        let launch_configs = state
+            .launch_configs()
+            .map(|launch_config| launch_config.program.version);
+        let mut all: Vec<_> = launch_configs
+            .chain([published.target.program.version])
+            .collect();
+        for (pod, slot) in state.slots.iter() {
             let answer = published
                 .probes
                 .get(&pod)
                 .and_then(|probe| probe.answer.as_ref().ok());
             match answer {
                 Some(answer) => all.push(EtcdVersion::parse(&answer.version)),
-                // The recipe of an adopted member is a guess.
-                None if record.runs_as_found(seat) => all.push(None),
+                // The launch configuration of an adopted member is a guess.
+                None if state.runs_as_found(slot) => all.push(None),
                 None => {}
             }
         }
         Versions {
-            is_complete: record.unmanaged.is_empty()
-                && !record.is_cluster_unknown()
+            is_complete: state.unmanaged.is_empty()
+                && !state.is_cluster_unknown()
                 && !all.contains(&None),
             known: all.into_iter().flatten().collect(),
         }

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::BytesMut;
 use etcd_planner::Model;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use futures_util::{StreamExt, stream};
 use mesos_v1::master::response::{self, get_executors, get_frameworks};
 use mesos_v1::scheduler::{Event as MesosEvent, event};
@@ -43,9 +43,9 @@ async fn subscribe() -> Response {
         }),
         ..Default::default()
     };
-    let mut record = BytesMut::new();
-    recordio::encode_record(&subscribed.encode_to_vec(), &mut record);
-    let first = stream::iter([Ok::<_, std::io::Error>(record.freeze())]);
+    let mut state = BytesMut::new();
+    recordio::encode_record(&subscribed.encode_to_vec(), &mut state);
+    let first = stream::iter([Ok::<_, std::io::Error>(state.freeze())]);
     let headers = [
         ("Content-Type", "application/x-protobuf"),
         ("Mesos-Stream-Id", "s1"),
@@ -125,7 +125,7 @@ async fn answer(State(master): State<StandIn>, body: Bytes) -> Vec<u8> {
     answer.encode_to_vec()
 }
 
-/// What a scheduler without a record does at such a master.
+/// What a scheduler without a state does at such a master.
 async fn begin(has_service: bool, hides: &'static str) -> String {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -139,7 +139,11 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
     tokio::spawn(async move { axum::serve(listener, router).await });
 
     let target = TargetId("t-1".into());
-    let model = Model::new(target.clone(), samples::target(), Record::new(target));
+    let model = Model::new(
+        target.clone(),
+        samples::target(),
+        PersistedState::new(target),
+    );
     let (_pictures, published) = watch::channel(Arc::new(samples::published(&model)));
     let service = v1::FrameworkInfo {
         name: "etcd".into(),
@@ -161,7 +165,7 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
         tokio::select! {
             biased;
             Some(Event::NotAdopted(why)) = said.recv() => why.to_string(),
-            Ok(_) = Box::pin(looker.record_to_begin_with(lost, &members)) => "subscribes".to_owned(),
+            Ok(_) = Box::pin(looker.state_to_begin_with(lost, &members)) => "subscribes".to_owned(),
         }
     };
     let first = tokio::time::timeout(Duration::from_secs(20), first).await;

@@ -10,9 +10,9 @@ use etcd_planner::model::offer::{
     AgentId, Attributes, Disk, Domain, ExecutorId, FrameworkId, Hostname, ReservationId,
     ReservedBundle, TaskId, VolumeId,
 };
-use etcd_planner::model::record::{Holds, Placement, PlacementStage};
+use etcd_planner::model::state::{Holds, Placement, PlacementStage};
 use etcd_planner::model::task_list::LabelledTask;
-use etcd_planner::{Record, Target, Timestamp};
+use etcd_planner::{PersistedState, Target, Timestamp};
 use mesos_v1::master::response::GetTasks;
 use mesos_v1::master::response::get_agents::Agent;
 use mesos_v1::v1;
@@ -140,17 +140,17 @@ impl Known<'_> {
 /// The reservations on these agents that the service's own framework has made.
 pub(crate) fn own_places(
     agents: &[Agent],
-    record: &Record,
+    state: &PersistedState,
     target: &Target,
 ) -> Vec<PlaceFound> {
-    let own = record.reserved_as.as_ref().or(record.framework_id.as_ref());
+    let own = state.reserved_as.as_ref().or(state.framework_id.as_ref());
     let mut places = Vec::new();
     for agent in agents {
         for (framework, mut place) in
             Site::of(agent).places(&agent.total_resources, target)
         {
             if framework.as_ref() == own {
-                place.placement.user.clone_from(&record.framework_user);
+                place.placement.user.clone_from(&state.framework_user);
                 places.push(place);
             }
         }

@@ -11,7 +11,7 @@ use etcd_planner::model::offer::{
     BaseReservation, Bundle, Disk, DiskKind, DiskSource, Domain, ExecutorId, Megabytes,
     MilliCpus, PortRange, TaskId,
 };
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 use etcd_planner::model::target::{Network, VirtualNetwork};
 use mesos_v1::v1;
 
@@ -75,8 +75,8 @@ fn virtual_network(name: &str, maps_ports: bool, labels: &[(&str, &str)]) -> Net
 }
 
 fn placement() -> Placement {
-    let mut record = samples::formed_record();
-    let pod = record.seats.remove(PodIndex(0)).unwrap();
+    let mut state = samples::formed_state();
+    let pod = state.slots.remove(PodIndex(0)).unwrap();
     Placement {
         role: Some("etcd-role".into()),
         ..pod.placement.unwrap()

@@ -4,7 +4,7 @@ use etcd_launch::PodIndex;
 use etcd_planner::model::effect;
 use etcd_planner::model::event::{OperationStatus, OperationVerdict};
 use etcd_planner::model::offer::{Bundle, Megabytes, OperationId};
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 use mesos_v1::v1;
 use mesos_v1::v1::offer::Operation;
 

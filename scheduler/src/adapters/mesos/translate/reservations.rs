@@ -4,7 +4,7 @@
 
 use etcd_launch::{DATA_DIRECTORY, PodIndex};
 use etcd_planner::model::offer::{Bundle, Megabytes, PortRange};
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 use mesos_v1::v1;
 
 use super::{bases, disks};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::PodIndex;
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 use etcd_planner::model::offer::{Hostname, Megabytes, ReservationId};
 use mesos_v1::master::response::GetFrameworks;
 use mesos_v1::master::response::get_agents::Agent;
@@ -46,15 +46,15 @@ pub(crate) struct Idle {
 #[derive(Clone, Debug)]
 pub(crate) struct Unused(Idle);
 
-/// The reservations that neither a task nor this record nor a service that Mesos knows needs. `service`
+/// The reservations that neither a task nor this state nor a service that Mesos knows needs. `service`
 /// is the name of this one.
 pub(crate) fn find(
     agents: &[Agent],
     known: &GetFrameworks,
-    (service, record): (&str, &Record),
+    (service, state): (&str, &PersistedState),
 ) -> Vec<Idle> {
-    let own = record.framework_id.as_ref().map(|id| id.0.as_str());
-    let made_for = record.reserved_as.as_ref().map(|id| id.0.as_str());
+    let own = state.framework_id.as_ref().map(|id| id.0.as_str());
+    let made_for = state.reserved_as.as_ref().map(|id| id.0.as_str());
     let is_named = |it: &Framework, found: &Idle| {
         let info = &it.framework_info;
         info.name == found.service || id(info) == found.framework_id.as_deref()
@@ -65,9 +65,9 @@ pub(crate) fn find(
         id(info) != own && (info.name != service || it.connected)
     };
     // A master may hide frameworks from this scheduler. Then it hides this scheduler's own one, too.
-    // Without a record, the scheduler has found that out already.
+    // Without a state, the scheduler has found that out already.
     let shows_us = |it: &Framework| id(&it.framework_info) == own;
-    let shows_all = !record.has_begun() || known.frameworks.iter().any(shows_us);
+    let shows_all = !state.has_begun() || known.frameworks.iter().any(shows_us);
     let is_removed = |found: &Idle| {
         let of = found.framework_id.as_deref();
         let mut removed = known.completed_frameworks.iter();
@@ -82,7 +82,7 @@ pub(crate) fn find(
     let found = agents.iter().flat_map(without_tasks);
     let found = found.filter(|found| {
         let mut others = known.frameworks.iter().filter(|it| is_another(it));
-        !record.has_reservation(&found.id) && !others.any(|it| is_named(it, found))
+        !state.has_reservation(&found.id) && !others.any(|it| is_named(it, found))
     });
     found
         .map(|found| Idle {
@@ -250,9 +250,9 @@ mod tests {
 
     #[test]
     fn only_what_mesos_has_removed_is_known_to_be_unused() {
-        let mut record = samples::formed_record();
-        record.framework_id = Some(FrameworkId("ours".into()));
-        record.reserved_as = Some(FrameworkId("taken-over".into()));
+        let mut state = samples::formed_state();
+        state.framework_id = Some(FrameworkId("ours".into()));
+        state.reserved_as = Some(FrameworkId("taken-over".into()));
         let in_use = reserved("in-use", "etcd-gone", "gone");
         let total = vec![
             reserved("reservation-0", "etcd", "ours"),
@@ -277,7 +277,7 @@ mod tests {
                 .to_vec(),
             ..Default::default()
         };
-        let own = ("etcd", &record);
+        let own = ("etcd", &state);
         let found = find(&agents, &known, own);
         let left = found.iter().find(|it| it.id.0 == "left").unwrap().clone();
         let in_doubt = ["came-back", "earlier", "not-on-record"];

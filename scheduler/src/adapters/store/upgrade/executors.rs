@@ -1,6 +1,6 @@
 //! Finds the members whose executor is from before 1.7.0. This release cannot work with them.
 //!
-//! The record has only an executor's checksum. If the state directory has a copy of the binary, that tells its version.
+//! The state has only an executor's checksum. If the state directory has a copy of the binary, that tells its version.
 //! On DC/OS and on a host that was never active it has none. An executor then counts as outdated if the last scheduler
 //! was, or if that scheduler had yet to replace it with its own.
 
@@ -52,17 +52,17 @@ impl Store {
         let Some(stored) = self.load()? else {
             return Ok(pods);
         };
-        let target = self.target(&stored.record.target)?;
+        let target = self.target(&stored.state.target)?;
         let wanted = target.and_then(|stored| stored.target.program.executor);
         let is_scheduler_outdated = self
             .release_of_last_scheduler()
             .is_some_and(|release| release < OLDEST_SUPPORTED);
-        for seat in stored.record.seats.values() {
-            // A member that fails during an update returns to its previous recipe.
-            let previous = seat.wish.updating.iter().filter_map(|it| it.from.as_ref());
-            for recipe in seat.wish.recipe.iter().chain(previous) {
-                let Some(executor) = &recipe.program.executor else {
-                    pods.insert(seat.pod);
+        for slot in stored.state.slots.values() {
+            // A member that fails during an update returns to its previous launch configuration.
+            let previous = slot.wish.updating.iter().filter_map(|it| it.from.as_ref());
+            for launch_config in slot.wish.launch_config.iter().chain(previous) {
+                let Some(executor) = &launch_config.program.executor else {
+                    pods.insert(slot.pod);
                     continue;
                 };
                 let is_being_replaced = wanted
@@ -74,7 +74,7 @@ impl Store {
                     None => is_scheduler_outdated || is_being_replaced,
                 };
                 if is_outdated {
-                    pods.insert(seat.pod);
+                    pods.insert(slot.pod);
                 }
             }
         }

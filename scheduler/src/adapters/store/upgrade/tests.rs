@@ -47,7 +47,7 @@ fn start(store: &Store, changes: &Value) -> Result<Beginning, BeginError> {
     let last = serde_json::from_slice(&release::read("entries/start-options.json"));
     let file = etcd_config::merged(last.unwrap(), changes).to_string();
     let given = GivenOptions::parse(file.as_bytes(), &Origin::Stored).unwrap();
-    let target = store.load()?.unwrap().record.target;
+    let target = store.load()?.unwrap().state.target;
     let of_process = store.options(&target)?.unwrap();
     let started = Started {
         options: given.applied_to(&Options::default().in_process_of(&of_process)),
@@ -100,7 +100,7 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
         let store = state.open();
         if store.needs_upgrade().unwrap() {
             kills_before_commit += 1;
-            // Release 1.7.0 finds its record and targets, and formats that it reads.
+            // Release 1.7.0 finds its state and targets, and formats that it reads.
             for (key, entry) in entries(&store) {
                 assert_eq!(entry["format"], before[&key]["format"], "{key}");
                 let is_core = key == "current" || entry.get("target").is_some();
@@ -108,7 +108,7 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
             }
         }
         let model = start(&store, &json!({})).unwrap().model;
-        assert_eq!(model.record, expected.record, "after {writes} writes");
+        assert_eq!(model.state, expected.state, "after {writes} writes");
         assert_eq!(model.target, expected.target, "after {writes} writes");
         let entries = entries(&store);
         for key in ["partial-restore", "secret-digests", "start-options"] {
@@ -146,7 +146,7 @@ fn every_record_of_1_7_0_is_converted_once() {
             assert_eq!(store.upgrade().unwrap(), before.version + 1, "{moment}");
         }
         assert!(!store.needs_upgrade().unwrap(), "{moment}");
-        assert_eq!(store.load().unwrap().unwrap().record, before.record);
+        assert_eq!(store.load().unwrap().unwrap().state, before.state);
     }
 }
 
@@ -170,7 +170,7 @@ fn a_damaged_optional_entry_does_not_prevent_the_upgrade() {
 fn options_are_read_under_their_new_names() {
     let state = State::new();
     let store = state.open();
-    let id = store.load().unwrap().unwrap().record.target;
+    let id = store.load().unwrap().unwrap().state.target;
     let mut target = entries(&store)[&id.0].clone();
     let uri = "https://x/etcd.tgz";
     target["options"]["etcd"]

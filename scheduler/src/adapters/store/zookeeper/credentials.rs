@@ -258,7 +258,7 @@ async fn other_users(
     for path in [
         &place.path,
         &records,
-        &format!("{records}/{}", super::super::RECORD_KEY),
+        &format!("{records}/{}", super::super::STATE_KEY),
     ] {
         for entry in acl::of(client, path).await? {
             others.extend(match (entry.scheme(), user_of(entry.id())) {

@@ -75,26 +75,26 @@ impl FullBackups {
 
     fn of_replaced_cluster(&self, secret: &str) -> Option<(Source, String, Manifest)> {
         let published = self.context.published.borrow().clone();
-        let record = &published.record;
-        let mut uploads = record
+        let state = &published.state;
+        let mut uploads = state
             .unsaved()
             .filter_map(|it| Some((it, it.upload.as_ref()?)));
         let (data, upload) = uploads.find(|(_, it)| it.secret == secret)?;
-        let mut slots = record.seats.iter();
-        let (pod, seat) =
-            slots.find(|(pod, _)| record.reservation_of(*pod) == Some(&upload.from))?;
+        let mut slots = state.slots.iter();
+        let (pod, slot) =
+            slots.find(|(pod, _)| state.reservation_of(*pod) == Some(&upload.from))?;
         let replaced_by = match &data.replaced_by {
             Some(backup) => backup,
-            None if record.adopted.is_some() && record.restore.is_none() => {
+            None if state.adopted.is_some() && state.restore.is_none() => {
                 "unknown data (before the scheduler lost its state)"
             }
             None => "a member's data (a reseed or rollback)",
         };
         let (replaced_by, _) = backup_id::split_saved_users(replaced_by);
         let by = format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX);
-        let version = seat
-            .launched_recipe()
-            .and_then(|recipe| recipe.program.version);
+        let version = slot
+            .launched_launch_config()
+            .and_then(|launch_config| launch_config.program.version);
         let manifest = self.safety_manifest(data.cluster_id, pod, version, by);
         Some((
             Source::Replaced(data.cluster_id),

@@ -5,7 +5,7 @@ use etcd_api::backup_id::LATEST;
 use etcd_api::backups::BackupState;
 use etcd_backup::catalog::Trigger;
 use etcd_backup::{Keep, Manifest, Store, store};
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
@@ -218,7 +218,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     let published = samples::published(&samples::healthy_model());
     let manifest = Manifest {
         cluster_id: published
-            .record
+            .state
             .cluster
             .incarnation()
             .unwrap()

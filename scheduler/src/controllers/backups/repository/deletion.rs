@@ -9,7 +9,7 @@ use etcd_backup::store::ARCHIVE;
 use etcd_backup::{Keep, Store};
 use etcd_config::{BackupOptions, GivenOptions};
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::record::{RestoreSource, RestoreStage, SnapshotTaken};
+use etcd_planner::model::state::{RestoreSource, RestoreStage, SnapshotTaken};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Repository;
@@ -83,7 +83,7 @@ impl Repository {
             let path = url.strip_prefix("file://").unwrap_or(url);
             url.starts_with(SANDBOX_SCHEME) || snapshot.path.starts_with(path)
         });
-        // The record has only the location of the archive.
+        // The state has only the location of the archive.
         let folder = snapshot.path.rsplit('/').nth(1);
         listing.has_backups_listed
             && !is_in_unreadable_store
@@ -107,7 +107,7 @@ impl Repository {
                 .restored
                 .extend(hold.upgrade().as_deref().map(str::to_owned));
         }
-        if let Some(restore) = &self.context.published.borrow().record.restore {
+        if let Some(restore) = &self.context.published.borrow().state.restore {
             in_use.is_any_needed = restore.stage == RestoreStage::Preparing;
             if let Some(RestoreSource::Backup { id, .. }) = restore.source() {
                 in_use.restored.insert(backup_id::split(id).0.to_owned());

@@ -8,7 +8,7 @@ use etcd_backup::catalog::BackupKind;
 use etcd_launch::TlsStage;
 use etcd_planner::health::serving::{Serving, Witness};
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::record::Membership;
+use etcd_planner::model::state::Membership;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::{StreamExt, stream};
@@ -154,7 +154,7 @@ fn without_data() -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.healthy.clear();
     published.probes.clear();
-    for pod in published.record.seats.values_mut() {
+    for pod in published.state.slots.values_mut() {
         let member_id = pod.membership.member_id().unwrap();
         let why = "its disk was empty".to_owned();
         pod.membership = Membership::Lost {
@@ -305,7 +305,7 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
         (&out_of_reach, Some(UserChoice::Backup), true),
     ] {
         let mut published = without_data();
-        published.record.authentication = true;
+        published.state.authentication = true;
         for voter in published.serving.values_mut() {
             *voter = serving.clone();
         }

@@ -5,7 +5,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use etcd_backup::{BackupError, Store};
 use etcd_keys::auth::AuthData;
-use etcd_planner::model::record::Restore;
+use etcd_planner::model::state::Restore;
 use tracing::warn;
 
 use super::Snapshots;
@@ -44,7 +44,7 @@ impl Snapshots {
         let published = self.context.published.borrow().clone();
         if saved.is_empty()
             || published
-                .record
+                .state
                 .restore
                 .as_ref()
                 .is_some_and(Restore::is_under_way)

@@ -2,7 +2,7 @@
 //! written here.
 
 use etcd_config::{Asked, Change, GivenOptions, OptionRow, Options, Refusal};
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 use etcd_planner::model::programs::Programs;
 use serde_json::Value;
 use tracing::{info, warn};
@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use super::scale_in::validate_change;
 use super::stored::{options_of, read_given, without_new_programs};
 use super::{Started, signer, unreadable};
-use crate::adapters::store::{Store, StoreError, StoredRecord, StoredTarget};
+use crate::adapters::store::{Store, StoreError, StoredState, StoredTarget};
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::{self, Served};
 use crate::controllers::options::hazards::{self, Setup};
@@ -40,9 +40,9 @@ pub(super) struct Found {
     pub(super) started: Started,
     /// Whether its options are others than those of the last start.
     pub(super) is_new: bool,
-    pub(super) stored: StoredRecord,
-    /// The same record, with what this start knows about its programs.
-    pub(super) record: Record,
+    pub(super) stored: StoredState,
+    /// The same state, with what this start knows about its programs.
+    pub(super) state: PersistedState,
     /// None if it is lost, and no member was ever launched.
     pub(super) target: Option<StoredTarget>,
     /// The programs of the target.
@@ -67,14 +67,14 @@ impl Found {
             return Ok(None);
         };
         let (started, is_new) = effective(store, started)?;
-        let mut record = stored.record.clone();
+        let mut state = stored.state.clone();
         // What a start says of the same programs is no change of them.
-        for recipe in record.recipes_mut() {
-            recipe.program.adopt(&served.programs);
+        for launch_config in state.launch_configs_mut() {
+            launch_config.program.adopt(&served.programs);
         }
         let target = store
-            .target(&record.target)?
-            .or_else(|| unreadable::target_of_members(&record, &started));
+            .target(&state.target)?
+            .or_else(|| unreadable::target_of_members(&state, &started));
         let programs = target.as_ref().map(|it| it.target.program.clone());
         let mut programs = programs.unwrap_or_else(|| served.programs.clone());
         programs.adopt(&served.programs);
@@ -82,7 +82,7 @@ impl Found {
             started,
             is_new,
             stored,
-            record,
+            state,
             target,
             programs,
         }))
@@ -116,7 +116,7 @@ impl Found {
         let (options, judged) = if self.is_new {
             (
                 new.clone(),
-                validate_change(from, new, Asked::AtStart, Some(&self.record)),
+                validate_change(from, new, Asked::AtStart, Some(&self.state)),
             )
         } else {
             // The options of the last start change nothing but the process.
@@ -134,8 +134,8 @@ impl Found {
         if brought::is_touched(&changes) {
             refusals.extend(served.unusable.iter().cloned());
         }
-        let (programs, record) = (&self.programs, &self.record);
-        refusals.extend(etcd_choice::judge(served, programs, record, &options));
+        let (programs, state) = (&self.programs, &self.state);
+        refusals.extend(etcd_choice::judge(served, programs, state, &options));
         if !old.backup.continuous {
             refusals.extend(etcd_choice::validate_continuous_backup(
                 &served.programs,
@@ -143,10 +143,10 @@ impl Found {
             ));
         }
         refusals.extend(hazards::introduced(
-            &Setup::new(old, programs).with_members(record),
+            &Setup::new(old, programs).with_members(state),
             Setup::new(&options, &served.programs),
         ));
-        refusals.extend(signer::judge(old, &options, record));
+        refusals.extend(signer::judge(old, &options, state));
         Judged {
             options,
             changes,
@@ -166,7 +166,7 @@ impl Found {
         };
         let Some((old, old_given)) = self.stored_options() else {
             warn!(
-                target = self.record.target.0,
+                target = self.state.target.0,
                 "the stored options are missing and there is no member yet; the scheduler uses \
                  the options of this start"
             );
@@ -216,7 +216,7 @@ pub(crate) fn effective(
     started: &Started,
 ) -> Result<(Started, bool), StoreError> {
     let target = match store.load()? {
-        Some(stored) => store.target(&stored.record.target)?,
+        Some(stored) => store.target(&stored.state.target)?,
         None => None,
     };
     let last = store.start_options()?;

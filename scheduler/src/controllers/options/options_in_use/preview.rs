@@ -4,8 +4,8 @@ use etcd_config::{Change, ChangeClass, OptionRow, find_option};
 use etcd_launch::PodIndex;
 use etcd_planner::changes::rollout;
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::record::{Seat, TargetId};
-use etcd_planner::{Model, Record, Target, restart_order};
+use etcd_planner::model::state::{Slot, TargetId};
+use etcd_planner::{Model, PersistedState, Target, restart_order};
 
 use super::{Found, NotProposed, Started, options_of};
 use crate::adapters::store::{Store, StoreError};
@@ -54,7 +54,7 @@ pub(crate) fn preview(
         set.retain(|change| !changes.contains(change));
         changes.extend(set);
     }
-    let (record, present) = (found.record, found.programs);
+    let (state, present) = (found.state, found.programs);
     let wanted = served.programs.clone();
     if wanted == present {
         // The same programs from elsewhere.
@@ -62,7 +62,7 @@ pub(crate) fn preview(
             change.class = ChangeClass::Scheduler;
         }
     }
-    let members = affected(record, &changes, target(&judged.options, wanted.clone()));
+    let members = affected(state, &changes, target(&judged.options, wanted.clone()));
     Ok(Ok(Preview {
         changes,
         present,
@@ -78,12 +78,12 @@ fn names_a_program(change: &Change) -> bool {
 
 /// Who would be restarted or exchanged, and whether a task of theirs is known to run.
 pub(crate) fn affected(
-    record: Record,
+    state: PersistedState,
     _changes: &[Change],
     target: Target,
 ) -> Vec<(PodIndex, bool)> {
     // Under another ID, since a new target is tried again where the last one has failed.
-    let model = Model::new(TargetId(String::new()), target, record);
+    let model = Model::new(TargetId(String::new()), target, state);
     let members = rollout::predict(&model).members;
     let mut pods: Vec<PodIndex> = members.iter().map(|member| member.pod).collect();
     let order = restart_order(&model);
@@ -94,6 +94,6 @@ pub(crate) fn affected(
             .position(|other| other == pod)
             .unwrap_or(order.len())
     });
-    let runs = |pod| model.record.seats.get(pod).is_some_and(Seat::runs);
+    let runs = |pod| model.state.slots.get(pod).is_some_and(Slot::runs);
     pods.into_iter().map(|pod| (pod, runs(pod))).collect()
 }

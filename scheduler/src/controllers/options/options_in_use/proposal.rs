@@ -4,7 +4,7 @@ use etcd_config::load::{LoadErrors, Origin, validate_limits};
 use etcd_config::{
     Asked, Change, GivenOptions, KEEP_OPTIONS, OptionRow, Options, Refusal, Warning,
 };
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 use etcd_planner::health::alarms::megabytes;
 
 use super::scale_in::validate_change;
@@ -63,13 +63,13 @@ pub(crate) enum Combination {
 
 /// Checks requested options, either merged with the current ones or instead of them.
 ///
-/// The members may be known from the `record`.
+/// The members may be known from the `state`.
 ///
 /// # Errors
 ///
 /// Every reason why not.
 pub(crate) fn propose_for(
-    record: Option<&Record>,
+    state: Option<&PersistedState>,
     started: &Started,
     present: &StoredTarget,
     sent: &[u8],
@@ -112,7 +112,7 @@ pub(crate) fn propose_for(
         None => Asked::WhileRunning,
     };
     let changes =
-        validate_change(&old, &asked, how, record).map_err(NotProposed::Refused)?;
+        validate_change(&old, &asked, how, state).map_err(NotProposed::Refused)?;
     // Another etcd is validated once its version is known.
     let is_other_source = old.with(&new, OptionRow::is_etcd_source) != old;
     if !is_other_source && let Some(refusal) = etcd_choice::judge_options(&programs, &new)
@@ -150,11 +150,11 @@ pub(crate) fn propose_for(
 pub(crate) fn validate_hazards(
     present: &StoredTarget,
     proposal: &Proposal,
-    record: &Record,
+    state: &PersistedState,
 ) -> Result<(), NotProposed> {
     let (old, _) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
     let refusals = hazards::introduced(
-        &Setup::new(&old, &present.target.program).with_members(record),
+        &Setup::new(&old, &present.target.program).with_members(state),
         Setup::new(&proposal.options()?, &proposal.wanted.target.program),
     );
     if refusals.is_empty() {
@@ -168,12 +168,12 @@ pub(crate) fn validate_hazards(
 pub(crate) fn validate_signer(
     present: &StoredTarget,
     sent: &[u8],
-    record: &Record,
+    state: &PersistedState,
 ) -> Result<(), NotProposed> {
     let sent = GivenOptions::parse(sent, &Origin::Request)
         .map_err(NotProposed::NotUnderstood)?;
     let (old, _) = options_of(present).ok_or(NotProposed::PresentUnknown)?;
-    match signer::judge(&old, &sent.applied_to(&old), record) {
+    match signer::judge(&old, &sent.applied_to(&old), state) {
         Some(refusal) => Err(NotProposed::Refused(vec![refusal])),
         None => Ok(()),
     }

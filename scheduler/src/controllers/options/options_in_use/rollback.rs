@@ -10,8 +10,8 @@ use etcd_config::{
 };
 use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout;
-use etcd_planner::model::record::{Seat, TargetId};
-use etcd_planner::{Model, Record, has_failed_update};
+use etcd_planner::model::state::{Slot, TargetId};
+use etcd_planner::{Model, PersistedState, has_failed_update};
 use serde_json::Value;
 
 use super::Started;
@@ -84,11 +84,11 @@ pub(crate) fn record_change(
 /// Whether the service has members, and they all run its target. A switch of TLS that waits for the clients counts,
 /// since they may have begun to rely on it.
 fn is_rolled_out(model: &Model) -> bool {
-    let seats = || model.record.seats.values();
+    let slots = || model.state.slots.values();
     let is_at = |stage| {
-        seats().all(|seat| {
-            seat.launched_recipe()
-                .is_some_and(|recipe| recipe.tls == stage)
+        slots().all(|slot| {
+            slot.launched_launch_config()
+                .is_some_and(|launch_config| launch_config.tls == stage)
         })
     };
     let mut model = model.clone();
@@ -98,15 +98,17 @@ fn is_rolled_out(model: &Model) -> bool {
     {
         model.target.tls = stage;
     }
-    model.record.cluster.is_formed()
-        && !seats().any(is_trying_new_options)
+    model.state.cluster.is_formed()
+        && !slots().any(is_trying_new_options)
         && rollout::predict(&model).members.is_empty()
 }
 
 /// Whether a member has been given other options, and has yet to prove that it serves with them.
-fn is_trying_new_options(seat: &Seat) -> bool {
-    let updating = seat.wish.updating.as_ref();
-    updating.is_some_and(|updating| updating.moves || updating.from != seat.wish.recipe)
+fn is_trying_new_options(slot: &Slot) -> bool {
+    let updating = slot.wish.updating.as_ref();
+    updating.is_some_and(|updating| {
+        updating.moves || updating.from != slot.wish.launch_config
+    })
 }
 
 /// As [`after_failure`], for `status`. Advice is not worth failing a start or an accepted change.
@@ -114,9 +116,9 @@ pub(crate) fn advice(
     store: &Store,
     started: &Started,
     current: &TargetId,
-    record: &Record,
+    state: &PersistedState,
 ) -> Rollback {
-    after_failure(store, started, current, record).unwrap_or_else(|error| {
+    after_failure(store, started, current, state).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the previous options");
         Rollback::Unknown
     })
@@ -127,7 +129,7 @@ pub(crate) fn after_failure(
     store: &Store,
     started: &Started,
     current: &TargetId,
-    record: &Record,
+    state: &PersistedState,
 ) -> Result<Rollback, StoreError> {
     let previous = match store.rollback_point(current)? {
         Some(point) => store.target(&point)?,
@@ -138,14 +140,14 @@ pub(crate) fn after_failure(
         let options = store.options_before(current)?;
         return Ok(options.map_or(Rollback::Unknown, Rollback::Cancel));
     };
-    Ok(choose(started, &failed, &previous, record))
+    Ok(choose(started, &failed, &previous, state))
 }
 
 fn choose(
     started: &Started,
     failed: &StoredTarget,
     previous: &StoredTarget,
-    record: &Record,
+    state: &PersistedState,
 ) -> Rollback {
     let (Some((failed_options, failed_given)), Some((options, given))) =
         (options_of(failed), options_of(previous))
@@ -168,7 +170,7 @@ fn choose(
     // Members that have joined since stay, because their removal would be a scale-in.
     let count = options.node.count.get();
     let keeps_count =
-        count < failed_options.node.count.get() && !removes_no_voter(record, count);
+        count < failed_options.node.count.get() && !removes_no_voter(state, count);
     let stays = |row: &OptionRow| {
         (row.is_etcd_source() && !reverts_etcd)
             || (row.name == "node.count" && keeps_count)

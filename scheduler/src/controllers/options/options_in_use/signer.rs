@@ -2,7 +2,7 @@
 //! those of another authority.
 
 use etcd_config::{Options, Refusal, changes};
-use etcd_planner::Record;
+use etcd_planner::PersistedState;
 
 /// What decides who signs.
 const OPTIONS: [&str; 3] = [
@@ -12,8 +12,12 @@ const OPTIONS: [&str; 3] = [
 ];
 
 /// Why another authority is refused, if it is.
-pub(super) fn judge(old: &Options, new: &Options, record: &Record) -> Option<Refusal> {
-    let have_certificates = record.recipes().any(|it| it.tls.has_certificates());
+pub(super) fn judge(
+    old: &Options,
+    new: &Options,
+    state: &PersistedState,
+) -> Option<Refusal> {
+    let have_certificates = state.launch_configs().any(|it| it.tls.has_certificates());
     if !have_certificates || old.signer() == new.signer() {
         return None;
     }

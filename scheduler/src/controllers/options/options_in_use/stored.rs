@@ -3,7 +3,7 @@
 use etcd_config::load::{LoadErrors, Origin};
 use etcd_config::{ChangeClass, DEFAULTS_REVISION, GivenOptions, OptionRow, Options};
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use serde_json::Value;
 
 use crate::adapters::store::{Store, StoreError, StoredTarget, option_keys};

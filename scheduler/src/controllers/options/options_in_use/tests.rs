@@ -3,7 +3,7 @@
 
 use etcd_config::load::Origin;
 use etcd_planner::model::programs::{EtcdVersion, ExecutorProgram, Programs};
-use etcd_planner::model::record::TargetId;
+use etcd_planner::model::state::TargetId;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -83,7 +83,7 @@ impl Service {
         }
     }
 
-    /// Starts the scheduler, which stores its record at once.
+    /// Starts the scheduler, which stores its state at once.
     fn start(&self, options: &Value) -> Beginning {
         self.start_with(options, &usual())
     }
@@ -91,7 +91,7 @@ impl Service {
     fn start_with(&self, options: &Value, served: &Served) -> Beginning {
         let beginning = begin(&self.store, &started(options), served).unwrap();
         if beginning.version == 0 {
-            self.store.save(&beginning.model.record, 0).unwrap();
+            self.store.save(&beginning.model.state, 0).unwrap();
         }
         beginning
     }
@@ -99,18 +99,18 @@ impl Service {
     /// What the API and the loop do with a change.
     fn put(&self, start: &Value, sent: &Value, replace: bool) -> Result<String, String> {
         let stored = self.store.load().unwrap().unwrap();
-        let present = self.store.target(&stored.record.target).unwrap().unwrap();
+        let present = self.store.target(&stored.state.target).unwrap().unwrap();
         let started = started(start);
         let sent = sent.to_string();
         let proposal = propose(&started, &present, sent.as_bytes(), replace)
             .map_err(|why| why.to_string())?;
-        validate_hazards(&present, &proposal, &Record::new(present.id()))
+        validate_hazards(&present, &proposal, &PersistedState::new(present.id()))
             .map_err(|why| why.to_string())?;
-        let mut record = stored.record;
-        record.target = proposal.wanted.id();
+        let mut state = stored.state;
+        state.target = proposal.wanted.id();
         let wanted = &proposal.wanted;
-        self.store.put_target(&record.target, wanted).unwrap();
-        self.store.save(&record, stored.version).unwrap();
+        self.store.put_target(&state.target, wanted).unwrap();
+        self.store.save(&state, stored.version).unwrap();
         self.store
             .put_start_options(&started.given.to_json())
             .unwrap();
@@ -126,7 +126,7 @@ fn check(beginning: &Beginning, expected: (u16, u64), errors: &[&str]) {
     let model = &beginning.model;
     let heartbeat = model.target.tuning.heartbeat_interval_ms;
     assert_eq!((model.target.members, heartbeat), expected);
-    assert_eq!(model.record.target, model.target_id);
+    assert_eq!(model.state.target, model.target_id);
     let found = &model.observed.target_errors;
     assert_eq!(found.len(), errors.len(), "{found:?}");
     for (found, expected) in found.iter().zip(errors) {
@@ -181,13 +181,13 @@ fn another_file_changes_the_target_and_an_old_one_does_not_undo_a_request() {
 fn another_start_forgets_what_clients_were_ready_for() {
     let service = Service::new();
     let start = |tls: bool| service.start(&json!({"etcd": {"tls_enabled": tls}}));
-    let mut record = start(true).model.record;
-    record.overrides.tls_approved = Some(record.target.clone());
+    let mut state = start(true).model.state;
+    state.overrides.tls_approved = Some(state.target.clone());
     let version = start(true).version;
-    service.store.save(&record, version).unwrap();
-    assert!(start(true).model.record.overrides.tls_approved.is_some());
+    service.store.save(&state, version).unwrap();
+    assert!(start(true).model.state.overrides.tls_approved.is_some());
     start(false);
-    assert_eq!(start(true).model.record.overrides.tls_approved, None);
+    assert_eq!(start(true).model.state.overrides.tls_approved, None);
 }
 
 #[test]
@@ -309,14 +309,14 @@ fn a_permission_to_remove_members_counts_once() {
     check(&service.start(&with_permission(1)), (3, 100), &[refusal]);
     // The release before has stored it.
     let stored = service.store.load().unwrap().unwrap();
-    let mut record = stored.record;
-    let mut target = service.store.target(&record.target).unwrap().unwrap();
+    let mut state = stored.state;
+    let mut target = service.store.target(&state.target).unwrap().unwrap();
     target.options["service"]["allow_scale_in"] = json!(true);
     target.given = Some(with_permission(3));
     target.defaults_revision = 0;
-    record.target = TargetId("old".into());
-    service.store.put_target(&record.target, &target).unwrap();
-    service.store.save(&record, stored.version).unwrap();
+    state.target = TargetId("old".into());
+    service.store.put_target(&state.target, &target).unwrap();
+    service.store.save(&state, stored.version).unwrap();
     refused(service.put(&start, &json!({"node": {"count": 1}}), false));
 }
 
@@ -326,7 +326,7 @@ fn a_quota_that_a_database_has_outgrown() {
     let service = Service::new();
     let start = file(3, 100);
     service.start(&start);
-    let stored = service.store.load().unwrap().unwrap().record.target;
+    let stored = service.store.load().unwrap().unwrap().state.target;
     let present = service.store.target(&stored).unwrap().unwrap();
     let check = |sent: Value, expected: &str| {
         let sent = sent.to_string();
@@ -401,10 +401,10 @@ fn what_a_start_would_change() {
     assert_eq!(preview(&elsewhere), "scheduler.listen");
 }
 
-/// The recipes of a record, as the letters of etcd and of the executor.
-fn recipes(record: &Record) -> String {
-    let letters = record.recipes_in_use().map(|recipe| {
-        let program = &recipe.program;
+/// The launch configurations of a state, as the letters of etcd and of the executor.
+fn launch_configs(state: &PersistedState) -> String {
+    let letters = state.launch_configs_in_use().map(|launch_config| {
+        let program = &launch_config.program;
         let letter = |sum: &str| sum[..1].to_owned();
         let etcd = letter(program.checksums["etcd"].as_str());
         let executor = program.executor.as_ref();
@@ -430,16 +430,16 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
     }
     // Members run it by now.
     let stored = service.store.load().unwrap().unwrap();
-    let mut record = samples::formed_record();
-    record.target = stored.record.target;
-    let recipe = service
+    let mut state = samples::formed_state();
+    state.target = stored.state.target;
+    let launch_config = service
         .start_with(&options, &old)
         .model
         .target
-        .recipe(etcd_launch::TlsStage::Off);
-    let pods = record.seats.values_mut();
-    pods.for_each(|pod| pod.wish.recipe = Some(recipe.clone()));
-    service.store.save(&record, stored.version).unwrap();
+        .launch_config(etcd_launch::TlsStage::Off);
+    let pods = state.slots.values_mut();
+    pods.for_each(|pod| pod.wish.launch_config = Some(launch_config.clone()));
+    service.store.save(&state, stored.version).unwrap();
 
     let skipping = served("c", "3.6.14", "f");
     let beginning = service.start_with(&options, &skipping);
@@ -468,7 +468,7 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
 
     let beginning = service.start_with(&file(3, 150), &new);
     check_programs(&beginning, &new, &[]);
-    assert_eq!(recipes(&beginning.model.record), "ae ae ae");
+    assert_eq!(launch_configs(&beginning.model.state), "ae ae ae");
 }
 
 #[test]
@@ -502,7 +502,10 @@ async fn a_state_from_before_programs_were_kept_opens_and_needs_release_1_7_0_fi
     store.put_target(&id, &stored).unwrap();
     store.put_sample("current", &kept["record"].to_string());
 
-    assert_eq!(recipes(&store.load().unwrap().unwrap().record), "a- a- 9-");
+    assert_eq!(
+        launch_configs(&store.load().unwrap().unwrap().state),
+        "a- a- 9-"
+    );
     let (options, _) = options_of(&store.target(&id).unwrap().unwrap()).unwrap();
     assert_eq!(options.etcd.heartbeat_interval.0, 150);
     let obstacle = store.executors_prevent_upgrade(directory.path()).await;
@@ -625,7 +628,10 @@ fn backup_options_of_release_1_0_0_count_as_given() {
     old.defaults_revision = 0;
     let service = Service::new();
     service.store.put_target(&old.id(), &old).unwrap();
-    service.store.save(&Record::new(old.id()), 0).unwrap();
+    service
+        .store
+        .save(&PersistedState::new(old.id()), 0)
+        .unwrap();
 
     service
         .put(&file, &json!({"node": {"count": 5}}), false)
@@ -739,7 +745,7 @@ fn a_takeover_is_no_change_of_options() {
     service
         .put(&first, &json!({"backup": {"keep_last": 9}}), false)
         .unwrap();
-    let changed = service.store.load().unwrap().unwrap().record.target;
+    let changed = service.store.load().unwrap().unwrap().state.target;
     service.store.note_change(&before, &changed).unwrap();
     let after = service.start(&second).model.target_id;
     assert_eq!(service.store.changes(&changed, &after).unwrap(), []);

@@ -6,8 +6,8 @@
 
 use etcd_config::{GivenOptions, Options, Signer, option_table};
 use etcd_launch::{AutoCompaction, TlsStage};
-use etcd_planner::model::target::{DiskWish, Network};
-use etcd_planner::{Record, Target};
+use etcd_planner::model::target::{DiskRequirement, Network};
+use etcd_planner::{PersistedState, Target};
 use serde_json::{Value, json};
 
 use super::stored::{
@@ -69,9 +69,9 @@ fn implied_by(target: &Target) -> Value {
     let (needs, tuning, defaults) =
         (&target.needs, &target.tuning, Options::default().etcd);
     let (disk_type, disk_profiles) = match &target.disk {
-        DiskWish::Root => ("ROOT", &[][..]),
-        DiskWish::Path => ("PATH", &[][..]),
-        DiskWish::Mount { profiles } => ("MOUNT", &profiles[..]),
+        DiskRequirement::Root => ("ROOT", &[][..]),
+        DiskRequirement::Path => ("PATH", &[][..]),
+        DiskRequirement::Mount { profiles } => ("MOUNT", &profiles[..]),
     };
     let (compaction_period, compaction_revisions) = match tuning.auto_compaction {
         None => (0, 0),
@@ -128,31 +128,35 @@ fn implied_by(target: &Target) -> Value {
 /// Stands in for a target that the store has lost: it has no options, and asks for what the members have. `None` if no
 /// member was ever launched.
 pub(super) fn target_of_members(
-    record: &Record,
+    state: &PersistedState,
     started: &Started,
 ) -> Option<StoredTarget> {
     // A member in the middle of an update may have options that do not work.
-    let seat = record
-        .seats
+    let slot = state
+        .slots
         .values()
-        .filter(|seat| seat.wish.recipe.is_some() && seat.placement.is_some())
-        .min_by_key(|seat| {
-            seat.wish.updating.is_some() || seat.wish.kept_back.is_some()
+        .filter(|slot| slot.wish.launch_config.is_some() && slot.placement.is_some())
+        .min_by_key(|slot| {
+            slot.wish.updating.is_some() || slot.wish.kept_back.is_some()
         })?;
-    let (recipe, placement) = seat.wish.recipe.as_ref().zip(seat.placement.as_ref())?;
-    let highest_pod = record.seats.values().map(|seat| seat.pod.0).max()?;
-    let of_start = target(&started.options, recipe.program.clone());
+    let (launch_config, placement) = slot
+        .wish
+        .launch_config
+        .as_ref()
+        .zip(slot.placement.as_ref())?;
+    let highest_pod = state.slots.values().map(|slot| slot.pod.0).max()?;
+    let of_start = target(&started.options, launch_config.program.clone());
     let target = Target {
         members: highest_pod + 1,
-        tuning: recipe.tuning.clone(),
-        tls: if recipe.tls.has_certificates() {
+        tuning: launch_config.tuning.clone(),
+        tls: if launch_config.tls.has_certificates() {
             TlsStage::On
         } else {
             TlsStage::Off
         },
-        stop_grace_ms: recipe.stop_grace_ms,
-        authentication: record.authentication,
-        root_password: record.root_password.clone(),
+        stop_grace_ms: launch_config.stop_grace_ms,
+        authentication: state.authentication,
+        root_password: state.root_password.clone(),
         allow_scale_in: false,
         ..of_start.with_settings_of(placement)
     };

@@ -66,7 +66,7 @@ async fn overview_after_a_pass(model: &etcd_planner::Model) -> String {
     let turn = etcd_planner::Turn {
         now: samples::NOW,
         entropy: Default::default(),
-        identify_founders: crate::simulation::world::identify,
+        identify_initial_members: crate::simulation::world::identify,
     };
     let decision = etcd_planner::plan(model, &turn);
     let published = Published::of(

@@ -95,7 +95,7 @@ impl Installation {
         }
         let mut model = installation.begin().await;
         // The simulated master assigns it.
-        model.record.framework_id = None;
+        model.state.framework_id = None;
         installation.restart_with(model);
         installation.world.roll_out().unwrap();
         installation
@@ -151,7 +151,7 @@ impl Installation {
     }
 
     fn restart_with(&mut self, model: Model) {
-        (self.world.stored, self.world.model) = (model.record.clone(), model);
+        (self.world.stored, self.world.model) = (model.state.clone(), model);
         self.world.crash();
     }
 

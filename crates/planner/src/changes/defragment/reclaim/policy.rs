@@ -28,7 +28,7 @@ use std::time::Duration;
 use etcd_backoff::Backoff;
 
 use crate::health::alarms::{COMPACT_FROM_PERCENT, ROOMY_BELOW_PERCENT};
-use crate::model::record::Compaction;
+use crate::model::state::Compaction;
 
 /// A compaction has freed little unless it brings the data in use this far below that share. So much also has to be
 /// written before it is repeated.

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use etcd_launch::{MemberId, SupersededIdentity};
 
 use super::*;
-use crate::model::record::TargetId;
+use crate::model::state::TargetId;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -36,10 +36,10 @@ fn member() -> RestoreSource {
     }
 }
 
-/// One of each input, with values that suit this record.
-fn inputs(record: &Record) -> Vec<Input> {
+/// One of each input, with values that suit this state.
+fn inputs(state: &PersistedState) -> Vec<Input> {
     let why = || "a reason".to_owned();
-    let next_id = ClusterId(CLUSTER.0 + u64::from(record.restores));
+    let next_id = ClusterId(CLUSTER.0 + u64::from(state.restores));
     let all = [
         Input::Bootstrap(cluster(next_id)),
         Input::Quorum,
@@ -56,14 +56,13 @@ fn inputs(record: &Record) -> Vec<Input> {
         Input::StopMembers,
         Input::AllJoined,
         Input::Cancel,
-        Input::Resume(record.current(), why()),
+        Input::Resume(state.current(), why()),
         Input::RollBack(member(), why()),
     ];
-    let earlier = Some(rejection(record, why()))
+    let earlier = Some(rejection(state, why()))
         .filter(|input| matches!(input, Input::ContinueEarlier(..)));
     // Only a reseed or a rollback has another source to turn to.
-    let has_backup =
-        matches!(record.restore_source(), Some(RestoreSource::Backup { .. }));
+    let has_backup = matches!(state.restore_source(), Some(RestoreSource::Backup { .. }));
     let other_source = (!has_backup).then(|| Input::ChangeSource(member()));
     all.into_iter().chain(earlier).chain(other_source).collect()
 }
@@ -79,20 +78,20 @@ fn name(value: &impl std::fmt::Debug) -> String {
 fn explore() -> BTreeSet<(String, String, String)> {
     let mut transitions = BTreeSet::new();
     let mut seen = BTreeSet::new();
-    let mut open = vec![Record::new(TargetId("t".into()))];
-    while let Some(record) = open.pop() {
-        let state = record.lifecycle();
-        for input in inputs(&record) {
+    let mut open = vec![PersistedState::new(TargetId("t".into()))];
+    while let Some(persisted) = open.pop() {
+        let state = persisted.lifecycle();
+        for input in inputs(&persisted) {
             let context = format!("{state:?} and {input:?}");
             let (input_name, expected) = (name(&input), transition(state, &input));
-            let mut next = record.clone();
+            let mut next = persisted.clone();
             assert_eq!(apply(&mut next, input), expected.is_some(), "{context}");
             let Some(expected) = expected else {
-                assert_eq!(next, record, "{context}");
+                assert_eq!(next, persisted, "{context}");
                 continue;
             };
             let stored = serde_json::to_string(&next).unwrap();
-            let next: Record = serde_json::from_str(&stored).unwrap();
+            let next: PersistedState = serde_json::from_str(&stored).unwrap();
             assert_eq!(next.lifecycle(), expected, "{context}");
             transitions.insert((
                 format!("{state:?}"),

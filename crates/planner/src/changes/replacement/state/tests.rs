@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::model::record::{HowToReplace, ReplaceCause};
+use crate::model::state::{HowToReplace, ReplaceCause};
 
 const OLD: Timestamp = Timestamp(1);
 const NEW: Timestamp = Timestamp(2);
@@ -103,13 +103,13 @@ fn a_slot_and_the_released_method_take_the_same_transition() {
     for mut state in states() {
         let expected = transition(&state, Input::Choose(Exchange::LeaveFirst))
             .unwrap_or(state.clone());
-        let mut seat = Seat {
+        let mut slot = Slot {
             duty: state.clone(),
-            ..Seat::default()
+            ..Slot::default()
         };
-        apply(&mut seat, Input::Choose(Exchange::LeaveFirst));
+        apply(&mut slot, Input::Choose(Exchange::LeaveFirst));
         state.choose(Exchange::LeaveFirst);
-        assert_eq!([&state, &seat.duty], [&expected; 2]);
+        assert_eq!([&state, &slot.duty], [&expected; 2]);
     }
 }
 

@@ -8,8 +8,8 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::inventory::Reader;
 use crate::model::offer::ReservationId;
-use crate::model::record::{Clearance, LedgerInput};
 use crate::model::retained::{Input, VolumeBackup, VolumeState};
+use crate::model::state::{Clearance, LedgerInput};
 use crate::turn::draft::Draft;
 
 /// The export that the reader of this volume has to do. The scheduler completes its URL.
@@ -39,7 +39,7 @@ fn is_store_busy(draft: &Draft<'_>) -> bool {
     let asks_for_export = |effect: &Effect| matches!(effect, Effect::AskVolume { request, .. } if request.export.is_some());
     retained.any(|state| state.export().is_some())
         || draft
-            .record
+            .state
             .replaced
             .iter()
             .any(|data| data.upload.is_some())
@@ -67,7 +67,7 @@ pub(crate) fn record_upload(
 pub(crate) fn record_pass(model: &mut Model) {
     take_retained_volumes_out_of_ledger(model);
     for volume in known_volumes(model) {
-        if find(model, &volume).is_none() || model.record.uninstall.is_some() {
+        if find(model, &volume).is_none() || model.state.uninstall.is_some() {
             model.inventory.retained.remove(&volume);
             continue;
         }
@@ -79,8 +79,8 @@ pub(crate) fn record_pass(model: &mut Model) {
         }
         // A later restore marks every retained volume as unread, which changes nothing about a backup.
         if matches!(model.inventory.retained[&volume], VolumeState::Saved(_)) {
-            model.record.clear_unread(&volume, Clearance::Saved);
-        } else if model.record.is_unread(&volume) {
+            model.state.clear_unread(&volume, Clearance::Saved);
+        } else if model.state.is_unread(&volume) {
             step(model, &volume, Input::Doubted);
         }
     }
@@ -88,23 +88,23 @@ pub(crate) fn record_pass(model: &mut Model) {
 
 /// The ledger notes a save without the backup's ID, so nothing pins that backup. A retained volume needs one of its own.
 fn take_retained_volumes_out_of_ledger(model: &mut Model) {
-    let record = &mut model.record;
-    let retained = record.kept_for_operator();
+    let state = &mut model.state;
+    let retained = state.kept_for_operator();
     let in_ledger: Vec<ReservationId> = retained
         .map(|former| former.placement.reservation_id.clone())
         .filter(|volume| {
-            record
+            state
                 .replaced
                 .iter()
                 .any(|entry| entry.is_released_on(volume))
         })
         .collect();
     for volume in &in_ledger {
-        record.step_entries(
+        state.step_entries(
             |entry| entry.is_released_on(volume),
             LedgerInput::Lost(volume),
         );
-        record.mark_unread(volume);
+        state.mark_unread(volume);
     }
 }
 

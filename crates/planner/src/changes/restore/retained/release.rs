@@ -14,8 +14,8 @@ use super::{begin_save, is_agent_listed, may_have_only_copy, state, step};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::record::{AbandonedPlacement, Fate};
 use crate::model::retained::{Input, VolumeState};
+use crate::model::state::{AbandonedPlacement, Fate};
 use crate::places::release_guard;
 
 /// Why no retained volume of a pod is released.
@@ -70,16 +70,14 @@ pub(crate) fn selected<'m>(
     model: &'m Model,
     part: &PlanPart,
 ) -> Vec<&'m AbandonedPlacement> {
-    let record = &model.record;
+    let state = &model.state;
     // Whoever resumes the whole plan after a scale-in may not know of the others.
     let is_routine = |former: &AbandonedPlacement| {
         former.fate == Fate::KeepForOperator
-            && record
-                .protection(&former.placement.reservation_id)
-                .is_none()
-            && !record.is_unwritable(&former.placement)
+            && state.protection(&former.placement.reservation_id).is_none()
+            && !state.is_unwritable(&former.placement)
     };
-    record
+    state
         .releasable()
         .filter(|former| part.contains(PlanName::Decommission, former.pod))
         .filter(|former| part.phase.is_some() || is_routine(former))
@@ -157,7 +155,7 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
             Outcome::DeleteWithBackup => delete(model, volume),
             Outcome::DeleteWithQuorum => {
                 let fate = Fate::Superseded;
-                release_guard::release_for_operator(&mut model.record, volume, fate);
+                release_guard::release_for_operator(&mut model.state, volume, fate);
             }
             Outcome::SaveThenDelete => {
                 begin_save(model, volume);
@@ -170,16 +168,16 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
 
 /// Has a volume deleted whatever the voters have. One that is being saved is deleted only if that succeeds.
 fn delete(model: &mut Model, volume: &ReservationId) {
-    release_guard::release_for_operator(&mut model.record, volume, Fate::GiveBack);
+    release_guard::release_for_operator(&mut model.state, volume, Fate::GiveBack);
     step(model, volume, Input::Released);
     if model.inventory.is_being_saved(volume) {
-        model.record.mark_unread(volume);
+        model.state.mark_unread(volume);
     }
 }
 
 fn of_pod(model: &Model, pod: PodIndex) -> impl Iterator<Item = &AbandonedPlacement> {
     model
-        .record
+        .state
         .releasable()
         .filter(move |former| former.pod == pod)
 }

@@ -10,8 +10,8 @@ use super::exports::export_state;
 use super::{enter, find, state};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
-use crate::model::record::AbandonedPlacement;
 use crate::model::retained::{Saving, VolumeBackup, VolumeState};
+use crate::model::state::AbandonedPlacement;
 
 /// A volume that a pod has left, and that has not been deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub fn volumes(model: &Model) -> Vec<RetainedVolume> {
             former_members: former.superseded.clone(),
         }
     };
-    model.record.abandoned.iter().map(describe).collect()
+    model.state.abandoned.iter().map(describe).collect()
 }
 
 /// Continues from the results of the previous scheduler. A volume counts as saved once its backups have been found.
@@ -96,7 +96,7 @@ pub fn resume(model: &mut Model, results: Vec<SaveResult>) {
         let Some(former) = find(model, volume) else {
             continue;
         };
-        let is_unread = model.record.is_unread(volume);
+        let is_unread = model.state.is_unread(volume);
         let state = match result.outcome {
             _ if former.superseded != result.former_members => continue,
             Outcome::Saved(done) => VolumeState::Saving(Saving {
@@ -105,7 +105,7 @@ pub fn resume(model: &mut Model, results: Vec<SaveResult>) {
             }),
             Outcome::Empty if !is_unread => VolumeState::Empty,
             Outcome::Failed(cause) if is_unread => VolumeState::failed(&cause),
-            // The record is newer than this result.
+            // The state is newer than this result.
             Outcome::Empty | Outcome::Failed(_) => continue,
         };
         enter(model, volume, state);

@@ -9,8 +9,8 @@ use super::{pod_with, waits_for_space};
 use crate::changes::restore::jobs;
 use crate::model::Model;
 use crate::model::offer::ReservationId;
-use crate::model::record::{
-    Cluster, DataCopy, LedgerInput, Record, ReplacedData, Upload,
+use crate::model::state::{
+    Cluster, DataCopy, LedgerInput, PersistedState, ReplacedData, Upload,
 };
 use crate::turn::draft::Draft;
 
@@ -19,22 +19,22 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// An export would slow the start of the new members, unless they wait for the space.
 pub(super) fn may_upload(draft: &Draft<'_>) -> bool {
-    let record = &draft.record;
-    match &record.cluster {
+    let state = &draft.state;
+    match &state.cluster {
         Cluster::Formed(new) => {
-            record.staging.is_none()
-                && (!record.is_restoring()
+            state.staging.is_none()
+                && (!state.is_restoring()
                     || draft.now().since(new.since) >= REPORTS_WITHIN)
         }
-        Cluster::Forming(_) => waits_for_space(record),
+        Cluster::Forming(_) => waits_for_space(state),
         Cluster::Unborn | Cluster::Abandoning { .. } => false,
     }
 }
 
 /// The pod whose executor can read this volume now.
 fn reader(draft: &Draft<'_>, id: &ReservationId) -> Option<PodIndex> {
-    let pod = pod_with(&draft.record, id)?;
-    let runs = draft.seat(pod).running().is_some_and(|it| !it.paused);
+    let pod = pod_with(&draft.state, id)?;
+    let runs = draft.slot(pod).running().is_some_and(|it| !it.paused);
     (runs && draft.is_reachable(pod)).then_some(pod)
 }
 
@@ -43,13 +43,13 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     if let Some(at) = data.failures.retry_at.filter(|at| *at > now) {
         return draft.wake_at(at);
     }
-    let born = draft.record.cluster.incarnation().map(|it| it.since);
+    let born = draft.state.cluster.incarnation().map(|it| it.since);
     // A member that joins late reports a copy that nobody knew of, and the others are asked only then.
-    let seats = draft.record.seats.values();
+    let slots = draft.state.slots.values();
     let steady =
-        seats.filter(|seat| seat.failures.in_a_row == 0 && seat.wish.updating.is_none());
+        slots.filter(|slot| slot.failures.in_a_row == 0 && slot.wish.updating.is_none());
     let joined =
-        steady.filter_map(|seat| seat.running().filter(|launch| !launch.follows_stop));
+        steady.filter_map(|slot| slot.running().filter(|launch| !launch.follows_stop));
     let since = born
         .max(draft.model.session().map(|it| it.since))
         .max(joined.map(|launch| launch.issued).max())
@@ -83,14 +83,14 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
                 copy: data.kept(&source),
             };
             draft
-                .record
+                .state
                 .step_entry(data, LedgerInput::UploadBegan(&upload));
         }
         None if is_early => {}
         None if set_former_volumes_apart(draft, data) => {
             draft.wake_in(Duration::from_secs(1))
         }
-        None => draft.record.step_entry(data, LedgerInput::NoSource(now)),
+        None => draft.state.step_entry(data, LedgerInput::NoSource(now)),
     }
 }
 
@@ -102,10 +102,10 @@ pub(super) fn set_former_volumes_apart(
 ) -> bool {
     let uncovered = data.uncovered().map(|copy| copy.reservation_id.clone());
     let former: Vec<ReservationId> = uncovered
-        .filter(|id| pod_with(&draft.record, id).is_none())
+        .filter(|id| pod_with(&draft.state, id).is_none())
         .collect();
     for volume in &former {
-        draft.record.step_entry(data, LedgerInput::Unread(volume));
+        draft.state.step_entry(data, LedgerInput::Unread(volume));
     }
     !former.is_empty()
 }
@@ -120,7 +120,7 @@ pub(super) fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
         .session()
         .is_some_and(|it| it.since > upload.since)
     {
-        return draft.record.step_entry(data, LedgerInput::UploadCancelled);
+        return draft.state.step_entry(data, LedgerInput::UploadCancelled);
     }
     let why = match reader(draft, &upload.from) {
         None => "the task that uploaded it has ended or is unreachable".to_owned(),
@@ -137,19 +137,19 @@ pub(super) fn follow_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     let secret = &upload.secret.clone();
     let (why, at) = (&why, draft.now());
     draft
-        .record
+        .state
         .step_entry(data, LedgerInput::NotSaved { secret, why, at });
 }
 
 pub(super) fn state<'m>(model: &'m Model, upload: &Upload) -> Option<&'m JobState> {
-    let report = jobs::report(model, pod_with(&model.record, &upload.from)?)?;
+    let report = jobs::report(model, pod_with(&model.state, &upload.from)?)?;
     let job = report.export.as_ref()?;
     (job.id == upload.since.0.to_string()).then_some(&job.state)
 }
 
 /// The upload that the executor on this volume has to do. The scheduler completes its URL.
-pub(crate) fn job(record: &Record, id: &ReservationId) -> Option<Export> {
-    record.replaced.iter().find_map(|data| {
+pub(crate) fn job(state: &PersistedState, id: &ReservationId) -> Option<Export> {
+    state.replaced.iter().find_map(|data| {
         let upload = data.upload.as_ref().filter(|it| it.from == *id)?;
         Some(Export {
             id: upload.since.0.to_string(),

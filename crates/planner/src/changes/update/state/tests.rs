@@ -5,7 +5,7 @@ use etcd_launch::{MemberId, PodGeneration, TlsStage};
 use super::*;
 use crate::model::offer::{AgentId, ExecutorId, Megabytes, TaskId};
 use crate::model::programs::Programs;
-use crate::model::record::{Enrolled, Launch, Membership};
+use crate::model::state::{Enrolled, Launch, Membership};
 
 const STATES: [State; 6] = [
     State::Idle,
@@ -35,7 +35,7 @@ fn target() -> TargetId {
     TargetId("t2".into())
 }
 
-fn recipe(stop_grace_ms: u64) -> Recipe {
+fn launch_config(stop_grace_ms: u64) -> LaunchConfig {
     let program = Programs {
         directory: ".".into(),
         checksums: Default::default(),
@@ -43,7 +43,7 @@ fn recipe(stop_grace_ms: u64) -> Recipe {
         executor: None,
         version: None,
     };
-    Recipe {
+    LaunchConfig {
         tuning: Default::default(),
         program,
         tls: TlsStage::Off,
@@ -51,12 +51,12 @@ fn recipe(stop_grace_ms: u64) -> Recipe {
     }
 }
 
-fn restart(recipe: Recipe) -> Input {
+fn restart(launch_config: LaunchConfig) -> Input {
     Input::Restart(
         TrialPermit::FOR_TESTS,
         Box::new(Restart {
             at: Timestamp(1),
-            recipe,
+            launch_config,
             previous_needs: None,
         }),
     )
@@ -64,7 +64,7 @@ fn restart(recipe: Recipe) -> Input {
 
 fn inputs() -> [Input; 10] {
     [
-        restart(recipe(3)),
+        restart(launch_config(3)),
         Input::Move(TrialPermit::FOR_TESTS, Timestamp(2)),
         Input::ResetTimeout(Timestamp(2)),
         Input::Withdraw,
@@ -84,13 +84,13 @@ fn name(input: &Input) -> String {
         .collect()
 }
 
-fn launch(seat: &mut Seat) {
-    seat.generation = PodGeneration(seat.generation.0 + 1);
-    seat.launch = Some(Launch {
+fn launch(slot: &mut Slot) {
+    slot.generation = PodGeneration(slot.generation.0 + 1);
+    slot.launch = Some(Launch {
         task_id: TaskId("task".into()),
         executor_id: ExecutorId("executor".into()),
         agent_id: AgentId("agent".into()),
-        generation: seat.generation,
+        generation: slot.generation,
         issued: Timestamp(1),
         target: target(),
         member_id: None,
@@ -103,9 +103,9 @@ fn launch(seat: &mut Seat) {
     });
 }
 
-/// A voter that has served with `recipe(1)`, on its way to `recipe(2)`.
-fn seat_in(state: State) -> Seat {
-    let (mut seat, input) = match state {
+/// A voter that has served with `launch_config(1)`, on its way to `launch_config(2)`.
+fn slot_in(state: State) -> Slot {
+    let (mut slot, input) = match state {
         State::Idle => {
             let voter = Enrolled {
                 member_id: MemberId(1),
@@ -113,31 +113,31 @@ fn seat_in(state: State) -> Seat {
                 launched: true,
                 started: true,
             };
-            let mut seat = Seat {
+            let mut slot = Slot {
                 membership: Membership::Voter(voter),
-                ..Seat::default()
+                ..Slot::default()
             };
-            seat.wish.recipe = Some(recipe(1));
-            (seat, None)
+            slot.wish.launch_config = Some(launch_config(1));
+            (slot, None)
         }
-        State::Restarting => (seat_in(State::Idle), Some(restart(recipe(2)))),
+        State::Restarting => (slot_in(State::Idle), Some(restart(launch_config(2)))),
         State::Moving => (
-            seat_in(State::Idle),
+            slot_in(State::Idle),
             Some(Input::Move(TrialPermit::FOR_TESTS, Timestamp(1))),
         ),
-        State::Observing => (seat_in(State::Restarting), None),
+        State::Observing => (slot_in(State::Restarting), None),
         State::RolledBack => (
-            seat_in(State::Observing),
+            slot_in(State::Observing),
             Some(Input::RollBack("first".into())),
         ),
-        State::Halted => (seat_in(State::Observing), Some(Input::Halt("first".into()))),
+        State::Halted => (slot_in(State::Observing), Some(Input::Halt("first".into()))),
     };
     match input {
-        Some(input) => apply(&mut seat, &target(), input),
-        None => launch(&mut seat),
+        Some(input) => apply(&mut slot, &target(), input),
+        None => launch(&mut slot),
     }
-    assert_eq!(State::of(&seat, &target()), state);
-    seat
+    assert_eq!(State::of(&slot, &target()), state);
+    slot
 }
 
 #[test]
@@ -164,11 +164,11 @@ fn the_stored_fields_decode_to_the_next_state() {
                 format!("{state:?}, {}", name(&input)),
                 transition(state, &input),
             );
-            let mut seat = seat_in(state);
-            apply(&mut seat, &target(), input);
+            let mut slot = slot_in(state);
+            apply(&mut slot, &target(), input);
             match expected {
-                Some(next) => assert_eq!(State::of(&seat, &target()), next, "{context}"),
-                None => assert_eq!(seat, seat_in(state), "{context}"),
+                Some(next) => assert_eq!(State::of(&slot, &target()), next, "{context}"),
+                None => assert_eq!(slot, slot_in(state), "{context}"),
             }
         }
     }
@@ -176,12 +176,12 @@ fn the_stored_fields_decode_to_the_next_state() {
 
 #[test]
 fn a_rollback_skips_a_configuration_that_has_not_proved_healthy() {
-    let mut seat = seat_in(State::Observing);
-    apply(&mut seat, &target(), restart(recipe(3)));
-    launch(&mut seat);
-    apply(&mut seat, &target(), Input::RollBack(String::new()));
-    assert_eq!(seat.wish.recipe, Some(recipe(1)));
-    assert_eq!(State::of(&seat, &TargetId("t3".into())), State::Idle);
+    let mut slot = slot_in(State::Observing);
+    apply(&mut slot, &target(), restart(launch_config(3)));
+    launch(&mut slot);
+    apply(&mut slot, &target(), Input::RollBack(String::new()));
+    assert_eq!(slot.wish.launch_config, Some(launch_config(1)));
+    assert_eq!(State::of(&slot, &TargetId("t3".into())), State::Idle);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 use std::fmt::Write;
 
 use etcd_launch::PodIndex;
-use etcd_planner::model::record::Placement;
+use etcd_planner::model::state::Placement;
 use etcd_planner::model::target::{Network, VirtualNetwork};
 
 use super::*;
@@ -227,8 +227,8 @@ fn reserver() -> Reserver {
 }
 
 fn placement_in(offer: &Offer, network: Network) -> Placement {
-    let mut record = samples::formed_record();
-    let pod = record.seats.remove(PodIndex(0)).unwrap();
+    let mut state = samples::formed_state();
+    let pod = state.slots.remove(PodIndex(0)).unwrap();
     Placement {
         role: Some(offer.role.clone()),
         base: offer.base.clone(),

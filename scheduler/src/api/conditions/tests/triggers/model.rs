@@ -22,11 +22,11 @@ use etcd_planner::model::offer::{
     Bundle, Domain, ExecutorId, Megabytes, ReservationId, TaskId,
 };
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::record::{
+use etcd_planner::model::state::{
     AbandonedPlacement, Cluster, Fate, Membership, RestoreSource, Rotation,
     RotationStage, VolumeFault,
 };
-use etcd_planner::model::record::{Resize, ResizeStage};
+use etcd_planner::model::state::{Resize, ResizeStage};
 
 use super::scenario::{PODS, Scenario, placement};
 use crate::api::conditions;
@@ -174,8 +174,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.list_agents(|agents| {
             agents.remove(1);
         });
-        let seat = scenario.model.record.seats.get_mut(POD).unwrap();
-        seat.placement.as_mut().unwrap().domain = Some(Domain {
+        let slot = scenario.model.state.slots.get_mut(POD).unwrap();
+        slot.placement.as_mut().unwrap().domain = Some(Domain {
             region: "north".into(),
             zone: "north-1".into(),
         });
@@ -199,7 +199,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::VolumeUnread, |scenario| {
         let id = keep_former_volume(scenario);
-        scenario.model.record.unread_volumes.insert(id);
+        scenario.model.state.unread_volumes.insert(id);
     }),
     (Code::OperationRefused, |scenario| {
         drop_reservations(scenario, 5)
@@ -226,8 +226,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         };
         for pod in PODS {
             model
-                .record
-                .seats
+                .state
+                .slots
                 .get_mut(pod)
                 .unwrap()
                 .placement
@@ -259,7 +259,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         let id = keep_former_volume(scenario);
         scenario
             .model
-            .record
+            .state
             .volume_faults
             .insert(id, VolumeFault::Unwritable);
     }),
@@ -350,9 +350,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         // After a minute without offers, pods without a member would leave their agents.
         scenario.subscribe();
         scenario.model.target.restore_from = Some("latest".into());
-        scenario.model.record.cluster = Cluster::Unborn;
-        for seat in scenario.model.record.seats.values_mut() {
-            (seat.membership, seat.launch) = (Membership::Absent, None);
+        scenario.model.state.cluster = Cluster::Unborn;
+        for slot in scenario.model.state.slots.values_mut() {
+            (slot.membership, slot.launch) = (Membership::Absent, None);
         }
         let why = "there is no complete backup".to_owned();
         scenario.model.observed.rebuild_failure = Some((scenario.model.clock, why));
@@ -368,7 +368,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::ClientsRenew, |scenario| {
         enable_tls(scenario);
-        scenario.model.record.authority.rotation = Some(Rotation {
+        scenario.model.state.authority.rotation = Some(Rotation {
             by: "alice".into(),
             since: scenario.model.clock,
             stage: RotationStage::Renew,
@@ -410,7 +410,7 @@ fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
     let id = ReservationId("former".into());
     let mut placement = placement(POD);
     placement.reservation_id = id.clone();
-    scenario.model.record.abandoned.push(AbandonedPlacement {
+    scenario.model.state.abandoned.push(AbandonedPlacement {
         pod: POD,
         placement,
         since: scenario.model.clock,
@@ -427,8 +427,8 @@ fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
 fn enable_tls(scenario: &mut Scenario) {
     let model = &mut scenario.model;
     model.target.tls = TlsStage::On;
-    for seat in model.record.seats.values_mut() {
-        seat.wish.recipe = Some(model.target.recipe(TlsStage::On));
+    for slot in model.state.slots.values_mut() {
+        slot.wish.launch_config = Some(model.target.launch_config(TlsStage::On));
     }
 }
 
@@ -488,7 +488,7 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
         }
         placement.reservation_id = ReservationId("never-granted".into());
         placement.stage =
-            etcd_planner::model::record::PlacementStage::Requested(scenario.model.clock);
+            etcd_planner::model::state::PlacementStage::Requested(scenario.model.clock);
         let former = AbandonedPlacement::new(
             POD,
             placement,
@@ -496,7 +496,7 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
             "refused",
             Fate::GiveBack,
         );
-        scenario.model.record.abandoned.push(former);
+        scenario.model.state.abandoned.push(former);
     });
     let refused = conditions
         .iter()

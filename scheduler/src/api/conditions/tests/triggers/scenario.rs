@@ -12,8 +12,8 @@ use etcd_planner::model::offer::{
     AgentFacts, Bundle, FrameworkId, Offer, OfferId, ReservedBundle, ReservedFor,
     ReservedPorts,
 };
-use etcd_planner::model::record::{Placement, TargetId};
-use etcd_planner::{Event, Model, Outcome, Record, Target, Turn, plan};
+use etcd_planner::model::state::{Placement, TargetId};
+use etcd_planner::{Event, Model, Outcome, PersistedState, Target, Turn, plan};
 
 use crate::samples;
 use crate::state::published::Published;
@@ -32,7 +32,7 @@ impl Scenario {
         };
         scenario.subscribe();
         let members = PODS.map(|pod| {
-            let member = scenario.model.record.seats[pod]
+            let member = scenario.model.state.slots[pod]
                 .membership
                 .enrolled()
                 .unwrap();
@@ -51,7 +51,7 @@ impl Scenario {
     /// Starts over with a scheduler whose state store is empty.
     pub(super) fn clear_state(&mut self) {
         let (id, clock) = (self.model.target_id.clone(), self.model.clock);
-        self.model = Model::new(id.clone(), samples::target(), Record::new(id));
+        self.model = Model::new(id.clone(), samples::target(), PersistedState::new(id));
         self.model.clock = clock;
     }
 
@@ -85,7 +85,7 @@ impl Scenario {
         self.apply(Event::HealthReported(HealthReport {
             format: FORMAT,
             pod,
-            generation: samples::formed_record().seats[pod].generation,
+            generation: samples::formed_state().slots[pod].generation,
             links: Default::default(),
             is_data_deleted: false,
             diagnostics,
@@ -103,8 +103,8 @@ impl Scenario {
         let turn = Turn {
             now,
             entropy: now.0.into(),
-            identify_founders: |token, founders| {
-                Ok(etcd_admin::static_birth(token, founders))
+            identify_initial_members: |token, initial_members| {
+                Ok(etcd_admin::static_birth(token, initial_members))
             },
         };
         let mut decision = plan(&self.model, &turn);
@@ -159,7 +159,7 @@ impl Scenario {
         end: TaskEnd,
         refusal: Option<Refusal>,
     ) {
-        let launch = self.model.record.seats[pod].launch.clone().unwrap();
+        let launch = self.model.state.slots[pod].launch.clone().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id,
             agent_id: Some(launch.agent_id),
@@ -173,7 +173,7 @@ impl Scenario {
 
     /// The executor reports that etcd has exited once more.
     pub(super) fn crash(&mut self, pod: PodIndex, crashes: u32) {
-        let launch = self.model.record.seats[pod].launch.clone().unwrap();
+        let launch = self.model.state.slots[pod].launch.clone().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id,
             agent_id: Some(launch.agent_id),
@@ -205,10 +205,10 @@ impl Scenario {
         let mut reserved = BTreeMap::new();
         if self
             .model
-            .record
-            .seats
+            .state
+            .slots
             .get(pod)
-            .is_some_and(|seat| seat.running().is_none())
+            .is_some_and(|slot| slot.running().is_none())
         {
             let bundle = ReservedBundle {
                 pod: Some(pod),
@@ -238,7 +238,7 @@ impl Scenario {
 
 /// Where the pod is in the healthy model.
 pub(super) fn placement(pod: PodIndex) -> Placement {
-    samples::formed_record().seats[pod]
+    samples::formed_state().slots[pod]
         .placement
         .clone()
         .unwrap()

@@ -13,7 +13,7 @@ use etcd_conditions::{Code, Condition};
 use etcd_config::Options;
 use etcd_launch::PodIndex;
 use etcd_planner::Timestamp;
-use etcd_planner::model::record::Authority;
+use etcd_planner::model::state::Authority;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -159,9 +159,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             Router::new().fallback(async move || (headers, [0_u8, 0, 0, 0, 2, 0x0a, 0])),
         );
         let mut published = Published::clone(&scheduler.state.published());
-        published.record.authentication = true;
-        for seat in published.record.seats.values_mut() {
-            let placement = seat.placement.as_mut().unwrap();
+        published.state.authentication = true;
+        for slot in published.state.slots.values_mut() {
+            let placement = slot.placement.as_mut().unwrap();
             placement.address = Ipv4Addr::LOCALHOST.to_string();
             placement.needs.client_port = port;
         }

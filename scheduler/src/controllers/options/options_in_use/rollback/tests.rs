@@ -56,14 +56,14 @@ fn started(is_on_dcos: bool, target: &StoredTarget) -> Started {
 
 /// The options that an accepted `update cancel` changes, or the advice that replaces it.
 fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) -> String {
-    let (started, record) = (started(is_on_dcos, failed), samples::formed_record());
-    let rollback = choose(&started, failed, previous, &record);
+    let (started, state) = (started(is_on_dcos, failed), samples::formed_state());
+    let rollback = choose(&started, failed, previous, &state);
     let Rollback::Cancel(file) = &rollback else {
         return rollback.alternative().unwrap().text;
     };
     let file = file.to_string();
     let proposal = propose_for(
-        Some(&record),
+        Some(&state),
         &started,
         failed,
         file.as_bytes(),
@@ -140,9 +140,9 @@ fn a_switch_of_tls_that_waits_for_clients_is_not_undone() {
     for (stage, expected) in [(TlsStage::Off, false), (TlsStage::Peers, true)] {
         let mut model = samples::healthy_model();
         model.target.tls = TlsStage::On;
-        let recipe = model.target.recipe(stage);
-        for seat in model.record.seats.values_mut() {
-            seat.wish.recipe = Some(recipe.clone());
+        let launch_config = model.target.launch_config(stage);
+        for slot in model.state.slots.values_mut() {
+            slot.wish.launch_config = Some(launch_config.clone());
         }
         assert_eq!(is_rolled_out(&model), expected, "{stage:?}");
     }

@@ -41,7 +41,10 @@ fn a_hazard_is_refused_unless_the_service_has_it_already() {
         let stored =
             stored::stored_target(&start.options, &start.given, served.programs.clone());
         earlier.store.put_target(&stored.id(), &stored).unwrap();
-        earlier.store.save(&Record::new(stored.id()), 0).unwrap();
+        earlier
+            .store
+            .save(&PersistedState::new(stored.id()), 0)
+            .unwrap();
         let changed = merged(file(3, 150), &hazardous);
         check(&earlier.start_with(&changed, &served), (3, 150), &[]);
         earlier.put(&changed, &file(5, 150), false).unwrap();

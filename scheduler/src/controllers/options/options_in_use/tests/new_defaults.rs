@@ -43,7 +43,10 @@ fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
     }
     let service = Service::new();
     service.store.put_target(&stored.id(), &stored).unwrap();
-    service.store.save(&Record::new(stored.id()), 0).unwrap();
+    service
+        .store
+        .save(&PersistedState::new(stored.id()), 0)
+        .unwrap();
     service.store.put_start_options(&start_options).unwrap();
     service
 }
@@ -54,7 +57,7 @@ impl Service {
     }
 
     fn current_target(&self) -> (TargetId, StoredTarget) {
-        let id = self.store.load().unwrap().unwrap().record.target;
+        let id = self.store.load().unwrap().unwrap().state.target;
         let stored = self.store.target(&id).unwrap().unwrap();
         (id, stored)
     }
@@ -133,8 +136,8 @@ fn new_defaults_apply_once_and_change_no_member() {
         let (new_id, new) = service.current_target();
         assert!(!new.target.keeps_history);
         assert_eq!(
-            new.target.recipe(new.target.tls),
-            old.target.recipe(old.target.tls)
+            new.target.launch_config(new.target.tls),
+            old.target.launch_config(old.target.tls)
         );
         assert_eq!(new.target.needs, old.target.needs);
         // No operator has changed anything.
@@ -182,7 +185,10 @@ fn the_upgrade_can_switch_a_new_option_off_even_if_the_stored_options_are_unread
     let (_, mut stored) = service.current_target();
     stored.options = json!("damaged");
     service.store.put_target(&stored.id(), &stored).unwrap();
-    service.store.save(&Record::new(stored.id()), 1).unwrap();
+    service
+        .store
+        .save(&PersistedState::new(stored.id()), 1)
+        .unwrap();
     let beginning = service.upgrade(None, &json!({"etcd": {"reclaim_history": false}}));
     assert!(beginning.model.target.keeps_history);
 }

@@ -6,7 +6,7 @@ use super::*;
 
 impl Service {
     fn current(&self) -> StoredTarget {
-        let id = self.store.load().unwrap().unwrap().record.target;
+        let id = self.store.load().unwrap().unwrap().state.target;
         self.store.target(&id).unwrap().unwrap()
     }
 
@@ -17,8 +17,8 @@ impl Service {
         target.given = target.given.map(|given| merged(given, patch));
         self.store.put_target(&target.id(), &target).unwrap();
         let mut stored = self.store.load().unwrap().unwrap();
-        stored.record.target = target.id();
-        self.store.save(&stored.record, stored.version).unwrap();
+        stored.state.target = target.id();
+        self.store.save(&stored.state, stored.version).unwrap();
         let last = self.store.start_options().unwrap().unwrap();
         self.store.put_start_options(&merged(last, patch)).unwrap();
     }
@@ -89,7 +89,7 @@ fn no_start_changes_a_target_whose_options_are_unreadable() {
 #[test]
 fn members_stay_as_they_are_if_their_target_is_lost() {
     let service = Service::new();
-    service.store.save(&samples::formed_record(), 0).unwrap();
+    service.store.save(&samples::formed_state(), 0).unwrap();
     for _ in 0..2 {
         let beginning = service.start(&file(1, 200));
         check(&beginning, (3, 100), &[unreadable::ADVICE]);

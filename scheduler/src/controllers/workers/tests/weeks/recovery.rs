@@ -2,8 +2,8 @@
 
 use etcd_backup::unpacking::Unpacker;
 use etcd_planner::changes::restore::retained;
-use etcd_planner::model::record::{AbandonedPlacement, Fate, Restore, RestoreStage};
 use etcd_planner::model::retained::{VolumeBackup, VolumeState};
+use etcd_planner::model::state::{AbandonedPlacement, Fate, Restore, RestoreStage};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::*;
@@ -54,9 +54,9 @@ impl World {
     pub(super) async fn save_retained_volume(&mut self) -> String {
         let mut model = samples::healthy_model();
         let pod = etcd_launch::PodIndex(0);
-        let seat = model.record.seats.get_mut(pod).unwrap();
-        let placement = seat.placement.take().unwrap();
-        model.record.abandoned.push(AbandonedPlacement {
+        let slot = model.state.slots.get_mut(pod).unwrap();
+        let placement = slot.placement.take().unwrap();
+        model.state.abandoned.push(AbandonedPlacement {
             pod,
             placement,
             since: self.now(),
@@ -95,7 +95,7 @@ impl World {
         let (backups, since) = (self.backups(), self.now());
         let set_stage = |world: &World, stage| {
             world.publish(|published| {
-                published.record.restore = Some(Restore {
+                published.state.restore = Some(Restore {
                     what: source.to_owned(),
                     by: "alice".to_owned(),
                     number: 1,
@@ -156,10 +156,10 @@ impl World {
         self.discard_state();
         let now = self.now();
         self.publish(|published| {
-            let record = &mut published.record;
-            (record.snapshot, record.restore) = (None, None);
-            record.adopted = Some(now);
-            if let Cluster::Formed(cluster) = &mut record.cluster {
+            let state = &mut published.state;
+            (state.snapshot, state.restore) = (None, None);
+            state.adopted = Some(now);
+            if let Cluster::Formed(cluster) = &mut state.cluster {
                 cluster.since = now;
             }
         });

@@ -286,7 +286,7 @@ impl World {
         let member_id = MemberId(etcd.client.status().await.unwrap().member_id);
         self.etcd = Some(etcd);
         self.publish(|published| {
-            published.record.cluster = restored.record.cluster;
+            published.state.cluster = restored.state.cluster;
             for probe in published.probes.values_mut() {
                 probe.answer.as_mut().unwrap().member_id = member_id;
             }
@@ -518,7 +518,7 @@ impl World {
                 );
             }
         }
-        if let Some(snapshot) = &self.site.published.borrow().record.snapshot {
+        if let Some(snapshot) = &self.site.published.borrow().state.snapshot {
             let exists = std::path::Path::new(&snapshot.path).exists();
             assert_eq!(
                 backups.repository.lacks(snapshot),

@@ -4,7 +4,7 @@
 
 use etcd_launch::ClusterId;
 
-use super::{Cluster, Record, Restore, RestoreStage};
+use super::{Cluster, PersistedState, Restore, RestoreStage};
 
 /// Where the service stands between its first launch and its current data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl From<Current> for Lifecycle {
     }
 }
 
-impl Record {
+impl PersistedState {
     /// Decodes the state from `cluster` and `restore`.
     pub(crate) fn lifecycle(&self) -> Lifecycle {
         let stage = self.restore.as_ref().map(|restore| &restore.stage);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::time::Timestamp;
 
-/// The duty of a seat.
+/// The duty of a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Duty {
     /// It has the pod's member, or gets one.
@@ -16,9 +16,9 @@ pub enum Duty {
     Replace(Replace),
     /// The member leaves in this way. A repair has no request.
     Leave(Exchange, Option<Replace>),
-    /// Since this time the pod has a second seat. The member leaves once the one there votes.
+    /// Since this time the pod has a second slot. The member leaves once the one there votes.
     HandOver(Replace, Timestamp),
-    /// That was cancelled. The member stays, and the second seat is given up.
+    /// That was cancelled. The member stays, and the second slot is given up.
     Stay(Replace),
 }
 
@@ -54,7 +54,7 @@ impl Duty {
         }
     }
 
-    /// Whether this is the older one of two seats of a pod.
+    /// Whether this is the older one of two slots of a pod.
     pub fn has_successor(&self) -> bool {
         matches!(self, Duty::HandOver(..) | Duty::Stay(_))
     }
@@ -71,7 +71,7 @@ impl Duty {
     }
 }
 
-impl super::Seat {
+impl super::Slot {
     /// The initial state of a slot that is found beside a newer one after a loss of the state store.
     pub(crate) fn into_predecessor(self, since: Timestamp) -> Self {
         let duty = Duty::handing_over(since);

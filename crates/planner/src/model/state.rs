@@ -6,8 +6,8 @@
 //! newest launch and failures. Everything else (offers, task states, members' answers) is
 //! observed again after a restart.
 //!
-//! The record is one value. It is replaced as a whole by compare-and-swap, and kept
-//! small: [`RECORD_LIMIT_BYTES`].
+//! The state is one value. It is replaced as a whole by compare-and-swap, and kept
+//! small: [`STATE_LIMIT_BYTES`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +32,8 @@ mod placement;
 mod reclaim;
 mod replaced;
 mod restore;
-mod seat;
-mod seats;
+mod slot;
+mod slots;
 mod stored_text;
 mod times;
 pub mod upgrade;
@@ -57,23 +57,23 @@ pub use placement::{
 pub use reclaim::{AutomaticRound, Compaction, Reclaim};
 pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
 pub use restore::{Restore, RestoreSource, RestoreStage};
-pub use seat::{Reached, Seat};
-pub use seats::Seats;
+pub use slot::{Reached, Slot};
+pub use slots::Slots;
 pub(crate) use stored_text::Initiator;
 pub use volume_fault::VolumeFault;
 pub use wish::{KeptBack, Paused, Updating, Wish};
 
 /// The format of the record that this release writes. [`upgrade`] converts the earlier ones.
-pub const RECORD_FORMAT: u32 = 5;
+pub const STATE_FORMAT: u32 = 5;
 
-/// ZooKeeper, where the record can be stored, refuses values of 1 MB. A quarter of that
-/// leaves time to react when the record grows.
-pub const RECORD_LIMIT_BYTES: usize = 256 * 1024;
+/// ZooKeeper, where the state can be stored, refuses values of 1 MB. A quarter of that
+/// leaves time to react when the state grows.
+pub const STATE_LIMIT_BYTES: usize = 256 * 1024;
 
-/// The whole record.
+/// The whole state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
-    /// See [`RECORD_FORMAT`].
+pub struct PersistedState {
+    /// See [`STATE_FORMAT`].
     pub format: u32,
     /// The framework's id, from the first subscription.
     pub framework_id: Option<FrameworkId>,
@@ -85,9 +85,9 @@ pub struct Record {
     pub target: TargetId,
     /// Whether the cluster has formed.
     pub cluster: Cluster,
-    /// The seats of all pods.
+    /// The slots of all pods.
     #[serde(rename = "pods")]
-    pub seats: Seats,
+    pub slots: Slots,
     /// Old places that no pod uses any more. They are listed here so that they differ
     /// from unknown reservations. Their volumes are destroyed only by the rules of
     /// `places/giving_back`.
@@ -134,7 +134,7 @@ pub struct Record {
     /// The removal of the whole service. From then on nothing else is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uninstall: Option<Uninstall>,
-    /// When the running service was taken over without a record.
+    /// When the running service was taken over without a state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted: Option<Timestamp>,
     /// The framework that reservations name, if it is another one. Mesos compares labels.
@@ -158,16 +158,16 @@ pub struct Record {
     pub unread_volumes: BTreeSet<ReservationId>,
 }
 
-impl Record {
-    /// The record of a new service.
+impl PersistedState {
+    /// The state of a new service.
     pub fn new(target: TargetId) -> Self {
-        Record {
-            format: RECORD_FORMAT,
+        PersistedState {
+            format: STATE_FORMAT,
             framework_id: None,
             framework_user: None,
             target,
             cluster: Cluster::Unborn,
-            seats: Seats::default(),
+            slots: Slots::default(),
             abandoned: Vec::new(),
             avoided: BTreeMap::new(),
             overrides: Overrides::default(),
@@ -197,13 +197,13 @@ impl Record {
         self.unmanaged.iter().filter(|member| member.is_voter)
     }
 
-    /// The reservation of a seat.
+    /// The reservation of a slot.
     pub fn reservation_of(&self, name: PodIndex) -> Option<&ReservationId> {
-        Some(&self.seats.get(name)?.placement.as_ref()?.reservation_id)
+        Some(&self.slots.get(name)?.placement.as_ref()?.reservation_id)
     }
 
-    /// The seat of an executor. That knows only the name which the seat had at the launch.
-    pub fn seat_of_executor(
+    /// The slot of an executor. That knows only the name which the slot had at the launch.
+    pub fn slot_of_executor(
         &self,
         name: PodIndex,
         generation: PodGeneration,
@@ -215,19 +215,19 @@ impl Record {
     /// Whether a pod uses the reservation, or has left it and it is listed for that.
     pub fn has_reservation(&self, id: &ReservationId) -> bool {
         let of_pods = self
-            .seats
+            .slots
             .values()
-            .filter_map(|seat| seat.placement.as_ref());
+            .filter_map(|slot| slot.placement.as_ref());
         let old = self.abandoned.iter().map(|old| &old.placement);
         let mut places = of_pods.chain(old);
         places.any(|place| place.reservation_id == *id)
     }
 
-    /// Whether anything was ever begun under this record.
+    /// Whether anything was ever begun under this state.
     pub fn has_begun(&self) -> bool {
         self.cluster != Cluster::Unborn
             || self.uninstall.is_some()
-            || self.seats.values().any(|seat| seat.generation.0 > 0)
+            || self.slots.values().any(|slot| slot.generation.0 > 0)
     }
 
     /// Whether the service was taken over, and no member has told yet to which cluster the volumes
@@ -243,7 +243,7 @@ impl Record {
         self.adopted.is_some() && !self.has_begun()
     }
 
-    /// The volumes that an operator may give up. After the loss of the record, one of them may have a
+    /// The volumes that an operator may give up. After the loss of the state, one of them may have a
     /// voter's data, until a quorum has told who the members are.
     pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &AbandonedPlacement> {
         let places = self.abandoned.iter();
@@ -276,18 +276,18 @@ impl Record {
     }
 
     /// Whether the pod runs as it was found, and its options are not known.
-    pub fn runs_as_found(&self, seat: &Seat) -> bool {
-        let launch = seat.running();
+    pub fn runs_as_found(&self, slot: &Slot) -> bool {
+        let launch = slot.running();
         launch.is_some_and(|launch| self.adopted.is_some_and(|at| launch.issued <= at))
     }
 
     /// Whether an executor with this generation runs the pod now. That of an executor that was
     /// found is not known.
     pub fn is_present(&self, index: PodIndex, generation: PodGeneration) -> bool {
-        let seat = self.seats.get(index);
+        let slot = self.slots.get(index);
         !generation.is_reader()
-            && seat.is_some_and(|seat| {
-                seat.generation == generation || self.runs_as_found(seat)
+            && slot.is_some_and(|slot| {
+                slot.generation == generation || self.runs_as_found(slot)
             })
     }
 
@@ -305,9 +305,9 @@ impl Record {
     /// the target than the previous one.
     pub fn rename_target(&mut self, to: &TargetId) {
         let from = std::mem::replace(&mut self.target, to.clone());
-        let kept_back = self.seats.values_mut();
+        let kept_back = self.slots.values_mut();
         let kept_back =
-            kept_back.filter_map(|seat| Some(&mut seat.wish.kept_back.as_mut()?.target));
+            kept_back.filter_map(|slot| Some(&mut slot.wish.kept_back.as_mut()?.target));
         let snapshot = self.snapshot.as_mut().map(|taken| &mut taken.target);
         let overrides = &mut self.overrides;
         let approved = overrides.update_approved.as_mut();
@@ -323,14 +323,14 @@ impl Record {
     pub(crate) fn ids_of(&self, pod: PodIndex) -> Option<SupersededIdentity> {
         Some(SupersededIdentity {
             cluster_id: self.cluster.incarnation()?.cluster_id,
-            member_id: self.seats.get(pod)?.membership.member_id()?,
+            member_id: self.slots.get(pod)?.membership.member_id()?,
         })
     }
 
     /// The ids of a pod's present member. `None` before it has some.
     pub fn identity_of(&self, pod: PodIndex) -> Option<Identity> {
         let birth = self.cluster.incarnation()?;
-        let member = self.seats.get(pod)?.membership.member_id()?;
+        let member = self.slots.get(pod)?.membership.member_id()?;
         Some(Identity {
             token: birth.token.clone(),
             cluster_id: birth.cluster_id,
@@ -348,10 +348,10 @@ pub struct TargetId(pub String);
 pub enum Cluster {
     /// No member was ever launched.
     Unborn,
-    /// The founders' ids are fixed, and they are being launched with
+    /// The initial members' ids are fixed, and they are being launched with
     /// `initial-cluster-state=new`. No quorum has been seen yet.
     Forming(Incarnation),
-    /// A founder was lost before the cluster had a quorum. All founders are being
+    /// An initial member was lost before the cluster had a quorum. All initial members are being
     /// stopped, then the cluster is `Unborn` again.
     Abandoning {
         /// The attempt that failed.
@@ -394,7 +394,7 @@ impl Cluster {
 pub struct Incarnation {
     /// A random token, never used again.
     pub token: ClusterToken,
-    /// The cluster id, computed from the founders before their first launch.
+    /// The cluster id, computed from the initial members before their first launch.
     pub cluster_id: ClusterId,
     /// When the ids were fixed.
     pub since: Timestamp,

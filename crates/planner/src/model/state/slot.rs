@@ -1,4 +1,4 @@
-//! A seat: one reservation, and the member that lives in it.
+//! A slot: one reservation, and the member that lives in it.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Duty, Failures, Launch, LaunchEnd, Membership, PlaceNotes, Placement, Wish};
 use crate::model::offer::Hostname;
-use crate::model::target::Recipe;
+use crate::model::target::LaunchConfig;
 use crate::model::time::Timestamp;
 
-/// A pod has one seat, and two while a new member joins beside the old one.
+/// A pod has one slot, and two while a new member joins beside the old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct Slot {
     /// The pod.
     #[serde(skip)]
     pub pod: PodIndex,
@@ -46,7 +46,7 @@ pub struct Seat {
     pub reached: Option<Reached>,
 }
 
-impl Seat {
+impl Slot {
     /// What operators call it: `etcd-2`, or `etcd-2-leaving` beside its successor.
     pub fn name(&self) -> PodIndex {
         match self.duty.has_successor() {
@@ -140,14 +140,14 @@ impl Seat {
         (reached.member_id == member_id).then_some(reached.position)
     }
 
-    /// The recipe of the last launch. `recipe` may already be the one for the next
+    /// The launch configuration of the last launch. `launch_config` may already be the one for the next
     /// launch.
-    pub fn launched_recipe(&self) -> Option<&Recipe> {
+    pub fn launched_launch_config(&self) -> Option<&LaunchConfig> {
         let updating = self.wish.updating.as_ref().filter(|updating| {
             let launch = self.launch.as_ref();
             launch.is_none_or(|launch| launch.generation <= updating.generation)
         });
-        updating.map_or(self.wish.recipe.as_ref(), |it| it.from.as_ref())
+        updating.map_or(self.wish.launch_config.as_ref(), |it| it.from.as_ref())
     }
 }
 

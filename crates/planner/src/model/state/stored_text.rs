@@ -1,7 +1,7 @@
 //! Released formats store some facts only as sentences. They are decoded here, and must never be reworded.
 
 use super::KeptBack;
-use super::{Membership, ReplaceCause, Seat};
+use super::{Membership, ReplaceCause, Slot};
 
 named! {
     /// What has paused a pod or started a restore, if no operator has.
@@ -14,7 +14,7 @@ named! {
     }
 }
 
-impl Seat {
+impl Slot {
     /// Whether an adoption keeps etcd from starting on the volume. No operator can end that pause.
     pub(crate) fn is_being_compared(&self) -> bool {
         self.is_paused_by(Initiator::VolumeComparison)

@@ -1,13 +1,13 @@
-//! How seats and former volumes are stored.
+//! How slots and former volumes are stored.
 
 use std::collections::BTreeMap;
 
 use etcd_launch::PodIndex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Fate, PlaceNotes, Record, Seat, Seats};
+use super::{Fate, PersistedState, PlaceNotes, Slot, Slots};
 
-impl Record {
+impl PersistedState {
     /// Whether initial members may still restore data with a first raft index.
     pub fn advances_raft_index(&self) -> bool {
         matches!(&self.cluster, super::Cluster::Forming(it) if it.first_raft_index.is_some())
@@ -15,31 +15,31 @@ impl Record {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored<Seat> {
+struct Stored<Slot> {
     #[serde(flatten)]
-    seat: Seat,
+    slot: Slot,
     #[serde(flatten)]
     notes: PlaceNotes,
 }
 
-impl Serialize for Seats {
+impl Serialize for Slots {
     fn serialize<To: Serializer>(&self, to: To) -> Result<To::Ok, To::Error> {
-        to.collect_map(self.iter().map(|(name, seat)| {
-            let notes = seat.notes();
-            (name, Stored { seat, notes })
+        to.collect_map(self.iter().map(|(name, slot)| {
+            let notes = slot.notes();
+            (name, Stored { slot, notes })
         }))
     }
 }
 
-impl<'de> Deserialize<'de> for Seats {
+impl<'de> Deserialize<'de> for Slots {
     fn deserialize<From: Deserializer<'de>>(from: From) -> Result<Self, From::Error> {
-        let stored = BTreeMap::<PodIndex, Stored<Seat>>::deserialize(from)?;
-        let seats = stored.into_iter().map(|(name, stored)| {
-            let mut seat = stored.seat;
-            seat.note(|notes| *notes = stored.notes);
-            (name, seat)
+        let stored = BTreeMap::<PodIndex, Stored<Slot>>::deserialize(from)?;
+        let slots = stored.into_iter().map(|(name, stored)| {
+            let mut slot = stored.slot;
+            slot.note(|notes| *notes = stored.notes);
+            (name, slot)
         });
-        Ok(seats.collect())
+        Ok(slots.collect())
     }
 }
 

@@ -3,7 +3,7 @@
 use etcd_launch::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use crate::model::record::Failures;
+use crate::model::state::Failures;
 use crate::model::time::Timestamp;
 
 /// Who has compacted the cluster, and what the scheduler's own attempts have freed.

@@ -1,4 +1,4 @@
-//! What the member of a seat is to etcd.
+//! What the member of a slot is to etcd.
 
 use etcd_launch::MemberId;
 use serde::{Deserialize, Serialize};
@@ -9,8 +9,9 @@ pub enum Membership {
     /// The pod has no member.
     #[default]
     Absent,
-    /// A founder, which is a voter from the start.
-    Founder(Enrolled),
+    /// An initial member, which is a voter from the start.
+    #[serde(rename = "Founder")]
+    InitialMember(Enrolled),
     /// The scheduler is adding a learner with this peer URL. Whether etcd has added it is
     /// not known yet. This is stored before the call to etcd.
     Adding {
@@ -61,7 +62,7 @@ impl Membership {
     pub fn member_id(&self) -> Option<MemberId> {
         match self {
             Membership::Absent | Membership::Adding { .. } => None,
-            Membership::Founder(enrolled)
+            Membership::InitialMember(enrolled)
             | Membership::Learner(enrolled)
             | Membership::Voter(enrolled) => Some(enrolled.member_id),
             Membership::Lost { member_id, .. } => Some(*member_id),
@@ -71,7 +72,7 @@ impl Membership {
     /// The member id and its use, if the pod may be launched with it.
     pub fn enrolled(&self) -> Option<&Enrolled> {
         match self {
-            Membership::Founder(enrolled)
+            Membership::InitialMember(enrolled)
             | Membership::Learner(enrolled)
             | Membership::Voter(enrolled) => Some(enrolled),
             Membership::Absent | Membership::Adding { .. } | Membership::Lost { .. } => {
@@ -83,7 +84,7 @@ impl Membership {
     /// The same, mutable.
     pub fn enrolled_mut(&mut self) -> Option<&mut Enrolled> {
         match self {
-            Membership::Founder(enrolled)
+            Membership::InitialMember(enrolled)
             | Membership::Learner(enrolled)
             | Membership::Voter(enrolled) => Some(enrolled),
             Membership::Absent | Membership::Adding { .. } | Membership::Lost { .. } => {
@@ -96,7 +97,7 @@ impl Membership {
     pub fn has_vote(&self) -> bool {
         matches!(
             self,
-            Membership::Founder(_) | Membership::Voter(_) | Membership::Lost { .. }
+            Membership::InitialMember(_) | Membership::Voter(_) | Membership::Lost { .. }
         )
     }
 

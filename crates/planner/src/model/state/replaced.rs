@@ -1,10 +1,10 @@
 //! What a restore prepares before the members stop, and the data that it leaves behind.
 
 use etcd_launch::volume_jobs::{KeptData, Release};
-use etcd_launch::{ClusterId, ClusterToken, Founder, LogPosition, MemberId};
+use etcd_launch::{ClusterId, ClusterToken, InitialMember, LogPosition, MemberId};
 use serde::{Deserialize, Serialize};
 
-use super::{Failures, Record};
+use super::{Failures, PersistedState};
 use crate::model::offer::ReservationId;
 use crate::model::time::Timestamp;
 
@@ -18,7 +18,8 @@ pub struct Staging {
     /// The token of the next cluster.
     pub token: ClusterToken,
     /// Its initial members, in the order of their pods.
-    pub founders: Vec<Founder>,
+    #[serde(rename = "founders")]
+    pub initial_members: Vec<InitialMember>,
     /// As in [`super::Incarnation`].
     pub first_raft_index: Option<u64>,
 }
@@ -59,7 +60,7 @@ impl ReplacedData {
 pub struct DataCopy {
     /// The reservation with its volume.
     pub reservation_id: ReservationId,
-    /// Whether the record knew it as a voter.
+    /// Whether the state knew it as a voter.
     pub is_voter: bool,
     /// The Raft index that the member was known to have reached.
     pub reached: u64,
@@ -90,7 +91,7 @@ pub struct Upload {
     pub copy: Option<KeptData>,
 }
 
-impl Record {
+impl PersistedState {
     /// Replaced data that is only on volumes.
     pub fn unsaved(&self) -> impl Iterator<Item = &ReplacedData> {
         self.replaced.iter().filter(|it| !it.is_released)

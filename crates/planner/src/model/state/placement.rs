@@ -60,12 +60,12 @@ pub struct Placement {
     /// Since when more than `needs` may be reserved. The surplus must be given back.
     #[serde(default)]
     pub over_since: Option<Timestamp>,
-    /// What has happened there. It is stored with the seat.
+    /// What has happened there. It is stored with the slot.
     #[serde(skip)]
     pub notes: PlaceNotes,
 }
 
-/// What is known of a place as long as a seat has it.
+/// What is known of a place as long as a slot has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlaceNotes {
@@ -159,7 +159,7 @@ impl Placement {
         bundle
     }
 
-    /// The resources that the record expects beside the volume.
+    /// The resources that the state expects beside the volume.
     pub fn amounts(&self) -> Bundle {
         self.needs.beside_volume(self.takes_ports())
     }
@@ -256,7 +256,7 @@ pub struct AvoidedAgent {
     pub why: String,
 }
 
-/// What is left of a seat without a member: an old place.
+/// What is left of a slot without a member: an old place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbandonedPlacement {
     /// The pod that had it.

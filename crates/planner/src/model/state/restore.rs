@@ -58,7 +58,7 @@ pub enum RestoreStage {
     Restoring {
         /// The cluster that it replaces. `None` if there was none any more.
         replaces: Option<ClusterId>,
-        /// What its founders begin with.
+        /// What its initial members begin with.
         from: RestoreSource,
     },
     /// All members have the data of the backup.
@@ -137,7 +137,7 @@ impl Restore {
     }
 }
 
-impl super::Record {
+impl super::PersistedState {
     pub(crate) fn is_restoring(&self) -> bool {
         self.restore.as_ref().is_some_and(Restore::is_under_way)
     }

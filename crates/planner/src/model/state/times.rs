@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{
-    Duty, Failures, Maintenance, Placement, PlacementStage, Record, ResizeStage, Restore,
-    Seat, Stage, back_off,
+    Duty, Failures, Maintenance, PersistedState, Placement, PlacementStage, ResizeStage,
+    Restore, Slot, Stage, back_off,
 };
 use crate::model::time::Timestamp;
 
@@ -21,7 +21,7 @@ use TimeKind::{Deadline, Past};
 
 type Visitor<'a> = &'a mut dyn FnMut(&mut Timestamp, TimeKind);
 
-impl Record {
+impl PersistedState {
     /// Corrects the times that a clock which was ahead has left. They would never expire. Their order is kept, since
     /// it tells, for example, which members a rolling restart has reached.
     pub(crate) fn clamp_times(&mut self, now: Timestamp) {
@@ -42,8 +42,8 @@ impl Record {
     }
 
     pub(crate) fn for_each_time(&mut self, visit: Visitor<'_>) {
-        for seat in self.seats.values_mut() {
-            of_seat(seat, visit);
+        for slot in self.slots.values_mut() {
+            of_slot(slot, visit);
         }
         for old in &mut self.abandoned {
             of_placement(&mut old.placement, visit);
@@ -109,8 +109,8 @@ fn of_failures(failures: &mut Failures, visit: Visitor<'_>) {
     }
 }
 
-fn of_seat(seat: &mut Seat, visit: Visitor<'_>) {
-    match &mut seat.duty {
+fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
+    match &mut slot.duty {
         Duty::Serve | Duty::ServeOn(_) | Duty::Leave(_, None) => {}
         Duty::Replace(request) | Duty::Leave(_, Some(request)) | Duty::Stay(request) => {
             visit(&mut request.since, Past)
@@ -119,7 +119,7 @@ fn of_seat(seat: &mut Seat, visit: Visitor<'_>) {
             past([Some(&mut request.since), Some(since)], visit)
         }
     }
-    if let Some(launch) = &mut seat.launch {
+    if let Some(launch) = &mut slot.launch {
         past(
             [
                 Some(&mut launch.issued),
@@ -128,19 +128,19 @@ fn of_seat(seat: &mut Seat, visit: Visitor<'_>) {
             visit,
         );
     }
-    if let Some(placement) = &mut seat.placement {
+    if let Some(placement) = &mut slot.placement {
         of_placement(placement, visit);
     }
-    of_failures(&mut seat.failures, visit);
+    of_failures(&mut slot.failures, visit);
     past(
         [
-            seat.wish.paused.as_mut().map(|paused| &mut paused.since),
-            seat.wish
+            slot.wish.paused.as_mut().map(|paused| &mut paused.since),
+            slot.wish
                 .updating
                 .as_mut()
                 .map(|updating| &mut updating.since),
-            seat.down_since.as_mut(),
-            seat.reached.as_mut().map(|reached| &mut reached.at),
+            slot.down_since.as_mut(),
+            slot.reached.as_mut().map(|reached| &mut reached.at),
         ],
         visit,
     );

@@ -4,7 +4,7 @@ use etcd_launch::fault::Fault;
 use etcd_launch::{PodIndex, Refusal};
 use serde::{Deserialize, Serialize};
 
-use super::{Placement, Record};
+use super::{PersistedState, Placement};
 
 /// Why etcd cannot start on a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ impl VolumeFault {
     }
 }
 
-impl Record {
+impl PersistedState {
     /// The fault of a pod's volume.
     pub fn volume_fault(&self, pod: PodIndex) -> Option<VolumeFault> {
         self.volume_faults.get(self.reservation_of(pod)?).copied()
@@ -76,9 +76,9 @@ impl Record {
 
     /// Whether a pod has a member whose data is not known to be gone or unusable.
     pub(crate) fn may_have_data(&self, pod: PodIndex) -> bool {
-        let seat = self.seats.get(pod);
-        seat.is_some_and(|seat| {
-            seat.membership.enrolled().is_some() && !seat.notes().host_gone
+        let slot = self.slots.get(pod);
+        slot.is_some_and(|slot| {
+            slot.membership.enrolled().is_some() && !slot.notes().host_gone
         }) && self.volume_fault(pod).is_none()
     }
 

@@ -1,4 +1,4 @@
-//! Converts a record of formats 1 to 4. The scheduler's state store calls this, so no pass of the planner meets one.
+//! Converts a state of formats 1 to 4. The scheduler's state store calls this, so no pass of the planner meets one.
 
 use std::collections::BTreeMap;
 
@@ -6,52 +6,52 @@ use etcd_launch::{PodIndex, SupersededIdentity};
 use serde::Deserialize;
 
 use super::{
-    Duty, Enrolled, Exchange, Membership, PlaceNotes, RECORD_FORMAT, Record, Replace,
-    Seat, Seats, TargetId,
+    Duty, Enrolled, Exchange, Membership, PersistedState, PlaceNotes, Replace,
+    STATE_FORMAT, Slot, Slots, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 
-/// The seats of an earlier record, parsed from the same JSON. They replace those that [`Record`] has read: without its
+/// The slots of an earlier state, parsed from the same JSON. They replace those that [`PersistedState`] has read: without its
 /// duty, a leaving member of format 1 has the name of its successor, and one of the two is lost.
 #[derive(Deserialize)]
-pub struct EarlierSeats {
-    pods: BTreeMap<PodIndex, EarlierSeat>,
+pub struct EarlierSlots {
+    pods: BTreeMap<PodIndex, EarlierSlot>,
 }
 
 #[derive(Deserialize)]
-struct EarlierSeat {
+struct EarlierSlot {
     #[serde(flatten)]
-    seat: Seat,
+    slot: Slot,
     #[serde(flatten)]
     notes: PlaceNotes,
     #[serde(flatten)]
-    format_1: SeatOfFormat1,
+    format_1: SlotOfFormat1,
 }
 
-impl From<EarlierSeats> for Seats {
-    fn from(earlier: EarlierSeats) -> Self {
-        let seats = earlier.pods.into_iter().map(|(name, mut stored)| {
-            let mut seat = stored.seat;
-            seat.note(|notes| *notes = stored.notes);
-            if let Membership::Lost { may_return, .. } = &mut seat.membership
+impl From<EarlierSlots> for Slots {
+    fn from(earlier: EarlierSlots) -> Self {
+        let slots = earlier.pods.into_iter().map(|(name, mut stored)| {
+            let mut slot = stored.slot;
+            slot.note(|notes| *notes = stored.notes);
+            if let Membership::Lost { may_return, .. } = &mut slot.membership
                 && may_return.is_none()
             {
                 *may_return = stored.format_1.may_return.take();
             }
-            if seat.duty == Duty::Serve {
-                seat.duty = stored.format_1.duty(name);
+            if slot.duty == Duty::Serve {
+                slot.duty = stored.format_1.duty(name);
             }
-            (name, seat)
+            (name, slot)
         });
-        seats.collect()
+        slots.collect()
     }
 }
 
 /// Format 2 has replaced these by the duty and by a field of the membership.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct SeatOfFormat1 {
+struct SlotOfFormat1 {
     replace: Option<Replace>,
     not_replaced: Option<String>,
     exchange_asked: Option<Exchange>,
@@ -60,7 +60,7 @@ struct SeatOfFormat1 {
     stays: bool,
 }
 
-impl SeatOfFormat1 {
+impl SlotOfFormat1 {
     fn duty(self, name: PodIndex) -> Duty {
         let since = self.leaving_since.unwrap_or_default();
         let of_leaving = self.replace.or(Duty::handing_over(since).request());
@@ -78,49 +78,53 @@ impl SeatOfFormat1 {
     }
 }
 
-/// Brings a record of an earlier release, with its [`EarlierSeats`], to [`RECORD_FORMAT`]. `targets` are the stored ones.
-pub fn convert(record: &mut Record, targets: &BTreeMap<TargetId, Target>) {
-    add_recipes(record, targets);
-    reinstate_members(record, targets);
-    record.format = RECORD_FORMAT;
+/// Brings a state of an earlier release, with its [`EarlierSlots`], to [`STATE_FORMAT`]. `targets` are the stored ones.
+pub fn convert(state: &mut PersistedState, targets: &BTreeMap<TargetId, Target>) {
+    add_launch_configs(state, targets);
+    reinstate_members(state, targets);
+    state.format = STATE_FORMAT;
 }
 
-/// The first records had no recipes. Without one, a member would be restarted although nothing has changed.
-fn add_recipes(record: &mut Record, targets: &BTreeMap<TargetId, Target>) {
-    for seat in record.seats.values_mut() {
-        if seat.wish.recipe.is_none()
-            && let Some(launch) = &seat.launch
+/// The first records had no launch configurations. Without one, a member would be restarted although nothing has changed.
+fn add_launch_configs(state: &mut PersistedState, targets: &BTreeMap<TargetId, Target>) {
+    for slot in state.slots.values_mut() {
+        if slot.wish.launch_config.is_none()
+            && let Some(launch) = &slot.launch
             && let Some(target) = targets.get(&launch.target)
         {
-            seat.wish.recipe = Some(target.recipe(target.tls));
+            slot.wish.launch_config = Some(target.launch_config(target.tls));
         }
     }
 }
 
 /// Releases before 1.5.0 could give up all members of a formed cluster, after a member list from another etcd.
 ///
-/// etcd never removes its last voter, so that record is wrong. The members start again on their own data, as after
+/// etcd never removes its last voter, so that state is wrong. The members start again on their own data, as after
 /// a power cut. One that really was removed can neither vote nor lead, and their list then shows that.
-fn reinstate_members(record: &mut Record, targets: &BTreeMap<TargetId, Target>) {
-    let has_voter = record.seats.values().any(|seat| seat.membership.has_vote());
-    if has_voter || !record.cluster.is_formed() {
+fn reinstate_members(state: &mut PersistedState, targets: &BTreeMap<TargetId, Target>) {
+    let has_voter = state.slots.values().any(|slot| slot.membership.has_vote());
+    if has_voter || !state.cluster.is_formed() {
         return;
     }
-    let Some(cluster) = record.cluster.incarnation() else {
+    let Some(cluster) = state.cluster.incarnation() else {
         return;
     };
     let cluster_id = cluster.cluster_id;
-    let tls_of_target = targets.get(&record.target).map(|target| target.tls);
-    for seat in record.seats.values_mut() {
+    let tls_of_target = targets.get(&state.target).map(|target| target.tls);
+    for slot in state.slots.values_mut() {
         // Only a voter confirms its position.
-        let voter_id = seat.reached.map(|reached| reached.member_id);
-        let launched_id = seat.launch.as_ref().and_then(|launch| launch.member_id);
-        let tls = seat.wish.recipe.as_ref().map(|recipe| recipe.tls);
+        let voter_id = slot.reached.map(|reached| reached.member_id);
+        let launched_id = slot.launch.as_ref().and_then(|launch| launch.member_id);
+        let tls = slot
+            .wish
+            .launch_config
+            .as_ref()
+            .map(|launch_config| launch_config.tls);
         let (Some(member_id), Some(tls), Some(placement), Membership::Absent) = (
             launched_id.or(voter_id),
             tls.or(tls_of_target),
-            &seat.placement,
-            &seat.membership,
+            &slot.placement,
+            &slot.membership,
         ) else {
             continue;
         };
@@ -128,7 +132,7 @@ fn reinstate_members(record: &mut Record, targets: &BTreeMap<TargetId, Target>) 
             cluster_id,
             member_id,
         };
-        if !seat.superseded.remove(&identity) {
+        if !slot.superseded.remove(&identity) {
             continue;
         }
         let is_voter = voter_id == Some(member_id);
@@ -139,11 +143,11 @@ fn reinstate_members(record: &mut Record, targets: &BTreeMap<TargetId, Target>) 
             launched: true,
             started: is_voter,
         };
-        seat.membership = if is_voter {
+        slot.membership = if is_voter {
             Membership::Voter(enrolled)
         } else {
             Membership::Learner(enrolled)
         };
-        record.unmanaged.clear();
+        state.unmanaged.clear();
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use etcd_launch::PodIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::model::record::{Failures, Reclaim};
+use crate::model::state::{Failures, Reclaim};
 use crate::model::time::Timestamp;
 
 /// The newest round, and when the schedule was last checked.

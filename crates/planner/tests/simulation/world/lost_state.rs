@@ -5,7 +5,7 @@ use etcd_planner::model::adoption::{
     Found, NotAdopted, PlaceFound, TaskFound, needs_found,
 };
 use etcd_planner::model::offer::ExecutorId;
-use etcd_planner::model::record::{Holds, PlacementStage};
+use etcd_planner::model::state::{Holds, PlacementStage};
 use etcd_planner::model::target::Network;
 use etcd_planner::{adopt, adopt_remaining};
 
@@ -23,7 +23,7 @@ pub(super) fn ids(identity: &Identity) -> SupersededIdentity {
     }
 }
 
-/// Who goes on with the data of a volume. A scheduler that has lost its record knows no token, and
+/// Who goes on with the data of a volume. A scheduler that has lost its state knows no token, and
 /// perhaps no ids: then the volume names the member.
 pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
     let named = disk.guard.as_ref().map(|(identity, _)| identity);
@@ -44,14 +44,14 @@ impl World {
     }
 
     /// The state store is deleted. If the framework was torn down, all tasks have ended.
-    pub(super) fn lose_the_record(&mut self) {
-        self.faults.lost_records -= 1;
+    pub(super) fn lose_the_state(&mut self) {
+        self.faults.lost_states -= 1;
         let is_torn_down = self.faults.teardowns;
         self.note(|| format!("the record is lost, torn down: {is_torn_down}"));
         if is_torn_down {
             self.end_all_tasks();
         }
-        self.stored = Record::new(self.model.target_id.clone());
+        self.stored = PersistedState::new(self.model.target_id.clone());
         self.operator = operator::Operator::default();
         self.crash();
     }
@@ -71,9 +71,9 @@ impl World {
             adopt(&found, (id, target), self.now)
         };
         match adopted {
-            Ok(record) => {
+            Ok(state) => {
                 self.note(|| "the service is taken over".into());
-                self.inbox.push(Event::Adopted(Box::new(record)));
+                self.inbox.push(Event::Adopted(Box::new(state)));
                 true
             }
             Err(why) => {
@@ -106,7 +106,7 @@ impl World {
         self.end_all_tasks();
         self.agents.iter_mut().for_each(|it| it.reserved.clear());
         self.formed.clear();
-        self.stored = Record::new(self.model.target_id.clone());
+        self.stored = PersistedState::new(self.model.target_id.clone());
         self.crash();
     }
 

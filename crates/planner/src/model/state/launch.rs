@@ -59,7 +59,7 @@ pub enum StopCause {
     Pause,
     /// Its member is being replaced, elsewhere or on the same volume.
     Replace,
-    /// A founder was lost before the cluster formed, so all founders start again.
+    /// An initial member was lost before the cluster formed, so all initial members start again.
     AbandonedBirth,
     /// The service is being uninstalled.
     Uninstall,

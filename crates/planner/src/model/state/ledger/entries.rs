@@ -1,8 +1,8 @@
-//! The ledger as a part of the record. Nothing else changes `replaced` entries or `unread_volumes`.
+//! The ledger as a part of the state. Nothing else changes `replaced` entries or `unread_volumes`.
 
 use super::{LedgerInput, Protection, protection};
 use crate::model::offer::ReservationId;
-use crate::model::record::{Record, ReplacedData};
+use crate::model::state::{PersistedState, ReplacedData};
 
 /// Why a volume no longer counts as unread. Without such a ground, it stays protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) enum Clearance {
     Saved,
 }
 
-impl Record {
+impl PersistedState {
     /// Why the ledger needs the volume of this reservation.
     pub(crate) fn protection(&self, volume: &ReservationId) -> Option<Protection> {
         if self.uninstall.is_some() {
@@ -52,7 +52,7 @@ impl Record {
         self.unread_volumes = unread;
     }
 
-    /// Gives an input to an entry that is not in the record at the moment.
+    /// Gives an input to an entry that is not in the state at the moment.
     pub(crate) fn step_entry(
         &mut self,
         entry: &mut ReplacedData,

@@ -1,0 +1,240 @@
+//! The launch configurations that members are launched with.
+
+use etcd_launch::{Phase, PodIndex, TlsStage};
+
+use crate::health::links;
+use crate::model::Model;
+use crate::model::overrides::PlanName;
+use crate::model::programs::Programs;
+use crate::model::state::{EndKind, KeptBack, PersistedState, Slot};
+use crate::model::target::LaunchConfig;
+use crate::turn::draft::Draft;
+use crate::words::Cause;
+
+/// After this many failed starts in a row a launch configuration counts as failed, before its time limit.
+pub(crate) const FAILED_STARTS: u32 = 3;
+
+/// Why a pod does not get the present target, because an update to it has failed there.
+pub(crate) fn kept_back<'r>(model: &Model, slot: &'r Slot) -> Option<&'r KeptBack> {
+    let kept = slot.wish.kept_back.as_ref()?;
+    (kept.target == model.target_id).then_some(kept)
+}
+
+/// Why a member cannot run with its launch configuration, if that shows before the time limit.
+pub(crate) fn failing(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
+    let slot = draft.slot(index);
+    let report = draft
+        .model
+        .task(index)
+        .and_then(|seen| seen.report.as_ref());
+    // A task that Mesos lost does not speak against the launch configuration. The time limit still holds.
+    let has_failed = slot.last_end().is_some_and(|end| end.kind != EndKind::Gone);
+    match report.map(|report| &report.phase) {
+        Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= FAILED_STARTS => {
+            let health = links::report(draft.model, index);
+            let fatal =
+                health.and_then(|(_, report)| report.diagnostics.exit_reason.as_ref());
+            let quote = fatal
+                .map(|line| format!(", after \"{line}\""))
+                .unwrap_or_default();
+            Some(cause!(
+                "etcd exited {crashes} times in a row: {exit}{quote}"
+            ))
+        }
+        _ if slot.failures.in_a_row >= FAILED_STARTS && has_failed => Some(cause!(
+            "{} launches failed in a row: {}",
+            slot.failures.in_a_row,
+            slot.failures.last.clone().unwrap_or_default()
+        )),
+        _ => None,
+    }
+}
+
+/// Whether a pod is being restarted to switch TLS, and not for other options.
+pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
+    let from = slot.wish.updating.as_ref().and_then(|it| it.from.as_ref());
+    let stages = from.zip(slot.wish.launch_config.as_ref());
+    stages.is_some_and(|(from, own)| from.tls != own.tls)
+}
+
+/// The newest launch configuration with which a member has served, if that is known.
+pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
+    let has_failed = slot
+        .wish
+        .kept_back
+        .as_ref()
+        .is_some_and(|kept| !kept.went_back);
+    match &slot.wish.updating {
+        Some(updating) => updating.from.as_ref(),
+        None => slot.wish.launch_config.as_ref().filter(|_| !has_failed),
+    }
+}
+
+/// What etcd gets with a new launch configuration, for a message. `None` if that stays the same.
+pub(crate) fn describe_change(old: &LaunchConfig, new: &LaunchConfig) -> Option<String> {
+    let mut flags = new.tuning.extra_flags.clone();
+    flags.retain(|flag| !old.tuning.extra_flags.contains(flag));
+    if !flags.is_empty() {
+        Some(flags.join(" "))
+    } else if !old.program.has_same_etcd(&new.program) {
+        Some("another etcd".to_owned())
+    } else {
+        (old.tuning != new.tuning).then(|| "the new options".to_owned())
+    }
+}
+
+/// The launch configuration of a voter with the same resources, for a member that got less than the target has.
+fn of_same_size(draft: &Draft<'_>, index: PodIndex) -> Option<LaunchConfig> {
+    let needs = draft.slot(index).placement.as_ref()?.needs;
+    let mut voters = draft
+        .state
+        .slots
+        .values()
+        .filter(|slot| slot.votes() && needs != draft.model.target.needs);
+    let voter = voters.find(|slot| {
+        slot.placement
+            .as_ref()
+            .is_some_and(|place| place.needs == needs)
+    })?;
+    let tls = tls_of_new_members(draft.model, &draft.state);
+    Some(LaunchConfig {
+        tls,
+        ..proven(voter)?.clone()
+    })
+}
+
+/// The launch configuration for a new member while the update is stopped: the one that the failed member has returned to.
+fn before_failed_update(draft: &Draft<'_>, pod: PodIndex) -> Option<LaunchConfig> {
+    let (failed_pod, _) = failed(draft.model, &draft.state)?;
+    if draft.slot(pod).wish.updating.is_some() || !draft.state.cluster.is_formed() {
+        return None;
+    }
+    let tls = tls_of_new_members(draft.model, &draft.state);
+    Some(LaunchConfig {
+        tls,
+        ..proven(draft.slot(failed_pod))?.clone()
+    })
+}
+
+/// Chooses the launch configuration for a launch. A member that has run keeps its launch configuration. A member that
+/// has never run gets the launch configuration of new members. If the target has failed on another
+/// member, it is not tried on new ones.
+pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: PodIndex) {
+    let wanted = of_same_size(draft, index)
+        .filter(|_| draft.state.cluster.is_formed())
+        .unwrap_or_else(|| launch_config_of_new_members(draft.model, &draft.state));
+    let target_fails = failed(draft.model, &draft.state).is_some();
+    let slot = draft.slot(index);
+    let has_run = slot.membership.enrolled().is_some_and(|it| it.started);
+    // Members that restore the same backup must not differ.
+    let restores = !has_run && draft.state.restore_source().is_some();
+    let slots = || draft.state.slots.values();
+    let first = slots()
+        .find_map(proven)
+        .or_else(|| slots().find_map(|slot| slot.wish.launch_config.as_ref()))
+        .cloned();
+    let own = if restores {
+        first
+    } else if !has_run && let Some(previous) = before_failed_update(draft, index) {
+        Some(previous)
+    } else {
+        slot.wish.launch_config.clone()
+    };
+    let launch_config = match own {
+        Some(own) if has_run => own,
+        Some(own) if target_fails => not_older_than_others(&draft.state, index, own),
+        _ => not_older_than_others(&draft.state, index, wanted),
+    };
+    let url = slot.membership.enrolled().map(|it| it.peer_url.as_str());
+    let url = url.filter(|_| !has_run);
+    let tls = url.map_or(launch_config.tls, |url| launch_config.tls.at_peer_url(url));
+    draft.slot_mut(index).wish.launch_config = Some(LaunchConfig {
+        tls,
+        ..launch_config
+    });
+}
+
+/// The pod on which the update has failed, and why.
+pub(crate) fn failed<'r>(
+    model: &Model,
+    state: &'r PersistedState,
+) -> Option<(PodIndex, &'r str)> {
+    let slots = state.slots.iter();
+    slots
+        .filter(|(_, slot)| !state.overrides.is_forced(PlanName::Update, slot.pod))
+        .find_map(|(index, slot)| Some((index, kept_back(model, slot)?.why.as_str())))
+}
+
+/// Whether the update to the current target has failed, and waits for an operator.
+#[must_use]
+pub fn has_failed_update(model: &Model) -> bool {
+    failed(model, &model.state).is_some()
+}
+
+/// Whether a voter has this etcd already.
+pub(crate) fn has_begun(state: &PersistedState, etcd: &Programs) -> bool {
+    with_launch_configs(state)
+        .any(|(_, launch_config)| launch_config.program.has_same_etcd(etcd))
+}
+
+/// The voters with known launch configurations.
+pub(crate) fn with_launch_configs(
+    state: &PersistedState,
+) -> impl Iterator<Item = (PodIndex, &LaunchConfig)> {
+    let voters = state.slots.iter().filter(|(_, slot)| slot.votes());
+    voters.filter_map(|(index, slot)| Some((index, slot.wish.launch_config.as_ref()?)))
+}
+
+/// The launch configuration for a member that has never run. Its etcd's minor version must not be older
+/// than that of all other voters. The cluster may have switched to the newer version when
+/// its last older member left. If it is older, the member gets the launch configuration of another
+/// voter.
+pub(crate) fn not_older_than_others(
+    state: &PersistedState,
+    index: PodIndex,
+    launch_config: LaunchConfig,
+) -> LaunchConfig {
+    let minor = |launch_config: &LaunchConfig| {
+        let version = launch_config.program.version;
+        version.map(|version| (version.major, version.minor))
+    };
+    let others = with_launch_configs(state).filter(|(other, _)| *other != index);
+    let oldest = others
+        .map(|(_, launch_config)| launch_config)
+        .filter(|launch_config| minor(launch_config).is_some())
+        .min_by_key(|launch_config| launch_config.program.version);
+    let is_formed = state.cluster.is_formed();
+    match oldest {
+        Some(oldest) if is_formed && minor(&launch_config) < minor(oldest) => {
+            oldest.clone()
+        }
+        _ => launch_config,
+    }
+}
+
+/// The stage of TLS that the foremost voter has reached, on the way to the target's. All
+/// voters have this stage or the one before it, and new members join with it.
+pub(crate) fn tls_of_new_members(model: &Model, state: &PersistedState) -> TlsStage {
+    let goal = model.target.tls;
+    let stages = with_launch_configs(state).map(|(_, launch_config)| launch_config.tls);
+    let foremost = match goal {
+        TlsStage::Off => stages.min(),
+        _ => stages.max(),
+    };
+    foremost.unwrap_or(goal)
+}
+
+/// The launch configuration for members that have never run: the target's, or the others' launch configuration as
+/// long as no voter has the target's etcd.
+pub(crate) fn launch_config_of_new_members(
+    model: &Model,
+    state: &PersistedState,
+) -> LaunchConfig {
+    let wanted = model.target.launch_config(tls_of_new_members(model, state));
+    let is_born = state.cluster.is_formed();
+    let others = with_launch_configs(state).map(|(_, launch_config)| launch_config);
+    match others.min_by_key(|launch_config| launch_config.program.version) {
+        Some(others) if is_born && !has_begun(state, &wanted.program) => others.clone(),
+        _ => wanted,
+    }
+}
