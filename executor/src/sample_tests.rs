@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use etcd_launch::{ClusterStart, Phase, PodGeneration, PodIndex, Report, TlsStage};
+use etcd_launch::{ClusterStart, Phase, PodGeneration, Report, SlotName, TlsStage};
 
 use crate::task::spec_reading::read_spec;
 use crate::volume::{self, kept_data};
@@ -58,7 +58,7 @@ fn the_report_of_a_stopped_member() {
     let report: Report = serde_json::from_slice(&text).unwrap();
     assert_eq!(
         (report.pod, report.generation),
-        (PodIndex(0), PodGeneration(2))
+        (SlotName::of(0), PodGeneration(2))
     );
     assert!(matches!(report.phase, Phase::Stopped { .. }));
     assert!(report.binaries.unwrap().checksums.contains_key("etcdutl"));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -146,21 +146,21 @@ enum Syntax {
 impl Action {
     /// Shows the log of a pod's etcd.
     #[must_use]
-    pub fn logs(pod: PodIndex) -> Self {
+    pub fn logs(pod: SlotName) -> Self {
         let (pod, executor) = (Pod(pod), false);
         Action::ShowLogs { pod, executor }
     }
 
     /// Shows the log of a pod's executor.
     #[must_use]
-    pub fn executor_logs(pod: PodIndex) -> Self {
+    pub fn executor_logs(pod: SlotName) -> Self {
         let (pod, executor) = (Pod(pod), true);
         Action::ShowLogs { pod, executor }
     }
 
     /// Replaces a pod's member on any agent.
     #[must_use]
-    pub fn replace(pod: PodIndex) -> Self {
+    pub fn replace(pod: SlotName) -> Self {
         let (pod, elsewhere) = (Pod(pod), false);
         Action::ReplacePod { pod, elsewhere }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::{PodIndex, SlotName};
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -123,6 +123,12 @@ impl<'de> Deserialize<'de> for Subject {
 
 impl From<PodIndex> for Subject {
     fn from(pod: PodIndex) -> Self {
+        pod.slot().into()
+    }
+}
+
+impl From<SlotName> for Subject {
+    fn from(pod: SlotName) -> Self {
         Subject::Pod(Pod(pod))
     }
 }
@@ -202,7 +208,7 @@ impl Condition {
 
     /// The pod that it is about.
     #[must_use]
-    pub fn pod(&self) -> Option<PodIndex> {
+    pub fn pod(&self) -> Option<SlotName> {
         match self.subject {
             Subject::Pod(pod) => Some(pod.0),
             _ => None,
@@ -322,7 +328,7 @@ mod tests {
             "remedies": [{"text": "Wait", "actions": [{"kind": "later", "x": 1}], "only_if": {"kind": "later"}}],
         }))
         .unwrap();
-        assert_eq!(condition.pod(), Some(PodIndex(1).leaving()));
+        assert_eq!(condition.pod(), Some(SlotName::of(1).leaving()));
         assert_eq!(condition.remedies[0].actions, [Action::Unknown]);
         assert!(condition.is_fault());
         assert_eq!(Verdict::of(&[condition]), Verdict::Down);

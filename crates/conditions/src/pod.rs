@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(into = "String", try_from = "String")]
 #[schemars(with = "String")]
-pub struct Pod(pub PodIndex);
+pub struct Pod(pub SlotName);
 
 impl fmt::Display for Pod {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,7 +31,7 @@ impl TryFrom<String> for Pod {
 
     fn try_from(name: String) -> Result<Self, String> {
         let index = match name.strip_suffix("-leaving") {
-            Some(successor) => successor.parse().map(PodIndex::leaving),
+            Some(successor) => successor.parse().map(SlotName::leaving),
             None => name.parse(),
         };
         index

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{PodGeneration, PodIndex};
+use crate::ids::{PodGeneration, SlotName};
 
 /// The directory in the sandbox with the key and the certificates.
 pub const CERTIFICATE_DIRECTORY: &str = "certificates";
@@ -20,7 +20,7 @@ pub struct CertificateRequest {
     /// See [`crate::FORMAT`].
     pub format: u32,
     /// The pod of the executor.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The generation of the launch.
     pub generation: PodGeneration,
     /// The agent's clock in milliseconds since 1970. 0 from older executors.

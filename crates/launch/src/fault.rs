@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_fault_is_an_optional_field_beside_the_phase() {
         let mut report =
-            Report::new(Default::default(), Default::default(), Phase::Preparing);
+            Report::new(crate::SlotName::of(0), Default::default(), Phase::Preparing);
         let fields = r#""format":1,"pod":0,"generation":0,"phase":"Preparing""#;
         for (fault, json) in [
             (None, format!("{{{fields}}}")),

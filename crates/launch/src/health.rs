@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{MemberId, PodGeneration, PodIndex};
+use crate::{MemberId, PodGeneration, SlotName};
 
 /// How often an executor repeats its report. It reports a change of a link at once.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -16,7 +16,7 @@ pub struct HealthReport {
     /// See [`crate::FORMAT`].
     pub format: u32,
     /// The pod of the executor.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The generation of the launch.
     pub generation: PodGeneration,
     /// The links of the current etcd process.

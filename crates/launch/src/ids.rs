@@ -21,51 +21,120 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 )]
 pub struct PodIndex(pub u16);
 
-/// This is added to a pod's number for its old member that leaves last. No service has
-/// that many pods.
-const LEAVING: u16 = 10_000;
-
 impl PodIndex {
-    /// The old member of the pod, which leaves after its successor has joined.
+    /// The name of the pod's task and of its etcd member.
+    pub fn task_name(self) -> String {
+        format!("{self}-node")
+    }
+
+    /// The name of the pod's current member slot.
+    pub const fn slot(self) -> SlotName {
+        SlotName::Current(self)
+    }
+}
+
+impl fmt::Display for PodIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "etcd-{}", self.0)
+    }
+}
+
+/// What operators call a member slot. A pod has two slots while a new member joins beside the old one.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(from = "u16", into = "u16")]
+pub enum SlotName {
+    /// `etcd-2`: the pod's only slot, or that of its new member.
+    Current(PodIndex),
+    /// `etcd-2-leaving`: the slot of the old member, which leaves after the new one has joined.
+    Leaving(PodIndex),
+}
+
+impl SlotName {
+    /// The current slot of the pod with this number.
+    pub const fn of(pod: u16) -> Self {
+        SlotName::Current(PodIndex(pod))
+    }
+
+    /// The pod that has the slot.
+    pub const fn pod(self) -> PodIndex {
+        match self {
+            SlotName::Current(pod) | SlotName::Leaving(pod) => pod,
+        }
+    }
+
+    /// The current slot of the same pod.
+    #[must_use]
+    pub fn current(self) -> Self {
+        SlotName::Current(self.pod())
+    }
+
+    /// The leaving slot of the same pod.
     #[must_use]
     pub fn leaving(self) -> Self {
-        PodIndex(self.successor().0 + LEAVING)
+        SlotName::Leaving(self.pod())
     }
 
-    /// Whether this is a leaving member.
+    /// Whether this is the older one of a pod's two slots.
     pub fn is_leaving(self) -> bool {
-        self.0 >= LEAVING
+        matches!(self, SlotName::Leaving(_))
     }
 
-    /// The pod that gets a leaving member's successor. For all others, the pod itself.
-    #[must_use]
-    pub fn successor(self) -> Self {
-        PodIndex(self.0 % LEAVING)
-    }
-
-    /// The name of the task and of the etcd member. A leaving member keeps its name,
-    /// since nothing changes for it in Mesos and etcd.
+    /// The name of the task and of the etcd member. Both slots of a pod have the same.
     pub fn task_name(self) -> String {
-        format!("{}-node", self.successor())
+        self.pod().task_name()
     }
 
     /// The name of a task that only reads one of the pod's volumes. It differs from a member's, so that it gets no DNS
     /// name of one and is never adopted.
     #[must_use]
     pub fn reader_name(self) -> String {
-        format!("{}-reader", self.successor())
+        format!("{}-reader", self.pod())
     }
 
-    /// The pod for a task name such as `etcd-2-node`.
+    /// The current slot for a task name such as `etcd-2-node`.
     pub fn of_task_name(name: &str) -> Option<Self> {
         name.strip_suffix("-node")?.parse().ok()
     }
 }
 
-impl fmt::Display for PodIndex {
+impl fmt::Display for SlotName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let leaving = if self.is_leaving() { "-leaving" } else { "" };
-        write!(f, "etcd-{}{leaving}", self.successor().0)
+        match self {
+            SlotName::Current(pod) => write!(f, "{pod}"),
+            SlotName::Leaving(pod) => write!(f, "{pod}-leaving"),
+        }
+    }
+}
+
+/// Only the current slot can be named in a command.
+impl FromStr for SlotName {
+    type Err = NotAPodName;
+
+    fn from_str(text: &str) -> Result<Self, NotAPodName> {
+        text.parse().map(SlotName::Current)
+    }
+}
+
+/// The executors' protocol has one number for a slot, and adds this to the pod's for a leaving one.
+const LEAVING_OFFSET: u16 = 10_000;
+
+impl From<u16> for SlotName {
+    fn from(number: u16) -> Self {
+        match number.checked_sub(LEAVING_OFFSET) {
+            Some(pod) => SlotName::Leaving(PodIndex(pod)),
+            None => SlotName::of(number),
+        }
+    }
+}
+
+impl From<SlotName> for u16 {
+    fn from(name: SlotName) -> u16 {
+        match name {
+            SlotName::Current(pod) => pod.0,
+            SlotName::Leaving(pod) => pod.0 + LEAVING_OFFSET,
+        }
     }
 }
 
@@ -81,7 +150,7 @@ impl FromStr for PodIndex {
         let digits = text.strip_prefix("etcd-").ok_or(NotAPodName)?;
         let index: u16 = digits.parse().map_err(|_| NotAPodName)?;
         // `etcd-01` and `etcd-+1` contain numbers but are not valid names.
-        if PodIndex(index).to_string() == text {
+        if index < LEAVING_OFFSET && PodIndex(index).to_string() == text {
             Ok(PodIndex(index))
         } else {
             Err(NotAPodName)
@@ -267,14 +336,22 @@ mod tests {
         check("etcd-70000", None);
         check("kafka-1", None);
         assert_eq!(PodIndex(2).task_name(), "etcd-2-node");
-        assert_eq!(PodIndex(2).leaving().task_name(), "etcd-2-node");
-        assert_eq!(PodIndex::of_task_name("etcd-2-node"), Some(PodIndex(2)));
-        assert_eq!(PodIndex(2).leaving().to_string(), "etcd-2-leaving");
-        assert_eq!(PodIndex(2).leaving().leaving(), PodIndex(2).leaving());
-        assert_eq!(PodIndex(2).leaving().successor(), PodIndex(2));
         assert_eq!("etcd-10002".parse::<PodIndex>(), Err(NotAPodName));
-        assert_eq!("etcd-2-leaving".parse::<PodIndex>(), Err(NotAPodName));
-        assert_eq!(PodIndex::of_task_name("etcd-2"), None);
+    }
+
+    #[test]
+    fn slot_names() {
+        let (current, leaving) = (SlotName::of(2), SlotName::Leaving(PodIndex(2)));
+        assert_eq!(leaving.task_name(), "etcd-2-node");
+        assert_eq!(leaving.to_string(), "etcd-2-leaving");
+        assert_eq!(SlotName::of_task_name("etcd-2-node"), Some(current));
+        assert_eq!(SlotName::of_task_name("etcd-2"), None);
+        assert_eq!("etcd-2-leaving".parse::<SlotName>(), Err(NotAPodName));
+
+        let json = serde_json::to_string(&[current, leaving]).unwrap();
+        assert_eq!(json, "[2,10002]");
+        let parsed: [SlotName; 2] = serde_json::from_str(&json).unwrap();
+        assert_eq!(parsed, [current, leaving]);
     }
 
     #[test]

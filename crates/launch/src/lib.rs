@@ -36,7 +36,9 @@ pub mod version;
 pub mod volume_jobs;
 
 pub use guard::Guard;
-pub use ids::{ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256};
+pub use ids::{
+    ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256, SlotName,
+};
 pub use private_file::write_private;
 pub use program_file::write_program;
 pub use report::{Phase, Refusal, Report};

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{Fault, UNWRITABLE};
-use crate::ids::{ClusterId, MemberId, PodGeneration, PodIndex, Sha256};
+use crate::ids::{ClusterId, MemberId, PodGeneration, Sha256, SlotName};
 use crate::reuse::ReusableBinaries;
 use crate::spec::LogPosition;
 
@@ -16,7 +16,7 @@ pub struct Report {
     /// See [`crate::FORMAT`].
     pub format: u32,
     /// The pod of the launch spec.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The generation of the launch spec.
     pub generation: PodGeneration,
     /// The phase of the launch.
@@ -32,7 +32,7 @@ pub struct Report {
 impl Report {
     /// A report without a fault or binaries.
     #[must_use]
-    pub fn new(pod: PodIndex, generation: PodGeneration, phase: Phase) -> Self {
+    pub fn new(pod: SlotName, generation: PodGeneration, phase: Phase) -> Self {
         Report {
             format: crate::FORMAT,
             pod,
@@ -276,7 +276,7 @@ mod tests {
                 },
             }),
         ] {
-            let report = Report::new(PodIndex(0), PodGeneration(1), phase);
+            let report = Report::new(SlotName::of(0), PodGeneration(1), phase);
             let json = serde_json::to_string(&report).unwrap();
             assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), report);
         }

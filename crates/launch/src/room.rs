@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::certificates::CertificateRequest;
-use crate::ids::{PodGeneration, PodIndex};
+use crate::ids::{PodGeneration, SlotName};
 use crate::spec::LogPosition;
 
 /// How often an executor reports. A message is cheap, and no interval is short enough for
@@ -40,7 +40,7 @@ pub struct RoomReport {
     /// See [`crate::FORMAT`].
     pub format: u32,
     /// The pod of the executor.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The generation of the launch.
     pub generation: PodGeneration,
     /// How many bytes can still be written to the volume's file system.
@@ -93,7 +93,7 @@ mod tests {
     fn as_it_travels() {
         let message = ExecutorMessage::Room(RoomReport {
             format: crate::FORMAT,
-            pod: PodIndex(2),
+            pod: SlotName::of(2),
             generation: PodGeneration(3),
             volume_free_bytes: 1 << 40,
             snapshot_bytes: Some(9),

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256};
+use crate::ids::{ClusterId, ClusterToken, MemberId, PodGeneration, Sha256, SlotName};
 
 /// The name of a snapshot in the sandbox, and in archives. The original package called it so.
 pub const SNAPSHOT_FILE: &str = "etcd_snapshot.db";
@@ -23,7 +23,7 @@ pub struct LaunchSpec {
     /// See [`crate::FORMAT`].
     pub format: u32,
     /// The pod.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The pod's generation, which is repeated in every report.
     pub generation: PodGeneration,
     /// The program to run.
@@ -419,7 +419,7 @@ pub(crate) mod tests {
     pub(crate) fn sample() -> LaunchSpec {
         LaunchSpec {
             format: crate::FORMAT,
-            pod: PodIndex(1),
+            pod: SlotName::of(1),
             generation: PodGeneration(3),
             etcd: EtcdProgram {
                 directory: ".".into(),

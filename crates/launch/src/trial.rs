@@ -11,7 +11,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{PodGeneration, PodIndex, Sha256};
+use crate::ids::{PodGeneration, Sha256, SlotName};
 use crate::spec::{LaunchSpec, Tuning};
 
 /// The scheduler's request to a running executor.
@@ -60,7 +60,7 @@ pub struct TrialAnswer {
     /// The id from the request.
     pub id: String,
     /// The pod of the executor.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The generation of the launch.
     pub generation: PodGeneration,
     /// The result.

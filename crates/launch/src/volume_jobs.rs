@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, PodGeneration, PodIndex};
+use crate::ids::{ClusterId, PodGeneration, SlotName};
 use crate::spec::{Identity, InitialMember, LogPosition, SupersededIdentity};
 
 /// etcd preallocates its first WAL file and the next one.
@@ -127,7 +127,7 @@ pub struct VolumeReport {
     /// See [`crate::FORMAT`].
     pub format: u32,
     /// The pod of the executor.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The generation of the launch.
     pub generation: PodGeneration,
     /// As [`crate::status_labels::SNAPSHOT_KEY`], which Mesos does not repeat to a restarted scheduler.

@@ -1,6 +1,6 @@
 //! Changes the model for one event.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 
 use crate::changes::lifecycle::transition::Request;
@@ -231,7 +231,7 @@ impl Model {
         }
     }
 
-    fn change_slot(&mut self, pod: PodIndex, change: impl FnOnce(&mut Slot)) {
+    fn change_slot(&mut self, pod: SlotName, change: impl FnOnce(&mut Slot)) {
         if let Some(pod) = self.state.slots.get_mut(pod) {
             change(pod);
         }

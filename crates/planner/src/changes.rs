@@ -23,7 +23,7 @@ pub(crate) mod update;
 pub(crate) mod upgrade;
 pub mod verification;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::update::rolling::{self, Due};
 use crate::model::assessment::Assessment;
@@ -52,11 +52,11 @@ pub(crate) fn is_due(
     model: &Assessment<'_>,
     state: &PersistedState,
     plan: PlanName,
-    index: PodIndex,
+    index: SlotName,
 ) -> bool {
     let slot = state.slots.get(index);
     slot.is_some_and(|slot| of(plan).is_due(model, state, slot))
-        && !state.overrides.is_forced(plan, index.successor())
+        && !state.overrides.is_forced(plan, index.current())
         && !update::is_spared(model, index)
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn is_done(
     model: &Assessment<'_>,
     state: &PersistedState,
     plan: PlanName,
-    index: PodIndex,
+    index: SlotName,
 ) -> bool {
     let Some(pod) = state.slots.get(index) else {
         return true;

@@ -17,7 +17,7 @@ mod waiting;
 use std::collections::BTreeMap;
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use self::scheduler_host::HostTrouble;
 use crate::changes::corruption;
@@ -46,7 +46,7 @@ pub use waiting::of_service;
 #[must_use]
 pub fn all(
     model: &Model,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
     service_waiting: Option<&WaitingReason>,
     plans: &[PlanView],
 ) -> Vec<Condition> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{Phase, SlotName};
 
 /// Declares an enum whose values have short fixed names, so that no list of them can be
 /// incomplete.
@@ -141,7 +141,7 @@ impl Model {
     }
 
     /// The task of a pod's newest launch, as reported in the present subscription.
-    pub fn task(&self, pod: PodIndex) -> Option<&TaskSeen> {
+    pub fn task(&self, pod: SlotName) -> Option<&TaskSeen> {
         let seen = self.seen(pod).task.as_ref()?;
         let launch = self.state.slots.get(pod)?.launch.as_ref()?;
         // What is known of an earlier task says nothing about this one.
@@ -150,18 +150,18 @@ impl Model {
     }
 
     /// Whether the pod's task may run where Mesos cannot reach it.
-    pub(crate) fn is_unreachable(&self, pod: PodIndex) -> bool {
+    pub(crate) fn is_unreachable(&self, pod: SlotName) -> bool {
         let task = self.task(pod);
         task.is_some_and(|task| task.state.is_out_of_reach())
     }
 
     /// What the executor of the pod's task has last reported.
-    pub(crate) fn phase(&self, pod: PodIndex) -> Option<&Phase> {
+    pub(crate) fn phase(&self, pod: SlotName) -> Option<&Phase> {
         Some(&self.task(pod)?.report.as_ref()?.phase)
     }
 
     /// Whether the last launch has failed, and the current one has not started etcd yet.
-    pub(crate) fn is_retrying_launch(&self, pod: PodIndex) -> bool {
+    pub(crate) fn is_retrying_launch(&self, pod: SlotName) -> bool {
         let is_starting = match self.task(pod) {
             Some(task) => matches!(task.state, TaskState::Staging | TaskState::Starting),
             None => self.running(pod).is_some_and(|launch| !launch.seen),
@@ -171,20 +171,20 @@ impl Model {
             && self.state.slots[pod].failures.in_a_row > 0
     }
 
-    pub(crate) fn pods(&self) -> impl Iterator<Item = PodIndex> + Clone {
+    pub(crate) fn pods(&self) -> impl Iterator<Item = SlotName> + Clone {
         self.state.slots.names()
     }
 
-    pub(crate) fn placement(&self, pod: PodIndex) -> Option<&Placement> {
+    pub(crate) fn placement(&self, pod: SlotName) -> Option<&Placement> {
         self.state.slots.get(pod)?.placement.as_ref()
     }
 
-    pub(crate) fn running(&self, pod: PodIndex) -> Option<&Launch> {
+    pub(crate) fn running(&self, pod: SlotName) -> Option<&Launch> {
         self.state.slots.get(pod)?.running()
     }
 
     /// Whether the task of this pod runs.
-    pub(crate) fn runs(&self, pod: PodIndex) -> bool {
+    pub(crate) fn runs(&self, pod: SlotName) -> bool {
         self.state.slots.get(pod).is_some_and(Slot::runs)
     }
 

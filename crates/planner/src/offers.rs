@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::lifecycle::readers;
 use crate::changes::verification;
@@ -191,7 +191,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
 
 /// Whether the pod will need offers soon: it has no running task, or its task is being
 /// stopped.
-fn will_want_offers(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn will_want_offers(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     !slot.runs() || slot.is_told_to_stop()
 }

@@ -2,7 +2,7 @@
 //! waits for an operator, and which commands it knows.
 
 use etcd_config::DeployStrategy;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -31,7 +31,7 @@ pub(crate) trait Procedure {
         &self,
         _: &Assessment<'_>,
         _: &PersistedState,
-        _: PodIndex,
+        _: SlotName,
     ) -> Option<bool> {
         None
     }
@@ -49,7 +49,7 @@ pub(crate) trait Procedure {
     }
 
     /// The last step before the restart.
-    fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
         let launch_config =
             self.launch_config(draft.model, &draft.state, draft.slot(index));
         Next::Restart(launch_config.map(Box::new))
@@ -58,7 +58,7 @@ pub(crate) trait Procedure {
     // What waits for an operator.
 
     /// Why a pod is not restarted before an operator has acted.
-    fn held_back(&self, _: &Draft<'_>, _: PodIndex) -> Option<WaitingReason> {
+    fn held_back(&self, _: &Draft<'_>, _: SlotName) -> Option<WaitingReason> {
         None
     }
 
@@ -88,7 +88,7 @@ pub(crate) trait Procedure {
     }
 
     /// Does the step of a pod again.
-    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
+    fn repeat(&self, slots: &mut Slots, step: SlotName) {
         if let Some(slot) = slots.get_mut(step) {
             slot.failures = Failures::default();
             slot.wish.restart_asked = slot.runs();

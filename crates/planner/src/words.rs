@@ -28,7 +28,7 @@ mod quorum_cost;
 use std::collections::BTreeMap;
 
 use etcd_conditions::{Code, Condition};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use thiserror::Error;
 
 use crate::model::adoption::NotAdopted;
@@ -95,7 +95,7 @@ pub enum WaitingReason {
     #[error("{}", self.explanation())]
     NotStarted { plan: PlanName },
     #[error("waiting for the step of {pod}, which comes first")]
-    EarlierStep { pod: PodIndex },
+    EarlierStep { pod: SlotName },
     #[error("{}", self.explanation())]
     AwaitsApproval { part: PlanPart },
 
@@ -104,7 +104,7 @@ pub enum WaitingReason {
 
     // Other members.
     #[error("waiting for {busy}: one member at a time")]
-    OneAtATime { busy: PodIndex },
+    OneAtATime { busy: SlotName },
     #[error("{why}")]
     WaitingForOthers { why: Cause },
     #[error(
@@ -116,7 +116,7 @@ pub enum WaitingReason {
         voters: usize,
     },
     #[error("waiting for an agent for {}: all initial members start together", listed(.pods))]
-    OtherInitialMembers { pods: Vec<PodIndex> },
+    OtherInitialMembers { pods: Vec<SlotName> },
 
     // New options.
     #[error("{}", self.explanation())]
@@ -129,7 +129,7 @@ pub enum WaitingReason {
     // Other sizes.
     #[error("{}", self.explanation())]
     NoRoomToGrow {
-        pod: PodIndex,
+        pod: SlotName,
         hostname: Hostname,
         wanted: String,
         lacking: String,
@@ -307,7 +307,7 @@ fn times(failures: &u32) -> String {
     }
 }
 
-fn listed(pods: &[PodIndex]) -> String {
-    let names: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
+fn listed(pods: &[SlotName]) -> String {
+    let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     names.join(", ")
 }

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::{
-    ClusterId, ClusterToken, EtcdSigns, LogPosition, MemberId, PodGeneration, PodIndex,
-    RoomReport,
+    ClusterId, ClusterToken, EtcdSigns, LogPosition, MemberId, PodGeneration, RoomReport,
+    SlotName,
 };
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
@@ -40,7 +40,7 @@ fn check(voters: &str, expected: &str) {
         since: Timestamp(1),
     });
     for (index, known) in (0..).zip(voters.split_whitespace()) {
-        model.state.slots.insert(PodIndex(index), voter(index));
+        model.state.slots.insert(SlotName::of(index), voter(index));
         learn(&mut model, index, known);
     }
     let now = T0.plus(Duration::from_secs(10));
@@ -63,7 +63,7 @@ fn learn(model: &mut Model, index: u16, known: &str) {
     let seconds = |seconds| T0.plus(Duration::from_secs(seconds));
     let mut probed = |at: u64, answer: Result<MemberAnswer, NoAnswer>| {
         let at = seconds(at);
-        let pod = PodIndex(index);
+        let pod = SlotName::of(index);
         model.observe_at(Observation::Probe(pod, answer), at);
     };
     match known {
@@ -101,13 +101,20 @@ fn learn(model: &mut Model, index: u16, known: &str) {
         }
         // Its last launch has failed, and Mesos has not told of the next one yet.
         "tried-again" => {
-            let pod = model.state.slots.get_mut(PodIndex(index)).unwrap();
+            let pod = model.state.slots.get_mut(SlotName::of(index)).unwrap();
             pod.failures.in_a_row = 4;
             pod.launch.as_mut().unwrap().seen = false;
         }
-        "ended" => model.state.slots.get_mut(PodIndex(index)).unwrap().launch = None,
+        "ended" => {
+            model
+                .state
+                .slots
+                .get_mut(SlotName::of(index))
+                .unwrap()
+                .launch = None
+        }
         "lost" => {
-            let pod = model.state.slots.get_mut(PodIndex(index)).unwrap();
+            let pod = model.state.slots.get_mut(SlotName::of(index)).unwrap();
             pod.launch = None;
             pod.membership = Membership::lost(MemberId(index.into()), "agent given up");
         }
@@ -183,7 +190,7 @@ fn what_is_said_of_voters_that_are_down() {
 fn told(index: u16, etcd: EtcdSigns) -> RoomReport {
     RoomReport {
         format: etcd_launch::FORMAT,
-        pod: PodIndex(index),
+        pod: SlotName::of(index),
         generation: PodGeneration::default(),
         volume_free_bytes: 1 << 30,
         snapshot_bytes: None,

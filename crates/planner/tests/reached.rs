@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::{
-    ClusterId, LaunchSpec, LogPosition, MemberId, Phase, PodIndex, Refusal, Report,
+    ClusterId, LaunchSpec, LogPosition, MemberId, Phase, Refusal, Report, SlotName,
 };
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
@@ -25,7 +25,7 @@ use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
 use crate::observing::ObserveAt;
 use agents::{T0, decide, offer, subscribed, target};
 
-const POD: PodIndex = PodIndex(0);
+const POD: SlotName = SlotName::of(0);
 
 /// A single initial member, placed and launched; what is decided is carried out.
 fn launched() -> Model {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etcd_launch::fault::Fault;
 use etcd_launch::health::PeerLinks;
 use etcd_launch::reuse::ReusableBinaries;
-use etcd_launch::{Phase, PodGeneration, PodIndex, Report};
+use etcd_launch::{Phase, PodGeneration, Report, SlotName};
 use mesos_v1::{ExecutorHandle, v1};
 use tokio::sync::watch;
 
@@ -65,7 +65,7 @@ pub(crate) struct MesosReporter {
     /// The task.
     pub task_id: v1::TaskId,
     /// The pod.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The pod's generation.
     pub generation: PodGeneration,
     /// What etcd does, for [`super::volume_room`].
@@ -168,7 +168,7 @@ impl Reporter for MesosReporter {
 #[derive(Debug)]
 pub(crate) struct LineReporter {
     /// The pod.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The pod's generation.
     pub generation: PodGeneration,
 }

@@ -1,6 +1,6 @@
 //! Reads a launch spec from a scheduler of any release.
 
-use etcd_launch::{FORMAT, LaunchSpec, PodGeneration, PodIndex, Refusal};
+use etcd_launch::{FORMAT, LaunchSpec, PodGeneration, Refusal, SlotName};
 use serde_json::Value;
 
 /// A launch spec that cannot be used. It names the pod if possible, since the report has
@@ -8,7 +8,7 @@ use serde_json::Value;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnreadableSpec {
     /// The pod. 0 if it is not known.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// Its generation. 0 if it is not known.
     pub generation: PodGeneration,
     /// The reason.
@@ -39,9 +39,9 @@ pub(crate) fn read_spec(
     };
     let pod = number("pod").and_then(|pod| u16::try_from(pod).ok());
     Err(Box::new(UnreadableSpec {
-        pod: PodIndex::of_task_name(task_name)
-            .or(pod.map(PodIndex))
-            .unwrap_or(PodIndex(0)),
+        pod: SlotName::of_task_name(task_name)
+            .or(pod.map(SlotName::of))
+            .unwrap_or(SlotName::of(0)),
         generation: PodGeneration(number("generation").unwrap_or(0)),
         refusal: Refusal::SpecUnreadable { why },
     }))
@@ -55,7 +55,7 @@ mod tests {
     fn check(text: &str, task_name: &str, pod: u16, generation: u64, why: &str) {
         let unreadable = read_spec(text.as_bytes(), task_name).unwrap_err();
         let expected = UnreadableSpec {
-            pod: PodIndex(pod),
+            pod: SlotName::of(pod),
             generation: PodGeneration(generation),
             refusal: Refusal::SpecUnreadable { why: why.into() },
         };

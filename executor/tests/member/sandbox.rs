@@ -12,7 +12,7 @@ use etcd_admin::DataDir;
 use etcd_launch::guard::GUARD_FILE;
 use etcd_launch::{
     ClusterStart, ClusterToken, DATA_DIRECTORY, DataHistory, EtcdProgram, FORMAT, Guard,
-    Identity, InitialMember, LaunchSpec, MemberId, PodGeneration, PodIndex,
+    Identity, InitialMember, LaunchSpec, MemberId, PodGeneration, SlotName,
     SupersededIdentity, TlsStage, Tuning,
 };
 
@@ -74,17 +74,15 @@ impl Sandbox {
     }
 
     fn spec_among(&self, token: &str, absent: &[u16]) -> LaunchSpec {
-        let pod = PodIndex(0);
+        let pod = SlotName::of(0);
         let mut peers = vec![self.initial_member(pod, PEER_PORT)];
-        peers.extend(
-            absent
-                .iter()
-                .map(|number| self.initial_member(PodIndex(*number), PEER_PORT + number)),
-        );
+        peers.extend(absent.iter().map(|number| {
+            self.initial_member(SlotName::of(*number), PEER_PORT + number)
+        }));
         self.spec_of(token, pod, peers)
     }
 
-    fn initial_member(&self, pod: PodIndex, port: u16) -> InitialMember {
+    fn initial_member(&self, pod: SlotName, port: u16) -> InitialMember {
         InitialMember {
             name: pod.task_name(),
             peer_url: format!("http://{}:{port}", self.host),
@@ -95,7 +93,7 @@ impl Sandbox {
     fn spec_of(
         &self,
         token: &str,
-        pod: PodIndex,
+        pod: SlotName,
         peers: Vec<InitialMember>,
     ) -> LaunchSpec {
         let token = ClusterToken(token.into());
@@ -111,7 +109,7 @@ impl Sandbox {
             identity: Identity {
                 token,
                 cluster_id,
-                member_id: member_ids[usize::from(pod.0)],
+                member_id: member_ids[usize::from(pod.pod().0)],
             },
             start: ClusterStart::New,
             restore_from: None,
@@ -154,7 +152,7 @@ impl Sandbox {
         other: &Sandbox,
         learner: bool,
     ) -> LaunchSpec {
-        let added = other.initial_member(PodIndex(1), PEER_PORT);
+        let added = other.initial_member(SlotName::of(1), PEER_PORT);
         let peer_urls = format!("--peer-urls={}", added.peer_url);
         let mut command = vec!["member", "add", &added.name, &peer_urls];
         command.extend(learner.then_some("--learner"));
@@ -162,7 +160,7 @@ impl Sandbox {
         let member_id = answer.split_whitespace().nth(1).unwrap();
         let mut peers = spec.peers.clone();
         peers.push(added);
-        let mut added = other.spec_of(&spec.identity.token.0, PodIndex(1), peers);
+        let mut added = other.spec_of(&spec.identity.token.0, SlotName::of(1), peers);
         added.identity = Identity {
             member_id: member_id.parse().unwrap(),
             ..spec.identity.clone()
@@ -265,10 +263,10 @@ impl Sandbox {
 pub(crate) fn three_members(sandboxes: &[Sandbox; 3], token: &str) -> [LaunchSpec; 3] {
     let peers: Vec<InitialMember> = (0..)
         .zip(sandboxes)
-        .map(|(pod, sandbox)| sandbox.initial_member(PodIndex(pod), PEER_PORT))
+        .map(|(pod, sandbox)| sandbox.initial_member(SlotName::of(pod), PEER_PORT))
         .collect();
     [0, 1, 2].map(|pod: u16| {
-        sandboxes[usize::from(pod)].spec_of(token, PodIndex(pod), peers.clone())
+        sandboxes[usize::from(pod)].spec_of(token, SlotName::of(pod), peers.clone())
     })
 }
 

@@ -6,7 +6,7 @@ use axum::extract::{Extension, Path, State};
 use axum::response::Response;
 
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::agents::HostNeeded;
 use etcd_planner::model::offer::{AgentId, Hostname};
 use etcd_planner::model::state::Placement;
@@ -37,7 +37,7 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     let kept = persisted
         .abandoned
         .iter()
-        .map(|old| (old.pod, &old.placement, Some(old.why.clone())));
+        .map(|old| (old.pod.slot(), &old.placement, Some(old.why.clone())));
     for (pod, placement, kept_because) in in_use.chain(kept) {
         let key = (&placement.hostname, &placement.agent_id);
         let agent = found
@@ -82,7 +82,7 @@ fn empty(published: &Published, placement: &Placement) -> Agent {
 }
 
 /// An operator and Mesos' statuses know more than the list of agents.
-fn state_by_pod(published: &Published, pod: PodIndex) -> Option<AgentState> {
+fn state_by_pod(published: &Published, pod: SlotName) -> Option<AgentState> {
     if published.state.slots.get(pod)?.notes().host_gone {
         return Some(AgentState::Gone);
     }

@@ -60,7 +60,7 @@ fn warning(published: &Published, alarm: &Alarm) -> String {
 mod tests {
     use super::*;
     use crate::samples;
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
 
     #[test]
     fn complaints_in_words() {
@@ -82,7 +82,7 @@ mod tests {
             answer.errors = vec!["memberID:177 alarm:NOSPACE ".into()];
         }
         let silent = model
-            .seen_mut(PodIndex(2))
+            .seen_mut(SlotName::of(2))
             .and_then(|it| it.probe_mut())
             .unwrap();
         silent.answer.as_mut().unwrap().errors = vec!["etcdserver: no leader".into()];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::restore::retained::SaveError;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -56,7 +56,7 @@ async fn send(
 pub(crate) async fn save_volumes(
     state: &ApiState,
     by: Actor,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Result<Result<String, SaveError>, Refusal> {
     state.agent_list.renew().await;
     let (reply, answered) = oneshot::channel();

@@ -5,7 +5,7 @@ use axum::extract::{Extension, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::WaitingReason;
 use etcd_planner::model::observed::CertificateSeen;
 use etcd_planner::model::state::Authority;
@@ -20,7 +20,7 @@ use crate::state::published::Published;
 
 /// The certificates that members use.
 pub(crate) fn all(published: &Published) -> Vec<Certificate> {
-    let row = |pod: &PodIndex, port: &str, seen: &CertificateSeen| Certificate {
+    let row = |pod: &SlotName, port: &str, seen: &CertificateSeen| Certificate {
         pod: pod.to_string(),
         port: port.to_owned(),
         serial: seen.serial.clone(),
@@ -28,7 +28,7 @@ pub(crate) fn all(published: &Published) -> Vec<Certificate> {
         expires_at_ms: seen.expires.0,
     };
     // A member that was restarted without TLS has none any more.
-    let has_some = |pod: &PodIndex| {
+    let has_some = |pod: &SlotName| {
         let pod = published.state.slots.get(*pod);
         let launch_config = pod.and_then(Slot::launched_launch_config);
         launch_config.is_some_and(|it| it.tls.has_certificates())

@@ -8,7 +8,7 @@ use axum::response::Response;
 use etcd_api::agents::AgentCommandResult;
 use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::{Message, PodCommandResult};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::overrides::PlanName;
 
 use self::parse::Parser;
@@ -133,7 +133,7 @@ pub(crate) async fn submit(
 }
 
 /// As with the SDK, the body may name the pod's tasks. Our pods have one, `node`.
-fn validate_tasks(pod: PodIndex, body: &[u8]) -> Result<(), Refused> {
+fn validate_tasks(pod: SlotName, body: &[u8]) -> Result<(), Refused> {
     if body.is_empty() {
         return Ok(());
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use etcd_backup::catalog::Warning;
 use etcd_conditions::{Action, Code, Condition, Remedy};
 use etcd_config::Options;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::ApiState;
 use super::access::Access;
@@ -50,7 +50,7 @@ struct SchedulerFacts {
     changed_here: Vec<String>,
     ca_failure: Option<String>,
     /// Pods with slow disks, and the milliseconds of a WAL fsync.
-    slow_disks: Vec<(PodIndex, u64)>,
+    slow_disks: Vec<(SlotName, u64)>,
     /// The age of the newest backup, if there is one.
     backup_age: Option<Duration>,
     backup_warnings: Vec<Warning>,

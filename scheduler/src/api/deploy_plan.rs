@@ -4,7 +4,7 @@
 //! its tools wait for and control only that name. This view is for `/v1/plans/deploy` and
 //! `/v1/plan` alone. Everything else reads the planner's own plans.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::view::plans::{PlanView, Status, StepView};
 
@@ -69,7 +69,7 @@ fn open_steps<'a>(
     published: &'a Published,
     rollout: &'a PlanView,
 ) -> impl Iterator<Item = &'a StepView> {
-    let is_deployed = |pod: PodIndex| {
+    let is_deployed = |pod: SlotName| {
         published
             .state
             .slots

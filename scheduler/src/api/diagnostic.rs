@@ -10,7 +10,7 @@ use etcd_api::diagnostic::{
     Diagnostic, DiskLatency, EndpointHash, EndpointHealth, EndpointStatus, Header,
     KeysHash, ListedMember, LogEntry, MemberList, MemberStatus as Said, SilentMember,
 };
-use etcd_launch::{LogPosition, PodIndex};
+use etcd_launch::{LogPosition, SlotName};
 use etcd_planner::model::observed::DiskRoom;
 use futures_util::future::join_all;
 
@@ -30,7 +30,7 @@ const LIMITS: CallLimits = CallLimits {
 
 /// What a member says.
 struct Answers {
-    pod: PodIndex,
+    pod: SlotName,
     health: EndpointHealth,
     status: Option<MemberStatus>,
     members: Vec<Member>,
@@ -65,7 +65,7 @@ pub(crate) async fn show(State(state): State<ApiState>) -> Response {
             last_entry: published.disk_room.get(&it.pod).and_then(last_entry),
         })
     });
-    let is_silent = |pod: &PodIndex| {
+    let is_silent = |pod: &SlotName| {
         let mut answers = answers.iter();
         !answers.any(|it| it.pod == *pod && it.status.is_some())
     };
@@ -99,7 +99,7 @@ pub(crate) async fn show(State(state): State<ApiState>) -> Response {
     })
 }
 
-async fn ask(client: &Client, pod: PodIndex, url: String) -> Answers {
+async fn ask(client: &Client, pod: SlotName, url: String) -> Answers {
     let connect = client.connect_with(&url, LIMITS);
     let (client, metrics) =
         tokio::join!(connect, client::metrics(&client.tls, &url, LIMITS.local));

@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt, stream};
 use serde::Deserialize;
 
 use etcd_api::events::{Event, EventList, Missed};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::refusal::{Answer, Refusal};
 use super::{ApiState, answer};
@@ -48,7 +48,7 @@ pub(crate) async fn events(
     wanted: Result<Query<Wanted>, QueryRejection>,
 ) -> Answer {
     let Query(wanted) = wanted.map_err(|_| Refusal::BadSince)?;
-    let pod = wanted.pod.as_deref().map(str::parse::<PodIndex>);
+    let pod = wanted.pod.as_deref().map(str::parse::<SlotName>);
     let pod = pod.transpose();
     let pod = pod.map_err(|error| Refusal::BadRequest(error.to_string()))?;
     let pod = pod.map(|pod| pod.to_string());

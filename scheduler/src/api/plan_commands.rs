@@ -279,7 +279,7 @@ fn is_variable_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
 
     use super::*;
 
@@ -294,7 +294,7 @@ mod tests {
         let Ok(Command::Reseed { fenced, .. }) = start(PlanName::Restore, body) else {
             panic!("refused");
         };
-        assert_eq!(fenced, [PodIndex(1), PodIndex(2).leaving()]);
+        assert_eq!(fenced, [SlotName::of(1), SlotName::of(2).leaving()]);
     }
 
     #[test]

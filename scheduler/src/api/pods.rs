@@ -11,7 +11,7 @@ use etcd_api::pods::{
     TaskStatus, Wrapped,
 };
 use etcd_api::{PodInstance, PodTask, PodType, ServicePods, TaskRecord};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::state::{Launch, Placement};
 
 use super::refusal::{Answer, Refused};
@@ -32,7 +32,7 @@ pub(crate) fn routes() -> Routes {
 
 async fn list(State(state): State<ApiState>) -> Response {
     let pods = state.published().pods();
-    let names: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
+    let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     answer::ok(&names)
 }
 
@@ -63,7 +63,7 @@ async fn info(State(state): State<ApiState>, Path(pod): Path<String>) -> Answer 
     Ok(answer::ok(&task_records(&published, pod)))
 }
 
-pub(crate) fn known_pod(published: &Published, name: &str) -> Result<PodIndex, Refused> {
+pub(crate) fn known_pod(published: &Published, name: &str) -> Result<SlotName, Refused> {
     // By name, since one that leaves has none that could be read back.
     let mut pods = published.pods().into_iter();
     let known = pods.find(|pod| pod.to_string() == name);
@@ -76,12 +76,12 @@ pub(crate) fn known_pod(published: &Published, name: &str) -> Result<PodIndex, R
     })
 }
 
-pub(crate) fn newest_launch(published: &Published, pod: PodIndex) -> Option<&Launch> {
+pub(crate) fn newest_launch(published: &Published, pod: SlotName) -> Option<&Launch> {
     published.state.slots.get(pod)?.launch.as_ref()
 }
 
 /// The task's state as the SDK writes it, which has words of its own for pauses.
-fn sdk_state(published: &Published, pod: PodIndex) -> Option<&'static str> {
+fn sdk_state(published: &Published, pod: SlotName) -> Option<&'static str> {
     let state = published.task_state(pod)?.trim_start_matches("TASK_");
     let recorded = published.state.slots.get(pod)?;
     let launch = recorded.launch.as_ref()?;
@@ -94,7 +94,7 @@ fn sdk_state(published: &Published, pod: PodIndex) -> Option<&'static str> {
     })
 }
 
-fn instance(published: &Published, pod: PodIndex) -> PodInstance {
+fn instance(published: &Published, pod: SlotName) -> PodInstance {
     let task = newest_launch(published, pod).map(|launch| PodTask {
         id: launch.task_id.0.clone(),
         name: pod.task_name(),
@@ -106,7 +106,7 @@ fn instance(published: &Published, pod: PodIndex) -> PodInstance {
     }
 }
 
-fn task_records(published: &Published, pod: PodIndex) -> Vec<TaskRecord> {
+fn task_records(published: &Published, pod: SlotName) -> Vec<TaskRecord> {
     let Some(launch) = newest_launch(published, pod) else {
         return Vec::new();
     };
@@ -131,7 +131,7 @@ fn task_records(published: &Published, pod: PodIndex) -> Vec<TaskRecord> {
 
 fn task_status(
     published: &Published,
-    pod: PodIndex,
+    pod: SlotName,
     launch: &Launch,
 ) -> Option<TaskStatus> {
     let state = published.task_state(pod)?;

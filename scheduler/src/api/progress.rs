@@ -2,7 +2,7 @@
 
 use etcd_api::status::RestorePhase;
 use etcd_launch::volume_jobs::JobState;
-use etcd_launch::{Phase, PodIndex, TlsStage};
+use etcd_launch::{Phase, SlotName, TlsStage};
 use etcd_planner::model::state::Membership;
 
 use crate::state::published::Published;
@@ -22,7 +22,7 @@ pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
     Some(TlsStage::ALL.len() - 1 - left.max(1))
 }
 
-pub(super) fn transfer_percent(published: &Published, pod: PodIndex) -> Option<u8> {
+pub(super) fn transfer_percent(published: &Published, pod: SlotName) -> Option<u8> {
     if !matches!(
         published.state.slots.get(pod)?.membership,
         Membership::Learner(_)

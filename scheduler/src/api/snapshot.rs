@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SUM_LENGTH;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::refusal::{Answer, Refusal};
 use super::{ApiState, answer, download};
@@ -130,7 +130,7 @@ fn answer_with(
 fn pieces(
     stream: GuardedStream,
     first: Vec<u8>,
-    pod: PodIndex,
+    pod: SlotName,
     held: Held,
 ) -> impl Stream<Item = Result<Vec<u8>, EtcdError>> {
     let deadline = Instant::now() + ENDED_WITHIN;

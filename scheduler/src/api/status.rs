@@ -11,7 +11,7 @@ use etcd_api::status::{
     UnmanagedMember, Waiting,
 };
 use etcd_conditions::{Category, Code, Condition, Verdict};
-use etcd_launch::{MemberId, Phase, PodIndex};
+use etcd_launch::{MemberId, Phase, SlotName};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::Serving;
 use etcd_planner::model::member_status::MemberStatus;
@@ -132,13 +132,13 @@ fn cluster_status(cluster: &Cluster) -> ClusterStatus {
 }
 
 /// The pod that has this member.
-pub(crate) fn pod_of(published: &Published, member_id: MemberId) -> Option<PodIndex> {
+pub(crate) fn pod_of(published: &Published, member_id: MemberId) -> Option<SlotName> {
     let mut pods = published.state.slots.iter();
     pods.find(|(_, pod)| pod.membership.member_id() == Some(member_id))
         .map(|(index, _)| index)
 }
 
-fn pod_status(published: &Published, index: PodIndex) -> PodStatus {
+fn pod_status(published: &Published, index: SlotName) -> PodStatus {
     let nobody = Slot::default();
     let pod = published.state.slots.get(index).unwrap_or(&nobody);
     let placement = pod.placement.as_ref();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_admin::{CallLimits, EtcdError};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::certificates::SchedulerMessage;
 use etcd_planner::model::effect::{CompactionScope, Operation, Outcome};
 use etcd_planner::model::offer::{AgentId, ExecutorId, OfferId, TaskId};
@@ -348,7 +348,7 @@ fn operations_on(
 fn operation_messages(
     frame: &LaunchFrame,
     source: &FileSource,
-    pod: PodIndex,
+    pod: SlotName,
     operation: &Operation,
     feedback: Feedback,
 ) -> Result<Vec<v1::offer::Operation>, NoCall> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::health::expiry::AnswerAge;
@@ -161,14 +161,14 @@ pub(crate) struct EventLoop {
     answers: Vec<Answer>,
     save_answers: Vec<SaveAnswer>,
     /// Who has cancelled each pod's last replacement. The persisted state has no trace of a cancellation.
-    cancelled_replacements: BTreeMap<PodIndex, Actor>,
+    cancelled_replacements: BTreeMap<SlotName, Actor>,
     /// Offers that came before the master's list of agents.
     early_offers: Vec<Offer>,
     inverse_offers: InverseOffers,
     refused_certificates: Refusals,
     executor_tls: Option<ExecutorTls>,
     /// Why pods and the service wait, as the newest decision says.
-    waiting: (BTreeMap<PodIndex, WaitingReason>, Option<WaitingReason>),
+    waiting: (BTreeMap<SlotName, WaitingReason>, Option<WaitingReason>),
     wake_at: Instant,
     /// The state was deleted. The scheduler only answers questions from then on.
     has_left: bool,

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
 use etcd_config::GivenOptions;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::observed::{MesosLink, Probe, TaskState};
 use etcd_planner::model::refusal::OfferRefusal;
 use etcd_planner::model::state::{AbandonedPlacement, Cluster, EndKind, LaunchEnd};
@@ -190,7 +190,7 @@ fn healthy() -> Service {
 /// Two members run, and no agent is good enough for the third.
 fn deploying() -> Service {
     let mut model = samples::healthy_model();
-    let third = PodIndex(2);
+    let third = SlotName::of(2);
     model.state.slots.remove(third);
     model.see(third, |it| it.task = None);
     model.see(third, |it| it.set_probe(None));
@@ -212,7 +212,7 @@ fn deploying() -> Service {
 /// All were complete, and etcd-1 has failed.
 fn recovering() -> Model {
     let mut model = samples::healthy_model();
-    let pod = PodIndex(1);
+    let pod = SlotName::of(1);
     let launch = model.state.slots.get_mut(pod).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: samples::NOW,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_api::keys::{KeyRemark, PartialRestore, PartialState};
 use etcd_api::sealed;
-use etcd_launch::{PodIndex, TlsStage};
+use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::PersistedState;
 use etcd_planner::model::state::{
     Cluster, Duty, Exchange, Fate, Membership, ReplaceCause, RestoreSource, RestoreStage,
@@ -69,13 +69,13 @@ fn an_idle_service() {
         RestoreStage::Complete
     );
 
-    assert!(state.slots.names().eq([PodIndex(0)]));
-    let slot = state.slots.get(PodIndex(0)).unwrap();
+    assert!(state.slots.names().eq([SlotName::of(0)]));
+    let slot = state.slots.get(SlotName::of(0)).unwrap();
     assert!(matches!(slot.membership, Membership::Voter(_)) && slot.runs());
     assert_eq!(slot.placement.as_ref().unwrap().hostname.0, "127.0.0.5");
     assert_eq!(slot.reached().unwrap().index, 179_916_187_687_497);
     assert_eq!(slot.superseded.len(), 2);
-    let identity = state.identity_of(PodIndex(0)).unwrap();
+    let identity = state.identity_of(SlotName::of(0)).unwrap();
     assert_eq!(identity.member_id.to_string(), "ae49a49a1ac8a214");
 }
 
@@ -91,18 +91,18 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
     assert_eq!(replaced.fate, Fate::Superseded);
     assert_eq!(
         (first.pod, first.fate),
-        (PodIndex(1), Fate::KeepForOperator)
+        (etcd_launch::PodIndex(1), Fate::KeepForOperator)
     );
     assert_eq!(
         (second.pod, second.fate),
-        (PodIndex(2), Fate::KeepForOperator)
+        (etcd_launch::PodIndex(2), Fate::KeepForOperator)
     );
 }
 
 #[test]
 fn a_replacement_in_format_2() {
     let state = record("entries/current.replacing.json");
-    let duty = |pod| &state.slots.get(PodIndex(pod)).unwrap().duty;
+    let duty = |pod| &state.slots.get(SlotName::of(pod)).unwrap().duty;
     let Duty::Leave(Exchange::LeaveFirst, Some(replace)) = duty(0) else {
         panic!("{:?}", duty(0));
     };

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::restore::retained::SaveError;
 use tokio::sync::oneshot;
 
@@ -30,7 +30,7 @@ pub(crate) struct Order {
 #[derive(Debug)]
 pub(crate) struct SaveOrder {
     pub(crate) by: Actor,
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     pub(crate) reply: oneshot::Sender<Result<String, SaveError>>,
 }
 

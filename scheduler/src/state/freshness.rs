@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Model;
 use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
@@ -50,7 +50,7 @@ impl Published {
         self
     }
 
-    fn freshness(&self) -> impl Iterator<Item = (PodIndex, Freshness)> {
+    fn freshness(&self) -> impl Iterator<Item = (SlotName, Freshness)> {
         self.members
             .iter()
             .filter_map(|(pod, member)| Some((*pod, member.freshness?)))
@@ -64,7 +64,7 @@ impl Published {
                 .any(|(_, member)| member.awaits_first_probe || member.has_expired(now))
     }
 
-    fn set_unknown(&mut self, pod: PodIndex, since: MonotonicTime) {
+    fn set_unknown(&mut self, pod: SlotName, since: MonotonicTime) {
         const CAUSE: &str = "has not been checked lately";
         if let Some(member) = self.members.get_mut(&pod) {
             member.status = MemberStatus::Unobserved {
@@ -176,7 +176,7 @@ mod tests {
         wait_for_probes(&receiver).await;
         assert_eq!(start.elapsed(), member_status::FIRST_PROBE);
 
-        for pod in (0..3).map(PodIndex) {
+        for pod in (0..3).map(SlotName::of) {
             model.observe(Observation::Probe(pod, Err("timeout".into())), now, now);
         }
         sender.send_replace(publish(&model, now));

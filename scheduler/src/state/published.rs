@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use etcd_conditions::Condition;
 use etcd_launch::volume_jobs::JobState;
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::health::quorum;
@@ -50,36 +50,36 @@ pub(crate) struct Published {
     /// The connection to Mesos.
     pub(crate) mesos: MesosLink,
     /// The newest status of each pod's task.
-    pub(crate) tasks: BTreeMap<PodIndex, TaskSeen>,
+    pub(crate) tasks: BTreeMap<SlotName, TaskSeen>,
     /// The newest answer of each member.
-    pub(crate) probes: BTreeMap<PodIndex, Probe>,
+    pub(crate) probes: BTreeMap<SlotName, Probe>,
     /// How much room the disks under members have.
-    pub(crate) disk_room: BTreeMap<PodIndex, DiskRoom>,
+    pub(crate) disk_room: BTreeMap<SlotName, DiskRoom>,
     /// How many percent of a snapshot each executor has received or sent, while it does.
-    pub(crate) transfers: BTreeMap<PodIndex, u8>,
+    pub(crate) transfers: BTreeMap<SlotName, u8>,
     /// The last comparison of the members' keys.
     pub(crate) hashes: Option<HashRound>,
     /// The certificates that members use.
-    pub(crate) certificates: BTreeMap<PodIndex, CertificatesSeen>,
+    pub(crate) certificates: BTreeMap<SlotName, CertificatesSeen>,
     /// Pods that were just seen to be voters in good health.
-    pub(crate) healthy: BTreeSet<PodIndex>,
+    pub(crate) healthy: BTreeSet<SlotName>,
     /// How many more voters may fail.
     pub(crate) tolerated_failures: usize,
     /// The members without a pod that all healthy voters are connected to.
     pub(crate) connected_unmanaged: BTreeSet<MemberId>,
     /// How well it is known whether each voter serves clients.
-    pub(crate) serving: BTreeMap<PodIndex, Serving>,
+    pub(crate) serving: BTreeMap<SlotName, Serving>,
     /// The member that leads, as far as members say.
     pub(crate) leader: Option<MemberId>,
     /// The pods in the order in which a restart would go through them.
-    pub(crate) restart_order: Vec<PodIndex>,
+    pub(crate) restart_order: Vec<SlotName>,
     /// What the master says of the agents with places of the service. None if it does not list its
     /// agents.
     pub(crate) agents: Option<BTreeMap<AgentId, AgentFacts>>,
     /// Reservations with our labels that no state knows.
     pub(crate) unknown_reservations: BTreeSet<String>,
     /// Why a pod does not go on.
-    pub(crate) waiting: BTreeMap<PodIndex, WaitingReason>,
+    pub(crate) waiting: BTreeMap<SlotName, WaitingReason>,
     /// Why the service as a whole does not go on.
     pub(crate) service_waiting: Option<WaitingReason>,
     /// The plans, `deploy` first.
@@ -87,13 +87,13 @@ pub(crate) struct Published {
     /// The size in bytes of the largest backup that can be staged, or why none can.
     pub(crate) staging: Result<u64, String>,
     /// For each waiting pod, the commands that must not be advised, and why.
-    pub(crate) refused_advice: BTreeMap<PodIndex, BTreeMap<String, String>>,
+    pub(crate) refused_advice: BTreeMap<SlotName, BTreeMap<String, String>>,
     /// The conditions that follow from the model, the most urgent first.
     pub(crate) conditions: Vec<Condition>,
     /// The pods whose members the scheduler removes on request.
-    pub(crate) being_removed: BTreeSet<PodIndex>,
+    pub(crate) being_removed: BTreeSet<SlotName>,
     /// How each pod's member is.
-    pub(crate) members: BTreeMap<PodIndex, PublishedMember>,
+    pub(crate) members: BTreeMap<SlotName, PublishedMember>,
 }
 
 /// One member's row in `status`.
@@ -141,7 +141,7 @@ impl Published {
     /// The picture of a model and of what the newest decision said of waiting.
     pub(crate) fn of(
         model: &Model,
-        waiting: BTreeMap<PodIndex, WaitingReason>,
+        waiting: BTreeMap<SlotName, WaitingReason>,
         service_waiting: Option<WaitingReason>,
         at: Timestamp,
     ) -> Self {
@@ -269,7 +269,7 @@ impl Published {
     }
 
     /// The faults of a pod.
-    pub(crate) fn faults_of(&self, pod: PodIndex) -> impl Iterator<Item = &Condition> {
+    pub(crate) fn faults_of(&self, pod: SlotName) -> impl Iterator<Item = &Condition> {
         self.conditions
             .iter()
             .filter(move |condition| condition.is_fault() && condition.pod() == Some(pod))
@@ -284,16 +284,18 @@ impl Published {
     }
 
     /// Every pod that is wanted or recorded, by number.
-    pub(crate) fn pods(&self) -> BTreeSet<PodIndex> {
+    pub(crate) fn pods(&self) -> BTreeSet<SlotName> {
         let is_kept = self.state.uninstall.is_none();
-        let wanted = (0..self.target.members).filter(|_| is_kept).map(PodIndex);
+        let wanted = (0..self.target.members)
+            .filter(|_| is_kept)
+            .map(SlotName::of);
         wanted.chain(self.state.slots.names()).collect()
     }
 
     /// Pods, ports, and for how many days their certificates are valid.
     pub(crate) fn days_left(
         &self,
-    ) -> impl Iterator<Item = (PodIndex, &'static str, u64)> {
+    ) -> impl Iterator<Item = (SlotName, &'static str, u64)> {
         let ports = self.certificates.iter().flat_map(|(pod, seen)| {
             [("clients", &seen.clients), ("peers", &seen.peers)]
                 .map(|(port, seen)| (*pod, port, seen))
@@ -319,7 +321,7 @@ impl Published {
 
     /// Mesos' newest word on a pod's task. None when there is no launch, or when
     /// this scheduler has not heard of it (yet).
-    pub(crate) fn task_state(&self, pod: PodIndex) -> Option<&'static str> {
+    pub(crate) fn task_state(&self, pod: SlotName) -> Option<&'static str> {
         let launch = self.state.slots.get(pod)?.launch.as_ref()?;
         if let Some(end) = &launch.end {
             return Some(match end.kind {

@@ -24,7 +24,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::events::{Event, What};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::offer::ReservationId;
 use etcd_planner::{Effect, PersistedState, release_ground};
@@ -83,7 +83,7 @@ struct Kept {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NewEvent {
     /// The pod, if it is about one.
-    pub(crate) pod: Option<PodIndex>,
+    pub(crate) pod: Option<SlotName>,
     /// What.
     pub(crate) what: What,
     /// What only the sentence tells.
@@ -400,7 +400,7 @@ impl Journal {
         &mut self,
         by: &Actor,
         request: &str,
-        pod: Option<PodIndex>,
+        pod: Option<SlotName>,
         answer: &Taken,
         at: Timestamp,
     ) -> u64 {
@@ -460,7 +460,7 @@ impl Journal {
     }
 
     /// Records that an executor restarts its etcd by itself.
-    pub(crate) fn note_restart(&self, pod: PodIndex, why: &str, now: Timestamp) {
+    pub(crate) fn note_restart(&self, pod: SlotName, why: &str, now: Timestamp) {
         let mut event =
             NewEvent::of_service(What::EtcdRestarted).because(Some(why.to_owned()));
         event.pod = Some(pod);
@@ -468,7 +468,7 @@ impl Journal {
     }
 
     /// Takes in that the request with this sequence is carried out from now on.
-    pub(crate) fn note_begun(&mut self, request: u64, pod: Option<PodIndex>) {
+    pub(crate) fn note_begun(&mut self, request: u64, pod: Option<SlotName>) {
         self.requests.begin(request, pod);
     }
 }
@@ -496,7 +496,7 @@ impl NewEvent {
             .because(Some(format!("{prefix}{}", values.join(", "))))
     }
 
-    fn of_pod(pod: PodIndex, what: What) -> Self {
+    fn of_pod(pod: SlotName, what: What) -> Self {
         NewEvent {
             pod: Some(pod),
             ..NewEvent::of_service(what)
@@ -642,7 +642,7 @@ mod tests {
 
     #[test]
     fn what_a_new_scheduler_sees_again_is_no_event() {
-        let pod = PodIndex(1);
+        let pod = SlotName::of(1);
         let status = |state: &str, reported: Option<&str>| {
             let what = What::TaskStatus {
                 task_id: "t".into(),

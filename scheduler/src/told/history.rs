@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ pub(crate) struct History {
     fewest_healthy: Mutex<Option<u32>>,
 }
 
-type Writes = BTreeMap<PodIndex, Total>;
+type Writes = BTreeMap<SlotName, Total>;
 
 impl History {
     /// Goes on from the samples of the scheduler before.
@@ -108,7 +108,7 @@ impl History {
     }
 
     /// How long a write to the log of a pod took of late, if its disk is slow.
-    pub(crate) fn slow_write_ms(&self, pod: PodIndex) -> Option<u64> {
+    pub(crate) fn slow_write_ms(&self, pod: SlotName) -> Option<u64> {
         let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         let Total { sum, count } = *written.get(&pod)?;
         let mean = sum / count;
@@ -245,7 +245,7 @@ mod tests {
         let healthy = || {
             let mut published =
                 crate::samples::published(&crate::samples::healthy_model());
-            published.healthy = (0..3).map(PodIndex).collect();
+            published.healthy = (0..3).map(SlotName::of).collect();
             published
         };
         let (up, mut down) = (healthy(), healthy());
@@ -289,7 +289,7 @@ mod tests {
     fn the_slowest_member_counts() {
         let totals = |all: &[(f64, f64)]| {
             let totals = all.iter().map(|&(sum, count)| Total { sum, count });
-            (0..).map(PodIndex).zip(totals).collect()
+            (0..).map(SlotName::of).zip(totals).collect()
         };
         let before = totals(&[(1.0, 100.0), (1.0, 100.0), (9.0, 900.0)]);
         let now = totals(&[(1.5, 200.0), (1.2, 200.0), (0.1, 10.0)]);

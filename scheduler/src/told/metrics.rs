@@ -512,7 +512,7 @@ pub(crate) fn plan_status_number(status: Status) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
     use etcd_planner::WaitingReason;
     use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 
@@ -539,13 +539,13 @@ mod tests {
             expires: published.at,
         });
         published.certificates.insert(
-            PodIndex(0),
+            SlotName::of(0),
             CertificatesSeen {
                 clients,
                 peers: None,
             },
         );
-        let answer = &mut published.probes.get_mut(&PodIndex(0)).unwrap().answer;
+        let answer = &mut published.probes.get_mut(&SlotName::of(0)).unwrap().answer;
         answer
             .as_mut()
             .unwrap()

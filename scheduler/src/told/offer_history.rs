@@ -98,7 +98,7 @@ fn shown(outcome: &decision::OfferOutcome, at: Timestamp) -> OfferOutcome {
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
     use etcd_planner::model::offer::{AgentId, Hostname, MilliCpus};
     use etcd_planner::model::refusal::OfferRefusal;
 
@@ -111,7 +111,7 @@ mod tests {
             wanted: MilliCpus(1100),
         };
         let outcome = |number: usize, taken: bool| decision::OfferOutcome {
-            pod: PodIndex(1),
+            pod: SlotName::of(1),
             agent_id: agent(number),
             hostname: Hostname(format!("host-{number}")),
             taken,

@@ -93,13 +93,13 @@ fn way_to(action: &Action, scope: Who) -> Option<Markup> {
 #[cfg(test)]
 mod tests {
     use etcd_conditions::Pod;
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
 
     use super::*;
 
     #[test]
     fn only_safe_commands_have_a_button() {
-        let pod = Pod(PodIndex(1));
+        let pod = Pod(SlotName::of(1));
         let resume = |plan: &str, phase: Option<&str>| Action::Plan {
             command: PlanCommand::Resume,
             plan: plan.to_owned(),

@@ -124,7 +124,7 @@ async fn no_command_uses_the_archive_of_another_backup() {
         (0..3).all(|number| {
             conditions.iter().any(|fault| {
                 fault.code == Code::DataMissing
-                    && fault.pod().is_some_and(|pod| pod.0 == number)
+                    && fault.pod().is_some_and(|pod| pod.pod().0 == number)
             })
         })
     });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_conditions::{Category, Code, Deadline, Progress, Subject};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::JobState;
 
 use crate::changes;
@@ -65,7 +65,7 @@ fn holds_up(subject: &Subject, cause: Code, wait: Code) -> bool {
 /// After each pass, with the reasons of its decision.
 pub(super) fn record_pass(
     model: &mut Model,
-    of_pods: impl IntoIterator<Item = (PodIndex, WaitingReason)>,
+    of_pods: impl IntoIterator<Item = (SlotName, WaitingReason)>,
     of_service: Option<WaitingReason>,
 ) {
     let of_plans = PlanName::ALL.into_iter().filter_map(|plan| {

@@ -1,6 +1,6 @@
 //! Takes in what the scheduler has seen by itself.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::lifecycle::adoption;
 use crate::changes::restore::retained;
@@ -78,7 +78,7 @@ impl Model {
         self.update_derived_state(self.clock);
     }
 
-    fn note_probe(&mut self, index: PodIndex, mut probe: Probe) {
+    fn note_probe(&mut self, index: SlotName, mut probe: Probe) {
         if !self.runs(index) {
             // A late answer: the member has a successor by now, or has left.
             return;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::member_status;
 use crate::model::Model;
@@ -212,7 +212,7 @@ pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outco
 }
 
 /// etcd promotes a learner that has 90% of the leader's log.
-fn is_early_promotion(model: &Model, pod: PodIndex) -> bool {
+fn is_early_promotion(model: &Model, pod: SlotName) -> bool {
     let learner = model.readings(pod).zip(member_status::lag(model, pod));
     learner.is_none_or(|(answer, lag)| lag * 9 > answer.applied_index())
 }
@@ -266,7 +266,7 @@ fn is_reserved(model: &Model, attempts: &Attempts) -> bool {
     held.any(|id| attempts.reservations.contains(id))
 }
 
-fn has_grown(model: &Model, pod: PodIndex) -> bool {
+fn has_grown(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod);
     let resize = slot.and_then(|slot| slot.placement.as_ref()?.resize.as_ref());
     resize.is_some_and(|resize| {
@@ -280,7 +280,7 @@ fn has_grown(model: &Model, pod: PodIndex) -> bool {
 /// Whether the state still lacks what the operation is to bring about.
 fn is_unfinished(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     kind: OperationKind,
     attempts: &Attempts,
 ) -> bool {

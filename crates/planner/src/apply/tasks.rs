@@ -1,7 +1,7 @@
 //! What task statuses, and failures of agents and executors, change in the model.
 
 use etcd_config::Megabytes;
-use etcd_launch::{Phase, PodIndex, Refusal};
+use etcd_launch::{Phase, Refusal, SlotName};
 
 use crate::changes::agents;
 use crate::changes::lifecycle::readers;
@@ -250,7 +250,7 @@ impl Model {
     }
 
     /// The pod whose newest launch has this task, if the launch has not ended.
-    fn pod_of_live_launch(&self, task_id: &TaskId) -> Option<PodIndex> {
+    fn pod_of_live_launch(&self, task_id: &TaskId) -> Option<SlotName> {
         let mut slots = self.state.slots.iter();
         let is_its =
             |slot: &Slot| slot.running().is_some_and(|it| it.task_id == *task_id);
@@ -288,7 +288,7 @@ impl Model {
 
     fn note_alive(
         &mut self,
-        index: PodIndex,
+        index: SlotName,
         state: TaskState,
         status: TaskStatus,
         now: Timestamp,
@@ -300,7 +300,7 @@ impl Model {
             .as_ref()
             .and_then(|it| it.report.clone());
         let report = status.report.filter(|report| {
-            report.pod.successor() == index.successor()
+            report.pod.current() == index.current()
                 && self.state.is_present(index, report.generation)
         });
         let Some(slot) = self.state.slots.get_mut(index) else {
@@ -348,7 +348,7 @@ impl Model {
     }
 
     /// What was seen of a pod while its task ran is outdated.
-    fn forget_task(&mut self, index: PodIndex, now: Timestamp) {
+    fn forget_task(&mut self, index: SlotName, now: Timestamp) {
         // The next launch is told how far the member has come.
         reached::write_down(self, now);
         self.see(index, |seen| {
@@ -368,7 +368,7 @@ impl Model {
 
     fn note_over(
         &mut self,
-        index: PodIndex,
+        index: SlotName,
         end: TaskEnd,
         status: &TaskStatus,
         now: Timestamp,

@@ -8,7 +8,7 @@ mod deletion;
 
 pub use deletion::{HostNeeded, judge_deletion};
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::replacement::ReplaceRefusal;
 use crate::changes::{pause, replacement};
@@ -32,7 +32,7 @@ pub enum AgentRefusal {
     #[error(
         "{0} still answers there, so the host is not gone. To empty it, use `agent drain`"
     )]
-    Answers(PodIndex),
+    Answers(SlotName),
     /// Whoever deletes each host that was drained would delete the data with them.
     #[error(
         "{0}. Hosts are drained one at a time; `agent drain --wait` waits for its turn"
@@ -42,7 +42,7 @@ pub enum AgentRefusal {
     #[error("{pod} has to stay: {why}")]
     Stays {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Why.
         why: String,
     },
@@ -63,7 +63,7 @@ fn is_on(placement: &Placement, host: &Hostname) -> bool {
 }
 
 /// The pods with a place on this agent.
-fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<PodIndex> {
+fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
     let is_there = |slot: &Slot| {
         let placement = slot.placement.as_ref();
         placement.is_some_and(|placement| is_on(placement, host))
@@ -72,7 +72,7 @@ fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<PodIndex> {
     slots.map(|(index, _)| index).collect()
 }
 
-fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRefusal> {
+fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, AgentRefusal> {
     match pods_on(&model.state, host) {
         pods if pods.is_empty() => Err(AgentRefusal::NothingThere(host.clone())),
         pods => Ok(pods),
@@ -95,20 +95,20 @@ fn is_awaited_on(
 /// # Errors
 ///
 /// Why it is not.
-pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<PodIndex>, AgentRefusal> {
+pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, AgentRefusal> {
     let model = &assess(model);
     let state = &model.state;
     let retained = state
         .abandoned
         .iter()
         .filter(|former| is_awaited_on(state, former, host));
-    let retained: Vec<PodIndex> = retained.map(|former| former.pod).collect();
+    let retained: Vec<SlotName> = retained.map(|former| former.pod.slot()).collect();
     if pods_on(state, host).is_empty() && !retained.is_empty() {
         return Ok(retained);
     }
     let pods = some_pods_on(model, host)?;
     let mut answering = pods.iter();
-    let is_there = |pod: &&PodIndex| {
+    let is_there = |pod: &&SlotName| {
         let serves = model.is_seen_serving(**pod);
         serves || model.responds(**pod)
     };
@@ -134,7 +134,7 @@ pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
 
 /// An executor has read this member's WAL, so its host is not gone. Without a quorum, its etcd may never answer, and
 /// a recovery would leave its data out. A restore relies on the operator's word until its cluster has formed.
-pub(crate) fn note_returned(model: &mut Model, pod: PodIndex) {
+pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
     let is_switching =
         model.state.is_restoring() && model.state.lifecycle() != Lifecycle::Joining;
     let is_needed = model.observed.without_quorum_since.is_some() && !is_switching;
@@ -144,7 +144,7 @@ pub(crate) fn note_returned(model: &mut Model, pod: PodIndex) {
 }
 
 /// Whether the member of a host that is gone is given up now.
-pub(crate) fn is_given_up(model: &Model, index: PodIndex) -> bool {
+pub(crate) fn is_given_up(model: &Model, index: SlotName) -> bool {
     let state = &model.state;
     let Some(slot) = state.slots.get(index).filter(|slot| slot.notes().host_gone) else {
         return false;
@@ -162,7 +162,7 @@ pub(crate) fn is_given_up(model: &Model, index: PodIndex) -> bool {
 pub fn judge_drain(
     model: &Model,
     host: &Hostname,
-) -> Result<Vec<(PodIndex, Drained)>, AgentRefusal> {
+) -> Result<Vec<(SlotName, Drained)>, AgentRefusal> {
     let pods = some_pods_on(model, host)?.into_iter();
     if let Some(busy) = another_at_work(&model.state, host) {
         return Err(AgentRefusal::NotItsTurn(busy));
@@ -195,12 +195,12 @@ pub fn judge_drain(
 /// What has to be finished before this host is emptied. A member that leaves the host already does
 /// not count.
 fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
-    let at_work = |(index, slot): &(PodIndex, &Slot)| {
+    let at_work = |(index, slot): &(SlotName, &Slot)| {
         let is_there = slot.placement.as_ref().is_some_and(|it| is_on(it, host));
         is_on_its_way(*index, slot) && !(is_there && leaves_agent(*index, slot))
     };
     if let Some((busy, _)) = state.slots.iter().find(at_work) {
-        return Some(Cause::JoiningOrLeaving(busy.successor()));
+        return Some(Cause::JoiningOrLeaving(busy.current()));
     }
     let mut others = state.abandoned.iter();
     let is_needed =
@@ -209,13 +209,13 @@ fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
 }
 
 /// Whether a pod's member joins, leaves, or is to be replaced.
-fn is_on_its_way(index: PodIndex, slot: &Slot) -> bool {
+fn is_on_its_way(index: SlotName, slot: &Slot) -> bool {
     let changes = slot.membership.joins() || slot.membership.is_lost();
     index.is_leaving() || changes || slot.is_to_be_replaced()
 }
 
 /// Whether a pod's member goes to another agent, or its successor does.
-pub(super) fn leaves_agent(index: PodIndex, slot: &Slot) -> bool {
+pub(super) fn leaves_agent(index: SlotName, slot: &Slot) -> bool {
     let is_elsewhere = |it: &Replace| it.how.place == NewPlace::Elsewhere;
     index.is_leaving() || slot.duty.request().as_ref().is_some_and(is_elsewhere)
 }

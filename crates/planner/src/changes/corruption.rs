@@ -10,7 +10,7 @@ use etcd_conditions::{Action, Code, Condition, Pod, Remedy};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use crate::changes::replacement;
 use crate::health::{alarms, quorum};
@@ -63,7 +63,7 @@ pub(crate) fn difference(model: &Model) -> Option<Condition> {
     named.is_empty().then(|| what_differs(model)).flatten()
 }
 
-fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
+fn exchange(draft: &mut Draft<'_>, index: SlotName) {
     let slot = draft.slot(index);
     if slot.is_to_be_replaced() || slot.membership.enrolled().is_none() {
         return;
@@ -94,7 +94,7 @@ fn exchange(draft: &mut Draft<'_>, index: PodIndex) {
 }
 
 /// Whether the other members have equal data and are a majority of the voters.
-fn others_agree(model: &Model, index: PodIndex) -> bool {
+fn others_agree(model: &Model, index: SlotName) -> bool {
     let Some(round) = &model.observed.hashes else {
         return false;
     };
@@ -108,8 +108,8 @@ fn others_agree(model: &Model, index: PodIndex) -> bool {
 }
 
 /// Present voters, grouped by equal data.
-fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<PodIndex>> {
-    let mut groups: BTreeMap<(i64, u32), Vec<PodIndex>> = BTreeMap::new();
+fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<SlotName>> {
+    let mut groups: BTreeMap<(i64, u32), Vec<SlotName>> = BTreeMap::new();
     for (index, seen) in &round.hashes {
         let slot = model.state.slots.get(*index);
         let is_its_own = slot.is_some_and(|slot| {
@@ -139,20 +139,20 @@ fn what_differs(model: &Model) -> Option<Condition> {
             .count()
             > 1
     })?;
-    let mut parties: Vec<&Vec<PodIndex>> = groups
+    let mut parties: Vec<&Vec<SlotName>> = groups
         .iter()
         .filter(|((compacted, _), _)| *compacted == different)
         .map(|(_, group)| group)
         .collect();
     parties.sort_by_key(|group| group.len());
-    let names = |group: &[PodIndex]| {
-        let names: Vec<String> = group.iter().map(PodIndex::to_string).collect();
+    let names = |group: &[SlotName]| {
+        let names: Vec<String> = group.iter().map(SlotName::to_string).collect();
         names.join(" and ")
     };
     let revision = round.revision;
     let majority = quorum::majority(quorum::voters(&model.state).len());
     let (largest, others) = parties.split_last()?;
-    let fewer: Vec<PodIndex> = others
+    let fewer: Vec<SlotName> = others
         .iter()
         .flat_map(|group| group.iter().copied())
         .collect();

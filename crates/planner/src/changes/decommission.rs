@@ -2,7 +2,7 @@
 //! pod first, while all members are healthy. Their volumes are kept until an operator
 //! gives them up.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::members::{giving_up, removal};
 use crate::model::state::{Fate, PersistedState, Slots};
@@ -14,11 +14,11 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     /// Who has left does not leave again.
-    fn repeat(&self, _: &mut Slots, _: PodIndex) {}
+    fn repeat(&self, _: &mut Slots, _: SlotName) {}
 }
 
 /// Pods that the target does not want. The next one to leave is first.
-pub(crate) fn surplus(state: &PersistedState, target: &Target) -> Vec<PodIndex> {
+pub(crate) fn surplus(state: &PersistedState, target: &Target) -> Vec<SlotName> {
     let slots = state.slots.names().rev();
     slots.filter(|index| !target.wants(*index)).collect()
 }

@@ -15,7 +15,7 @@
 //!
 //! `reclaim.rs` compacts before it comes to that, and begins such a round without an operator.
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use crate::floor::{guard, stopping};
 use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
@@ -84,8 +84,8 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
 /// Old revisions are compacted before, which reduces the room needed.
 fn choose_with_room(
     draft: &mut Draft<'_>,
-    mut pending: Vec<PodIndex>,
-) -> Option<PodIndex> {
+    mut pending: Vec<SlotName>,
+) -> Option<SlotName> {
     pending.retain(|index| {
         let lacking = disk_room::lacking(draft, *index);
         let Some(lacking) = lacking.filter(|_| !is_begun(step(draft, *index))) else {
@@ -129,7 +129,7 @@ fn note_sizes(draft: &mut Draft<'_>) {
 }
 
 /// The pods of the round whose step meets the condition.
-fn steps(draft: &Draft<'_>, is_so: impl Fn(&Step) -> bool) -> Vec<PodIndex> {
+fn steps(draft: &Draft<'_>, is_so: impl Fn(&Step) -> bool) -> Vec<SlotName> {
     let round = draft.state.maintenance.open();
     let steps = round.into_iter().flat_map(|round| &round.steps);
     let found = steps.filter(|(index, step)| {
@@ -152,7 +152,7 @@ fn is_to_be_done(step: &Step) -> bool {
 }
 
 /// Steps that can continue. For the others, reports what they wait for.
-fn without_held(draft: &mut Draft<'_>) -> Vec<PodIndex> {
+fn without_held(draft: &mut Draft<'_>) -> Vec<SlotName> {
     let mut pending = steps(draft, is_to_be_done);
     pending.retain(|index| {
         let overrides = &draft.state.overrides;
@@ -167,7 +167,7 @@ fn without_held(draft: &mut Draft<'_>) -> Vec<PodIndex> {
     pending
 }
 
-fn step<'d>(draft: &'d Draft<'_>, index: PodIndex) -> &'d Step {
+fn step<'d>(draft: &'d Draft<'_>, index: SlotName) -> &'d Step {
     static NONE: Step = Step {
         stage: Stage::Pending,
         failures: Failures {
@@ -202,7 +202,7 @@ fn gave_up(draft: &Draft<'_>) -> Option<Cause> {
 }
 
 /// The next member: one that has begun, then followers, then the leader.
-fn choose(draft: &Draft<'_>, pending: &[PodIndex]) -> Option<PodIndex> {
+fn choose(draft: &Draft<'_>, pending: &[SlotName]) -> Option<SlotName> {
     pending.iter().copied().min_by_key(|index| {
         let is_begun = is_begun(step(draft, *index));
         (
@@ -213,11 +213,11 @@ fn choose(draft: &Draft<'_>, pending: &[PodIndex]) -> Option<PodIndex> {
     })
 }
 
-fn member_id(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
+fn member_id(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
     draft.slot(index).membership.member_id()
 }
 
-fn wait_for(draft: &mut Draft<'_>, busy: PodIndex) {
+fn wait_for(draft: &mut Draft<'_>, busy: SlotName) {
     for index in steps(draft, is_to_be_done) {
         if index != busy && !draft.status(index).is_fault() {
             draft.wait(index, WaitingReason::OneAtATime { busy });
@@ -225,11 +225,11 @@ fn wait_for(draft: &mut Draft<'_>, busy: PodIndex) {
     }
 }
 
-fn say(draft: &mut Draft<'_>, index: PodIndex, what: Cause) {
+fn say(draft: &mut Draft<'_>, index: SlotName, what: Cause) {
     draft.wait(index, WaitingReason::Maintenance { what });
 }
 
-fn defragmenting(draft: &Draft<'_>, index: PodIndex) -> Cause {
+fn defragmenting(draft: &Draft<'_>, index: SlotName) -> Cause {
     let size = match step(draft, index).stage {
         Stage::Begun { size_before, .. } => alarms::megabytes(size_before),
         Stage::Pending | Stage::Done { .. } => 0,
@@ -241,7 +241,7 @@ fn defragmenting(draft: &Draft<'_>, index: PodIndex) -> Cause {
 }
 
 /// Defragments a member, unless something is in the way.
-fn defragment(draft: &mut Draft<'_>, index: PodIndex) {
+fn defragment(draft: &mut Draft<'_>, index: SlotName) {
     let retry_at = step(draft, index).failures.retry_at;
     if has_to_wait(draft, index, retry_at) {
         return;
@@ -302,7 +302,7 @@ fn end(draft: &mut Draft<'_>, why: Option<String>) {
     overrides.forget_forced(PlanName::Maintenance);
 }
 
-fn fail(state: &mut PersistedState, index: PodIndex, why: &str, now: Timestamp) {
+fn fail(state: &mut PersistedState, index: SlotName, why: &str, now: Timestamp) {
     let Some(round) = state.maintenance.open_mut() else {
         return;
     };

@@ -1,7 +1,7 @@
 //! The plans that start members: `deploy` for the first time, `recovery` from then on.
 
 use etcd_config::DeployStrategy;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::plan_order;
 use crate::model::Model;
@@ -33,7 +33,7 @@ impl Procedure for Plan {
         };
     }
 
-    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
+    fn repeat(&self, slots: &mut Slots, step: SlotName) {
         if let Some(slot) = slots.get_mut(step) {
             slot.deployed = false;
         }

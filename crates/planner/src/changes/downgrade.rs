@@ -9,7 +9,7 @@
 //! A downgrade that is no longer wanted is cancelled. Otherwise etcd would work as the
 //! older version for ever, although all members have the newer one.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::quorum;
 use crate::health::readings::Readings;
@@ -50,7 +50,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {
 /// Why a member cannot start with an older etcd that other members have already.
 pub(crate) fn not_ready(
     model: &Model,
-    index: PodIndex,
+    index: SlotName,
     to: EtcdVersion,
 ) -> Option<Cause> {
     let answer = model.readings(index)?;
@@ -113,7 +113,7 @@ fn ask(draft: &mut Draft<'_>, question: Effect) -> Cause {
 }
 
 /// A member's answer from after the last request to etcd.
-fn answer_to_last_question(model: &Model, index: PodIndex) -> Option<Readings<'_>> {
+fn answer_to_last_question(model: &Model, index: SlotName) -> Option<Readings<'_>> {
     let asked: Option<Timestamp> = model.observed.membership_asked;
     let readings = model.readings(index)?;
     asked

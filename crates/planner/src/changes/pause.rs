@@ -6,7 +6,7 @@
 //! a restart of the scheduler.
 
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::stopping;
 use crate::health::assess;
@@ -35,7 +35,7 @@ pub enum PauseRefusal {
 /// # Errors
 ///
 /// Why it cannot be paused.
-pub fn judge(model: &Model, index: PodIndex) -> Result<(), PauseRefusal> {
+pub fn judge(model: &Model, index: SlotName) -> Result<(), PauseRefusal> {
     let model = &assess(model);
     let state = &model.state;
     if index.is_leaving() {
@@ -67,7 +67,7 @@ pub(crate) fn stop_paused_and_resumed(draft: &mut Draft<'_>) {
 }
 
 /// The waiting reason of a paused pod.
-pub(crate) fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
+pub(crate) fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let slot = draft.slot(index);
     // Until then there is no container to enter.
     let is_staging = draft

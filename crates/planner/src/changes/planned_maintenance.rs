@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::agents::{self, HOW_TO_DRAIN};
 use crate::changes::{pause, replacement};
@@ -78,7 +78,7 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
 }
 
 /// Ends a pause that was made for a window.
-fn come_back(draft: &mut Draft<'_>, index: PodIndex) {
+fn come_back(draft: &mut Draft<'_>, index: SlotName) {
     let slot = draft.slot_mut(index);
     slot.note(|place| place.left_for = None);
     if slot.is_paused_by(Initiator::MaintenanceWindow) {
@@ -86,7 +86,7 @@ fn come_back(draft: &mut Draft<'_>, index: PodIndex) {
     }
 }
 
-fn may_leave(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn may_leave(draft: &Draft<'_>, index: SlotName) -> bool {
     let (state, slot) = (&draft.state, draft.slot(index));
     let is_being_replaced = index.is_leaving()
         || state.slots.has(index.leaving())
@@ -96,7 +96,7 @@ fn may_leave(draft: &Draft<'_>, index: PodIndex) -> bool {
 }
 
 /// Moves or stops a member, if that is possible and due. Returns whether it does.
-fn leave(draft: &mut Draft<'_>, index: PodIndex, agent: &AgentFacts) -> bool {
+fn leave(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
     let now = draft.now();
     let begins = agent.unavailable_from.filter(|_| !agent.is_drained);
     let begins = begins.unwrap_or_default();

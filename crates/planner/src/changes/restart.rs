@@ -2,7 +2,7 @@
 //! leader hands over the leadership first.
 
 use etcd_conditions::{Action, Pod, Remedy, explanation};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::{guard, plan_order, relaunch, stopping};
 use crate::health::{assess, certificates, planned, quorum};
@@ -21,7 +21,7 @@ pub enum RestartError {
     WouldLoseQuorum(#[from] WouldLoseQuorum),
     /// Only executors see that they are enough.
     #[error("the scheduler cannot check the other members. Their executors report a quorum; to rely on that, run {}", Action::ForceRestartPod { pod: Pod(*.0) })]
-    NeedsForce(PodIndex),
+    NeedsForce(SlotName),
     /// The task cannot be stopped, or could not start again.
     #[error("{}", explanation(.cause, .remedies))]
     Futile {
@@ -35,7 +35,7 @@ pub enum RestartError {
 /// Whether a restart can proceed, at once or after the scheduler's work on other members.
 pub(crate) fn validate(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     is_forced: bool,
 ) -> Result<(), RestartError> {
     if let Some((cause, repair)) = obstacle(model, pod) {
@@ -76,7 +76,7 @@ pub(crate) fn validate(
 }
 
 /// What keeps a running task from stopping or from starting again, and how to repair that.
-fn obstacle(model: &Assessment<'_>, pod: PodIndex) -> Option<(String, String)> {
+fn obstacle(model: &Assessment<'_>, pod: SlotName) -> Option<(String, String)> {
     let host = model
         .state
         .slots
@@ -104,7 +104,7 @@ fn obstacle(model: &Assessment<'_>, pod: PodIndex) -> Option<(String, String)> {
 }
 
 /// Records an operator's request. The next launch has no backoff.
-pub(crate) fn request(model: &mut Model, pod: PodIndex, is_forced: bool) {
+pub(crate) fn request(model: &mut Model, pod: SlotName, is_forced: bool) {
     if let Some(slot) = model.state.slots.get_mut(pod) {
         slot.wish.restart_asked = true;
         slot.wish.restart_forced |= is_forced;
@@ -122,7 +122,7 @@ pub(crate) fn request(model: &mut Model, pod: PodIndex, is_forced: bool) {
 /// # Errors
 ///
 /// Which pods must come back first.
-pub fn judge(model: &Model, index: PodIndex) -> Result<(), WouldLoseQuorum> {
+pub fn judge(model: &Model, index: SlotName) -> Result<(), WouldLoseQuorum> {
     let model = &assess(model);
     match validate(model, index, false) {
         Err(RestartError::WouldLoseQuorum(_) | RestartError::NeedsForce(_)) => {
@@ -138,13 +138,13 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
         return;
     }
     forget_restarts_of_stopped_pods(draft);
-    let asked: Vec<PodIndex> = draft
+    let asked: Vec<SlotName> = draft
         .slot_names()
         .into_iter()
         .filter(|index| draft.slot(*index).wish.restart_asked)
         .collect();
     // One that cannot end does not hold up the others.
-    let (stuck, asked): (Vec<PodIndex>, Vec<PodIndex>) = without_held(draft, asked)
+    let (stuck, asked): (Vec<SlotName>, Vec<SlotName>) = without_held(draft, asked)
         .into_iter()
         .partition(|pod| obstacle(draft.model, *pod).is_some());
     for pod in stuck {
@@ -154,7 +154,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
     let begun = all.find(|index| draft.slot(*index).is_told_to_stop());
     // A healthy member may be unable to stop until one that is down has been restarted.
     // Without a quorum none is healthy, and only one that hangs may stop.
-    let rank = |index: &PodIndex| {
+    let rank = |index: &SlotName| {
         (
             draft.status(*index).is_serving(),
             !guard::is_unresponsive(draft, *index),
@@ -172,7 +172,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
 /// Filters out restarts that wait because their plan is paused. A restart of a deployed
 /// pod does not wait for that. The order of the steps does not matter, since restarts are
 /// done one by one in any case.
-fn without_held(draft: &mut Draft<'_>, asked: Vec<PodIndex>) -> Vec<PodIndex> {
+fn without_held(draft: &mut Draft<'_>, asked: Vec<SlotName>) -> Vec<SlotName> {
     asked
         .into_iter()
         .filter(|index| {

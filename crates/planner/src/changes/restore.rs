@@ -14,7 +14,7 @@ pub use jobs::report as volume_report;
 pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 
 use etcd_config::DeployStrategy;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::lifecycle::rollback;
 use super::lifecycle::transition::not_restored;
@@ -37,7 +37,7 @@ impl Procedure for Plan {
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
-        index: PodIndex,
+        index: SlotName,
     ) -> Option<bool> {
         let saves = saving::first_attempt(model).is_some_and(|(pod, _)| pod == index);
         Some(saves || lacks_data(model, state, index))
@@ -105,7 +105,7 @@ impl Procedure for Plan {
 pub(crate) fn lacks_data(
     model: &Assessment<'_>,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> bool {
     let restore = state.restore.as_ref().filter(|it| it.is_under_way());
     restore.is_some_and(|_| {

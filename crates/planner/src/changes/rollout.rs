@@ -1,6 +1,6 @@
 //! What the rollout of a target will do. `update/preview.rs` finds it out.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::update;
 use crate::model::Model;
@@ -10,7 +10,7 @@ pub use crate::places::placing::fit::{AgentTotals, Misfit};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberChange {
     /// Its pod.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// Whether the pod first gets a new member on a new volume.
     pub is_replaced: bool,
     /// Restarts in place, at most: the last member of one round can begin the next with the same restart.
@@ -78,12 +78,12 @@ pub struct Rollout {
     /// The ports of the target that are missing in the resources of every known agent.
     pub missing_ports: Vec<u16>,
     /// The pods that have no voter yet. They get one before a healthy member restarts.
-    pub added: Vec<PodIndex>,
+    pub added: Vec<SlotName>,
     /// The pods that leave the cluster, the highest first.
-    pub removed: Vec<PodIndex>,
+    pub removed: Vec<SlotName>,
     /// The pods whose member is about to be removed. Whether the change comes in time to keep it is not known, so each
     /// may or may not get a new member.
-    pub undecided: Vec<PodIndex>,
+    pub undecided: Vec<SlotName>,
     /// Whether the first round takes the order of `members`, as long as their health and the leader stay. Otherwise only
     /// [`ORDER_RULE`] is known.
     pub is_order_known: bool,
@@ -112,7 +112,7 @@ pub struct Circumstances {
     /// The number of members in the target that is being replaced.
     pub previous_members: u16,
     /// The result of [`restart_order`](crate::restart_order) for the model that has the members' probes.
-    pub restart_order: Vec<PodIndex>,
+    pub restart_order: Vec<SlotName>,
     /// The total resources of the agents.
     pub totals: AgentTotals,
 }

@@ -12,7 +12,7 @@
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report, Subject};
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::switch_tls;
 use crate::health::{links, member_list};
@@ -87,13 +87,13 @@ impl Procedure for Plan {
         &self,
         _: &Assessment<'_>,
         state: &PersistedState,
-        _: PodIndex,
+        _: SlotName,
     ) -> Option<bool> {
         Some(state.authority.rotation.is_some())
     }
 
     /// A restarted member trusts other CAs. The next one waits until the peers have connected to it.
-    fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
         let (model, state) = (draft.model, &draft.state);
         let mut restarted = state
             .slots
@@ -188,7 +188,7 @@ pub fn next_authorities(model: &Model, command: &PlanCommand) -> Option<Authorit
 
 /// Whether a member with TLS is not known to use a certificate of the new authority for its
 /// peers.
-fn has_old_certificate(model: &Model, index: PodIndex, slot: &Slot) -> bool {
+fn has_old_certificate(model: &Model, index: SlotName, slot: &Slot) -> bool {
     let has_some = slot
         .wish
         .launch_config
@@ -209,7 +209,7 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
         renew_certificates(draft);
         return;
     }
-    let is_ready = |index: &PodIndex| {
+    let is_ready = |index: &SlotName| {
         !Plan.is_due(draft.model, &draft.state, draft.slot(*index))
             && member_list::is_settled(draft, *index)
             && links::unconfirmed(draft.model, *index).is_none()

@@ -10,7 +10,7 @@
 use etcd_conditions::{
     Action, Code, Condition, PlanCommand, Precondition, Remedy, Subject,
 };
-use etcd_launch::{PodIndex, TlsStage};
+use etcd_launch::{SlotName, TlsStage};
 
 use crate::changes::update;
 use crate::health::{links, quorum};
@@ -44,7 +44,7 @@ impl Procedure for Plan {
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
-        index: PodIndex,
+        index: SlotName,
     ) -> Option<bool> {
         let slot = state.slots.get(index)?;
         let own = slot.wish.launch_config.as_ref();
@@ -64,11 +64,11 @@ impl Procedure for Plan {
     }
 
     /// A member whose new peer port accepts nobody still serves, through the ports of the others.
-    fn prepare(&self, draft: &mut Draft<'_>, index: PodIndex) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
         let (model, state) = (draft.model, &draft.state);
         let next = self.launch_config(model, state, draft.slot(index));
         let scheme = next.as_ref().map(|next| next.tls.peer_scheme());
-        let switched: Vec<PodIndex> = launch_config::with_launch_configs(state)
+        let switched: Vec<SlotName> = launch_config::with_launch_configs(state)
             .filter(|(_, own)| Some(own.tls.peer_scheme()) == scheme)
             .map(|(pod, _)| pod)
             .collect();
@@ -83,7 +83,7 @@ impl Procedure for Plan {
         Next::Restart(next.map(Box::new))
     }
 
-    fn held_back(&self, draft: &Draft<'_>, _index: PodIndex) -> Option<WaitingReason> {
+    fn held_back(&self, draft: &Draft<'_>, _index: SlotName) -> Option<WaitingReason> {
         update::why_stopped(draft)
     }
 
@@ -113,7 +113,7 @@ impl Procedure for Plan {
         true
     }
 
-    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
+    fn repeat(&self, slots: &mut Slots, step: SlotName) {
         update::Plan.repeat(slots, step);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::stopping;
 use crate::members::giving_up;
@@ -101,7 +101,7 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
 }
 
 /// Stops the pod's task. Once the task has ended, only the pod's place is left.
-fn remove_pod(draft: &mut Draft<'_>, index: PodIndex) {
+fn remove_pod(draft: &mut Draft<'_>, index: SlotName) {
     let running = draft.slot(index).running();
     let agent_id = running.map(|launch| launch.agent_id.clone());
     if agent_id.is_some_and(|agent_id| !is_given_up(draft, &agent_id)) {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::downgrade;
 use crate::health::{alarms, member_list, quorum};
@@ -29,7 +29,7 @@ const SNAPSHOT_COUNTS_FOR: Duration = Duration::from_secs(10 * 60);
 /// Why this member cannot get the target's etcd yet. `None` if it has that etcd already.
 /// Before the first member of an upgrade, all members must be healthy and a snapshot must
 /// be taken.
-pub(crate) fn obstacle(draft: &mut Draft<'_>, next: PodIndex) -> Option<WaitingReason> {
+pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingReason> {
     let target = &draft.model.target.program;
     if !draft.state.cluster.is_formed() {
         let why = forms_first(draft, next)?;
@@ -94,7 +94,7 @@ fn has_snapshot_for(draft: &Draft<'_>, wanted: Option<EtcdVersion>) -> bool {
 
 /// The target's launch configuration with the member's present etcd, for an unhealthy member that
 /// cannot get the new etcd yet. The other changes may be what it needs.
-pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<LaunchConfig> {
+pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: SlotName) -> Option<LaunchConfig> {
     if draft.status(index).is_serving() {
         return None;
     }
@@ -107,7 +107,7 @@ pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: PodIndex) -> Option<LaunchC
 }
 
 /// Whether an upgrade cannot begin before an operator has resolved an alarm.
-pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: SlotName) -> bool {
     let target = &draft.model.target.program;
     let own = draft
         .slot(index)
@@ -123,7 +123,7 @@ pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// An initial member that has run gets no older minor version until the cluster is known to have
 /// formed. The cluster may have formed without the scheduler seeing it, and work as the
 /// newer version.
-fn forms_first(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+fn forms_first(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let slot = draft.slot(next);
     let own = slot.wish.launch_config.as_ref()?.program.version?;
     let to = draft.model.target.program.version?;
@@ -142,7 +142,7 @@ fn forms_first(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
 /// seen from outside.
 pub(crate) fn may_be_given_again(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     before: &Programs,
 ) -> bool {
     let Some(own) = draft
@@ -176,14 +176,14 @@ fn running_versions(draft: &Draft<'_>) -> Vec<EtcdVersion> {
 
 /// The version that a member reports. If it does not answer, the version of its last
 /// launch.
-fn running_version(draft: &Draft<'_>, voter: PodIndex) -> Option<EtcdVersion> {
+fn running_version(draft: &Draft<'_>, voter: SlotName) -> Option<EtcdVersion> {
     let answer = draft.model.readings(voter);
     let said = answer.and_then(|answer| EtcdVersion::parse(answer.version()));
     said.or_else(|| draft.slot(voter).launched_launch_config()?.program.version)
 }
 
 /// Why the upgrade cannot begin yet.
-fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let model = draft.model;
     for voter in quorum::voters(&draft.state) {
         let is_excused = voter == next && can_only_go_on(draft, voter);
@@ -217,7 +217,7 @@ fn not_ready(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
 
 /// Whether a member's etcd crashes again and again, and the target has another patch of
 /// the same minor version. Patches can be changed in both directions.
-fn needs_a_patch(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn needs_a_patch(draft: &Draft<'_>, index: SlotName) -> bool {
     let running = running_versions(draft);
     let is_patch = draft.model.target.program.version.is_some_and(|to| {
         let is_same_minor =
@@ -229,14 +229,14 @@ fn needs_a_patch(draft: &Draft<'_>, index: PodIndex) -> bool {
 
 fn has_quorum(draft: &Draft<'_>) -> bool {
     let voters = quorum::voters(&draft.state);
-    let is_well = |voter: &&PodIndex| draft.status(**voter).is_serving();
+    let is_well = |voter: &&SlotName| draft.status(**voter).is_serving();
     voters.iter().filter(is_well).count() >= quorum::majority(voters.len())
 }
 
 /// Whether an unhealthy member may need another etcd to become healthy. Its own etcd
 /// keeps crashing, or cannot be downloaded any more, or is left over from a failed
 /// upgrade and no other member has it.
-fn can_only_go_on(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn can_only_go_on(draft: &Draft<'_>, index: SlotName) -> bool {
     let Some(own) = draft
         .slot(index)
         .wish

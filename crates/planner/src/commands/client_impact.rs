@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::state::{PersistedState, Slot};
 use crate::model::target::Network;
@@ -39,7 +39,7 @@ pub(crate) fn note_addresses(state: &mut PersistedState) {
 /// Sentences to append to the preview of a command that moves these pods.
 pub(super) fn of_move(
     state: &PersistedState,
-    pods: impl IntoIterator<Item = PodIndex>,
+    pods: impl IntoIterator<Item = SlotName>,
 ) -> String {
     let retired: Vec<String> = pods
         .into_iter()

@@ -1,6 +1,6 @@
 //! Forgets operators' commands for steps and plans that have completed.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::{self, decommission};
 use crate::floor::plan_order;
@@ -8,10 +8,10 @@ use crate::model::overrides::{Interruption, PlanName};
 use crate::turn::draft::Draft;
 
 /// The same for plans that go through all members, once every member is done.
-fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[PodIndex]) {
+fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[SlotName]) {
     for plan in PlanName::ALL.into_iter().filter(|plan| plan.is_for_all()) {
         let is_done =
-            |index: &PodIndex| changes::is_done(draft.model, &draft.state, plan, *index);
+            |index: &SlotName| changes::is_done(draft.model, &draft.state, plan, *index);
         let has_failed = !changes::of(plan).errors(draft.model).is_empty();
         if !has_failed && wanted.iter().all(is_done) {
             draft.state.overrides.plan_completed(plan);
@@ -25,12 +25,12 @@ fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[PodIndex]) {
 /// Notes that every member has gone through a rolling restart.
 fn note_restarted(draft: &mut Draft<'_>) {
     let plan = PlanName::RollingRestart;
-    let is_done = |index: PodIndex| {
+    let is_done = |index: SlotName| {
         changes::is_done(draft.model, &draft.state, plan, index)
             && draft.status(index).is_serving()
     };
     // A scale-down or a move can be taken back until its members are removed.
-    let is_moving = draft.state.slots.names().any(PodIndex::is_leaving);
+    let is_moving = draft.state.slots.names().any(SlotName::is_leaving);
     let surplus = decommission::surplus(&draft.state, &draft.model.target);
     let asked = draft.state.rolling_restart.as_ref();
     if asked.is_some_and(|asked| !asked.is_complete)
@@ -51,13 +51,13 @@ pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     {
         return;
     }
-    let wanted: Vec<PodIndex> = draft.wanted_pods().collect();
+    let wanted: Vec<SlotName> = draft.wanted_pods().collect();
     // A pod that comes back later begins anew.
     let slots = &draft.state.slots;
-    let is_there = |pod: &PodIndex| wanted.contains(pod) || slots.has(*pod);
+    let is_there = |pod: &SlotName| wanted.contains(pod) || slots.has(*pod);
     let forced = &mut draft.state.overrides.forced;
     forced.retain(|step| is_there(&step.pod));
-    let is_well = |draft: &Draft<'_>, index: PodIndex| {
+    let is_well = |draft: &Draft<'_>, index: SlotName| {
         draft.status(index).is_serving() && !draft.slot(index).wish.restart_asked
     };
     let mut recovered = true;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::agents::{self, AgentRefusal, Drained, HostNeeded};
 use crate::changes::defragment::{self, MaintenanceRefusal};
@@ -33,12 +33,12 @@ pub enum Command {
     /// Restart a pod in place: same agent, same volume, same member.
     RestartPod {
         /// Which.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// Replace a pod's member by a new one.
     ReplacePod {
         /// Which.
-        pod: PodIndex,
+        pod: SlotName,
         /// In which way.
         how: HowToReplace,
         /// Only say what would be done.
@@ -47,7 +47,7 @@ pub enum Command {
     /// Keep a member that is being replaced.
     CancelReplace {
         /// Which pod's.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// A host is gone for good.
     AgentGone {
@@ -71,12 +71,12 @@ pub enum Command {
     /// Keep a pod's container and volume, without etcd.
     PausePod {
         /// Which.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// Let a paused pod go on.
     ResumePod {
         /// Which.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// Tell a plan, a phase or a step something.
     TellPlan {
@@ -88,7 +88,7 @@ pub enum Command {
     /// Defragment databases.
     Maintain {
         /// Of this pod alone; of all members if none is named.
-        pod: Option<PodIndex>,
+        pod: Option<SlotName>,
         /// Also free space, and keep this many of the newest revisions.
         keep_revisions: Option<u64>,
     },
@@ -101,21 +101,21 @@ pub enum Command {
         /// Whether the restore goes on if the present data cannot be saved.
         without_saving: bool,
         /// Pods whose hosts never come back.
-        fenced: Vec<PodIndex>,
+        fenced: Vec<SlotName>,
     },
     /// Begin anew with the data of a member, after the others were lost.
     Reseed {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Pods whose hosts never come back.
-        fenced: Vec<PodIndex>,
+        fenced: Vec<SlotName>,
     },
     /// Give up the data that restores have replaced, and that is in no backup.
     DiscardKeptData,
     /// Delete a pod's retained volumes, also those that may have the only copy of a write.
     DiscardVolumes {
         /// The pod, which may have left the service.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// Free a reservation that no service uses. The event loop only says whether it does.
     FreeReservation {
@@ -144,13 +144,13 @@ pub enum Command {
     /// Restart a pod, even if only executors see the quorum.
     ForceRestartPod {
         /// Which.
-        pod: PodIndex,
+        pod: SlotName,
     },
 }
 
 impl Command {
     /// The pod that it is about, if it is about one.
-    pub fn pod(&self) -> Option<PodIndex> {
+    pub fn pod(&self) -> Option<SlotName> {
         match self {
             Command::RestartPod { pod }
             | Command::ForceRestartPod { pod }
@@ -284,7 +284,7 @@ impl Command {
 }
 
 /// The commands that `status` may advise for a pod and that would be refused now, each with the reason.
-pub fn refused_advice(model: &Model, pod: PodIndex) -> BTreeMap<String, String> {
+pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> {
     let replace = |place| Command::ReplacePod {
         pod,
         how: HowToReplace {
@@ -400,8 +400,8 @@ fn may_be_ours(model: &Model, id: &ReservationId) -> bool {
 }
 
 /// What it means for these pods that their host is gone for good.
-fn meaning_of_gone(pods: &[PodIndex]) -> String {
-    let pods: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
+fn meaning_of_gone(pods: &[SlotName]) -> String {
+    let pods: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     format!(
         "On this agent: {}. The data there counts as permanently lost, and the pods get new members on \
          other agents. If the host comes back, what runs there is stopped. If the cluster has no \
@@ -411,7 +411,7 @@ fn meaning_of_gone(pods: &[PodIndex]) -> String {
 }
 
 /// What becomes of the pods of an agent that is drained.
-fn meaning_of_drain(pods: &[(PodIndex, Drained)]) -> String {
+fn meaning_of_drain(pods: &[(SlotName, Drained)]) -> String {
     let pods = pods.iter().map(|(pod, drained)| match drained {
         Drained::Moves => format!("{pod} moves to another agent, if one has capacity."),
         Drained::Stops => format!(
@@ -502,13 +502,13 @@ impl fmt::Display for Command {
 pub enum CommandRefusal {
     /// There is no such pod.
     #[error("Pod {0} not found")]
-    UnknownPod(PodIndex),
+    UnknownPod(SlotName),
     /// A plan command that changes nothing.
     #[error(transparent)]
     Plan(#[from] PlanRefusal),
     /// A member that cannot be replaced.
     #[error("Cannot replace {0}: {1}")]
-    Replace(PodIndex, #[source] ReplaceRefusal),
+    Replace(SlotName, #[source] ReplaceRefusal),
     /// An agent that is not gone, or cannot be drained.
     #[error("Nothing was changed: {0}")]
     Agent(#[from] AgentRefusal),
@@ -517,16 +517,16 @@ pub enum CommandRefusal {
     HostNeeded(#[from] HostNeeded),
     /// A replacement that cannot be cancelled.
     #[error("Cannot cancel the replacement of {0}: {1}")]
-    CancelReplace(PodIndex, #[source] CancelRefusal),
+    CancelReplace(SlotName, #[source] CancelRefusal),
     /// A member that cannot be paused.
     #[error("Cannot pause {0}: {1}{hint}", hint = shutdown_hint(.1))]
-    Pause(PodIndex, #[source] PauseRefusal),
+    Pause(SlotName, #[source] PauseRefusal),
     /// A member that cannot be restarted.
     #[error("Cannot restart {0}: {1}")]
-    Restart(PodIndex, #[source] WouldLoseQuorum),
+    Restart(SlotName, #[source] WouldLoseQuorum),
     /// The same for another reason than the quorum.
     #[error("Cannot restart {0}: {1}")]
-    CannotRestart(PodIndex, #[source] restart::RestartError),
+    CannotRestart(SlotName, #[source] restart::RestartError),
     /// Databases that cannot be defragmented.
     #[error("Cannot defragment: {0}")]
     Maintain(#[source] MaintenanceRefusal),

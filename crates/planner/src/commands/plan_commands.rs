@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes;
 use crate::changes::lifecycle::adoption;
@@ -95,7 +95,7 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
         }
         return;
     };
-    let pods: Vec<PodIndex> = steps.iter().map(|step| step.pod).collect();
+    let pods: Vec<SlotName> = steps.iter().map(|step| step.pod).collect();
     let procedure = changes::of(part.plan);
     if procedure.carry_out(model, command) {
         return;
@@ -239,7 +239,7 @@ fn go_on(model: &mut Model, part: &PlanPart) {
     }
 }
 
-fn force(state: &mut PersistedState, plan: PlanName, pods: &[PodIndex]) {
+fn force(state: &mut PersistedState, plan: PlanName, pods: &[SlotName]) {
     for pod in pods {
         state
             .overrides
@@ -253,7 +253,7 @@ fn force(state: &mut PersistedState, plan: PlanName, pods: &[PodIndex]) {
     }
 }
 
-fn restart(state: &mut PersistedState, plan: PlanName, pods: &[PodIndex]) {
+fn restart(state: &mut PersistedState, plan: PlanName, pods: &[SlotName]) {
     for pod in pods {
         state
             .overrides

@@ -1,7 +1,7 @@
 //! The cause of a member's fault may be beyond repair. So its advice ends with a way to do without that host.
 
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::{alarms, links, planned};
 use crate::model::Model;
@@ -31,7 +31,7 @@ pub(super) fn append_last_remedy(model: &Assessment<'_>, condition: &mut Conditi
 }
 
 /// The member whose replacement would end this fault.
-fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodIndex> {
+fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotName> {
     let pod = condition.pod().filter(|_| condition.needs_operator())?;
     match condition.code {
         // A new member would not help if only the scheduler's view of this one is disturbed.
@@ -60,7 +60,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<PodInd
     }
 }
 
-fn way_out(model: &Model, pod: PodIndex) -> Remedy {
+fn way_out(model: &Model, pod: SlotName) -> Remedy {
     let has_old_member = !pod.is_leaving() && model.state.slots.has(pod.leaving());
     let pod = Pod(pod);
     if has_old_member {

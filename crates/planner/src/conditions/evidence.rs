@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_conditions::{
     Action, Code, Condition, Pod, Precondition, Remedy, Subject, Verdict,
 };
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::scheduler_host::HostTrouble;
 use crate::changes::rotate_ca;
@@ -28,7 +28,7 @@ const MASTER_EXPIRES_AFTER: Duration = Duration::from_secs(20);
 /// `serving` are the members that take part in Raft.
 pub(super) fn conditions(
     model: &Assessment<'_>,
-    serving: &[PodIndex],
+    serving: &[SlotName],
     trouble: Option<&HostTrouble>,
 ) -> Vec<Condition> {
     let client_check = |pod| match trouble {
@@ -44,7 +44,7 @@ pub(super) fn conditions(
         .filter_map(|pod| client_check(*pod))
         .collect();
     // Trouble with a minority does not explain why the checks of the others fail too.
-    let fails = |pod: &PodIndex| {
+    let fails = |pod: &SlotName| {
         self::client_check(model, *pod).is_some_and(|check| check.is_fault())
     };
     if serving.iter().all(fails) && !trouble.is_some_and(HostTrouble::affects_majority) {
@@ -78,7 +78,7 @@ pub(super) fn conditions(
 /// The failed check of a member that takes part in Raft, or has only missed a probe.
 pub(super) fn failed_client_check(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Option<Condition> {
     let status = model.status(pod);
     if !status.is_serving() && status.gap() != Some(Gap::MissedProbe) {
@@ -93,7 +93,7 @@ fn is_within(model: &Model, at: Timestamp, duration: Duration) -> bool {
 
 pub(super) fn disputed_member_list(model: &Assessment<'_>) -> Option<Condition> {
     let (source, disputed) = answers::disputed_majority(model)?;
-    let names: Vec<String> = disputed.iter().map(PodIndex::to_string).collect();
+    let names: Vec<String> = disputed.iter().map(SlotName::to_string).collect();
     let cause = format!(
         "the member list of {source} lacks most voters, but {} may still serve. No member is stopped on its word",
         names.join(", ")
@@ -111,11 +111,11 @@ pub(super) fn disputed_member_list(model: &Assessment<'_>) -> Option<Condition> 
 }
 
 /// The first observation is not due yet.
-fn not_checked_yet(pod: PodIndex) -> Condition {
+fn not_checked_yet(pod: SlotName) -> Condition {
     Condition::new(Code::MemberChanging, pod, "has not been checked yet")
 }
 
-fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
+fn client_check(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let evidence = model.history(pod);
     let error = match &evidence.client_check_error {
         Some(ClientCheckError::CaExpired) => return Some(expired_ca(model, pod)),
@@ -143,7 +143,7 @@ fn client_check(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
     )
 }
 
-fn expired_ca(model: &Assessment<'_>, pod: PodIndex) -> Condition {
+fn expired_ca(model: &Assessment<'_>, pod: SlotName) -> Condition {
     Condition::new(
         Code::CaExpired,
         pod,
@@ -170,7 +170,7 @@ fn silent_master(model: &Model) -> Option<Condition> {
 }
 
 /// A lost subscription or agent has a condition of its own.
-fn executor_report(model: &Model, pod: PodIndex) -> Option<Condition> {
+fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
     let Some(session) = model.session() else {
         let cause = "serves, but its executor cannot report without a Mesos master";
         return links::report(model, pod)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::health::{Diagnostics, ProcessState};
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{Phase, SlotName};
 
 use super::members;
 use crate::health::{history, links, planned, quorum, serving};
@@ -21,11 +21,11 @@ pub(super) const ADVISED_AFTER: Duration = Duration::from_secs(30);
 /// Fewer crashes in a series can be an accident.
 const REPEATED_CRASHES: u32 = 3;
 
-fn diagnostics(model: &Model, pod: PodIndex) -> Option<&Diagnostics> {
+fn diagnostics(model: &Model, pod: SlotName) -> Option<&Diagnostics> {
     links::report(model, pod).map(|(_, report)| &report.diagnostics)
 }
 
-pub(super) fn condition(model: &Assessment<'_>, pod: PodIndex) -> Condition {
+pub(super) fn condition(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let status = model.status(pod);
     let condition = Condition::new(Code::Degraded, pod, describe(model, pod));
     if status.has_failed_for(ADVISED_AFTER, model.clock) {
@@ -36,7 +36,7 @@ pub(super) fn condition(model: &Assessment<'_>, pod: PodIndex) -> Condition {
 }
 
 /// The status, and the best explanation that a source has.
-pub(super) fn describe(model: &Assessment<'_>, pod: PodIndex) -> String {
+pub(super) fn describe(model: &Assessment<'_>, pod: SlotName) -> String {
     let (slot, status) = (&model.state.slots[pod], model.status(pod));
     match explanation(model, pod, slot) {
         Some(explanation) => format!("{status}: {explanation}"),
@@ -44,7 +44,7 @@ pub(super) fn describe(model: &Assessment<'_>, pod: PodIndex) -> String {
     }
 }
 
-fn explanation(model: &Assessment<'_>, pod: PodIndex, slot: &Slot) -> Option<String> {
+fn explanation(model: &Assessment<'_>, pod: SlotName, slot: &Slot) -> Option<String> {
     if let Some(end) = slot.last_end() {
         return (end.kind != EndKind::Asked).then(|| end.why.clone());
     }
@@ -76,7 +76,7 @@ fn explanation(model: &Assessment<'_>, pod: PodIndex, slot: &Slot) -> Option<Str
 /// The error that etcd keeps logging, by a report from after `since`.
 fn logged_error(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     since: Option<Timestamp>,
 ) -> Option<String> {
     let (reported_at, report) = links::report(model, pod)?;
@@ -85,7 +85,7 @@ fn logged_error(
 }
 
 /// The next etcd would wait for the same lock, so no restart is advised.
-fn release_database_lock(model: &Model, pod: PodIndex) -> Option<Remedy> {
+fn release_database_lock(model: &Model, pod: SlotName) -> Option<Remedy> {
     let host = model.state.slots[pod].hostname()?;
     // etcd logs the same line if the disk hangs.
     let diagnostics = diagnostics(model, pod).filter(|found| found.process.is_none())?;
@@ -98,7 +98,7 @@ fn release_database_lock(model: &Model, pod: PodIndex) -> Option<Remedy> {
 }
 
 /// An etcd that answers has got past what made it crash.
-fn has_not_served_since_crash(model: &Model, pod: PodIndex) -> bool {
+fn has_not_served_since_crash(model: &Model, pod: SlotName) -> bool {
     let phase = model.phase(pod);
     let has_crashed = model
         .restarts(pod)
@@ -112,7 +112,7 @@ fn has_not_served_since_crash(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// etcd's fatal message, or else how it or its task ended.
-fn last_crash(model: &Model, pod: PodIndex) -> String {
+fn last_crash(model: &Model, pod: SlotName) -> String {
     match diagnostics(model, pod).and_then(|diagnostics| diagnostics.exit_reason.as_ref())
     {
         Some(reason) => format!("etcd exited with \"{reason}\""),
@@ -121,7 +121,7 @@ fn last_crash(model: &Model, pod: PodIndex) -> String {
 }
 
 /// It outlasts the crashes, since the member looks healthy between them.
-pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition> {
+pub(super) fn repeated_crashes(model: &Model, pod: SlotName) -> Option<Condition> {
     let restarts = model.restarts(pod);
     let is_recent =
         model.clock.since(restarts.last_at?) < history::CRASH_SERIES_ENDS_AFTER;
@@ -143,7 +143,7 @@ pub(super) fn repeated_crashes(model: &Model, pod: PodIndex) -> Option<Condition
 }
 
 /// For a fault that no other remedy addresses, and for a start that may be slow or stuck.
-pub(super) fn last_resort(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
+pub(super) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     // Each new reservation attempt resets the start time of the fault.
     let streak = model.retries.streaks.get(&pod);
     if !model.runs(pod)
@@ -189,7 +189,7 @@ pub(super) fn last_resort(model: &Assessment<'_>, pod: PodIndex) -> Option<Remed
 }
 
 /// Advice for a member that has not served for longer than a start takes.
-pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
+pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     let (slot, status) = (&model.state.slots[pod], model.status(pod));
     let symptom = status.symptom();
     let is_at_work = matches!(
@@ -265,7 +265,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: PodIndex) -> Vec<Remedy> {
 }
 
 /// An installation has no trial of its options, so a bad flag first shows as a crash.
-fn correct_extra_flags(model: &Model, pod: PodIndex) -> Option<Remedy> {
+fn correct_extra_flags(model: &Model, pod: SlotName) -> Option<Remedy> {
     let state = &model.state;
     let is_installation = !state.cluster.is_formed() && !state.is_restoring();
     let flags = &state.slots[pod]
@@ -288,7 +288,7 @@ fn correct_extra_flags(model: &Model, pod: PodIndex) -> Option<Remedy> {
 }
 
 /// A member cannot have a leader while most voters are away, so the advice is theirs.
-fn waits_for_majority(model: &Assessment<'_>, pod: PodIndex) -> bool {
+fn waits_for_majority(model: &Assessment<'_>, pod: SlotName) -> bool {
     let voters = quorum::voters(&model.state);
     let present = voters
         .iter()
@@ -298,7 +298,7 @@ fn waits_for_majority(model: &Assessment<'_>, pod: PodIndex) -> bool {
 }
 
 /// What to look at on the member's host, where the symptom points to something.
-fn on_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
+fn on_host(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let (slot, status) = (&model.state.slots[pod], model.status(pod));
     let placement = slot.placement.as_ref()?;
     let (host, needs) = (&placement.hostname, &placement.needs);

@@ -1,7 +1,7 @@
 //! Members and agents that keep failing and returning. No decision reads this.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Subject};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::scheduler_host::has_gaps_only_for_scheduler;
 use crate::health::quorum;
@@ -21,7 +21,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
         .filter(|voter| !pods.contains(voter));
     let has_other_fault = others.any(|voter| model.status(voter).is_fault());
     let is_shared = pods.len() >= majority;
-    let condition = |&pod: &PodIndex| {
+    let condition = |&pod: &SlotName| {
         let ((gaps, elections), placement) = repeated(pod).zip(model.placement(pod))?;
         let (subject, who, hosts) = if is_shared {
             (
@@ -51,7 +51,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 }
 
 /// One fault that outlasts the agent's returns. The master's pings do not arrive, while the agent's own requests do.
-pub(super) fn of_agent(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
+pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let (losses, finding) = (&model.history(pod).agent_losses, model.finding(pod));
     let host = &model.placement(pod)?.hostname;
     let etcd = if finding.is_up() {

@@ -1,7 +1,7 @@
 //! The state of each member and its host, whatever its pod waits for.
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::failing::{self, ADVISED_AFTER};
 use super::scheduler_host::HostTrouble;
@@ -81,7 +81,7 @@ pub(super) fn conditions(
     }
     conditions.extend(evidence::conditions(model, &serving, trouble));
     let unplaced = (0..model.target.members)
-        .map(PodIndex)
+        .map(SlotName::of)
         .filter(|pod| !model.state.slots.has(*pod));
     conditions.extend(
         unplaced.map(|pod| Condition::new(Code::MemberChanging, pod, "has no agent yet")),
@@ -104,7 +104,7 @@ fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
 }
 
 /// A member that is out of service for planned work, or has not been seen for a moment.
-fn changing(model: &Assessment<'_>, pod: PodIndex) -> Condition {
+fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let (slot, status) = (&model.state.slots[pod], model.status(pod));
     if slot.is_being_compared() {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
@@ -158,7 +158,7 @@ fn instead_of_refused(condition: &Condition) -> Remedy {
 
 fn unreachable_agent(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     slot: &Slot,
 ) -> Option<Condition> {
     let placement = slot.placement.as_ref()?;
@@ -183,7 +183,7 @@ fn unreachable_agent(
 }
 
 /// Whether Mesos does not reach or list the agent of a pod whose host is not given up.
-pub(super) fn is_agent_away(model: &Assessment<'_>, pod: PodIndex) -> bool {
+pub(super) fn is_agent_away(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = &model.state.slots[pod];
     !slot.notes().host_gone && unreachable_agent(model, pod, slot).is_some()
 }
@@ -208,7 +208,7 @@ fn is_unlisted(model: &Model, slot: &Slot) -> bool {
 /// No advice if the operator has already given the host up.
 pub(super) fn bring_back_host(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     slot: &Slot,
 ) -> Vec<Remedy> {
     let Some(host) = slot.hostname().filter(|_| !slot.notes().host_gone) else {
@@ -251,7 +251,7 @@ pub(super) fn bring_back_host(
 }
 
 /// It holds also while the pod is launched again, when no waiting reason names it.
-fn volume_fault(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
+fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let fault = quorum_loss::volume_fault(model, pod)?;
     let slot = &model.state.slots[pod];
     let cause = match &slot.failures.last {

@@ -1,7 +1,7 @@
 //! What operators should know, although nothing waits for it.
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
-use etcd_launch::{OpenFiles, PodIndex};
+use etcd_launch::{OpenFiles, SlotName};
 
 use crate::changes::replacement;
 use crate::changes::restore::retained;
@@ -39,7 +39,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     conditions
 }
 
-fn excluded_host(model: &Assessment<'_>, pod: PodIndex) -> Option<Condition> {
+fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let slot = &model.state.slots[pod];
     if !slot.votes()
         || slot.is_to_be_replaced()
@@ -230,7 +230,7 @@ fn volumes(model: &Model) -> Vec<Condition> {
             }
             let release = persisted
                 .is_held_by_restore(old)
-                .then(|| kept_volumes::release_remedy(model, old.pod));
+                .then(|| kept_volumes::release_remedy(model, old.pod.slot()));
             Condition::new(Code::VolumeLeft, old.pod, cause).with(release)
         });
     unknown.chain(left).collect()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use etcd_conditions::{Code, Condition};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::replacement::{self, policy};
 use crate::health::history;
@@ -38,7 +38,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 }
 
 /// `None` while the timer runs.
-fn reason(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
+fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     let slot = &model.state.slots[pod];
     let reason = match model.finding(pod).standing {
         Standing::Up(Witness::Executor) => "its executor sees the member serve",
@@ -68,7 +68,7 @@ fn reason(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
     Some(reason.to_owned())
 }
 
-fn obstacle_when_due(model: &Assessment<'_>, pod: PodIndex) -> Option<String> {
+fn obstacle_when_due(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     if model.clock < policy::due_at(model, &model.state.slots[pod])? {
         return None;
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::{evidence, failing};
 use crate::health::{links, quorum};
@@ -17,7 +17,7 @@ const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 /// Trouble that makes the scheduler's requests to some members fail. Those failures get no conditions of their own.
 pub(super) struct HostTrouble {
     condition: Condition,
-    affected: Vec<PodIndex>,
+    affected: Vec<SlotName>,
     affects_majority: bool,
 }
 
@@ -29,7 +29,7 @@ impl HostTrouble {
             Some(condition) => condition,
             None => {
                 affected.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
-                let is_repeated = |pod: &PodIndex| {
+                let is_repeated = |pod: &SlotName| {
                     model
                         .history(*pod)
                         .interruptions
@@ -55,7 +55,7 @@ impl HostTrouble {
         })
     }
 
-    pub(super) fn affects(&self, pod: PodIndex) -> bool {
+    pub(super) fn affects(&self, pod: SlotName) -> bool {
         self.affected.contains(&pod)
     }
 
@@ -64,7 +64,7 @@ impl HostTrouble {
     }
 
     /// Whether it explains why the scheduler gets no answer from the member, which no other witness misses.
-    pub(super) fn explains_silence(&self, model: &Assessment<'_>, pod: PodIndex) -> bool {
+    pub(super) fn explains_silence(&self, model: &Assessment<'_>, pod: SlotName) -> bool {
         self.affects(pod)
             && model.status(pod).gap().is_some()
             && !model.is_witnessed_down(pod)
@@ -78,7 +78,7 @@ impl HostTrouble {
     }
 
     pub(super) fn into_condition(self, model: &Assessment<'_>) -> Condition {
-        let detail = |pod: &PodIndex| {
+        let detail = |pod: &SlotName| {
             if model.status(*pod).is_fault() && self.explains_silence(model, *pod) {
                 return Some(failing::condition(model, *pod).labelled_cause());
             }
@@ -94,7 +94,7 @@ impl HostTrouble {
 }
 
 /// Whether the member's executor saw it serve throughout the gaps that the scheduler saw.
-pub(super) fn has_gaps_only_for_scheduler(model: &Model, pod: PodIndex) -> bool {
+pub(super) fn has_gaps_only_for_scheduler(model: &Model, pod: SlotName) -> bool {
     let interruptions = &model.history(pod).interruptions;
     links::served_executor_during(model, pod)
         .is_some_and(|period| interruptions.are_gaps_within(&period, model.clock))
@@ -137,8 +137,8 @@ pub(super) fn pauses(model: &Model) -> Option<Condition> {
     Some(condition(cause, remedy))
 }
 
-fn loses_packets(pods: &[PodIndex]) -> Condition {
-    let names: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
+fn loses_packets(pods: &[SlotName]) -> Condition {
+    let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     let cause = format!(
         "the scheduler's connections to {} keep failing, although the executors there see no gap in service",
         names.join(", ")

@@ -3,7 +3,7 @@
 use etcd_conditions::{
     Action, Code, Condition, Pod, Precondition, Remedy, Report, Subject,
 };
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::failing::ADVISED_AFTER;
 use crate::changes::{pause, rotate_ca, switch_tls, update};
@@ -87,7 +87,7 @@ pub(super) fn paused_by(slot: &Slot) -> Option<&str> {
 
 pub(super) fn of_pod(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     reason: &WaitingReason,
 ) -> Option<Condition> {
     let slot = model.state.slots.get(pod);
@@ -119,7 +119,7 @@ pub(super) fn of_pod(
 /// Adds what the reason's own text cannot know.
 pub(super) fn with_remedies(
     model: &Assessment<'_>,
-    index: PodIndex,
+    index: SlotName,
     mut condition: Condition,
 ) -> Condition {
     let pod = Pod(index);
@@ -234,13 +234,13 @@ pub(super) fn with_remedies(
 }
 
 /// A launch after a failure usually repairs it, as after a killed executor. Two ends in a row can still be an accident.
-fn may_recover_by_itself(model: &Assessment<'_>, pod: PodIndex) -> bool {
+fn may_recover_by_itself(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod);
     slot.is_some_and(|slot| slot.failures.in_a_row <= 2)
         && !model.status(pod).has_failed_for(ADVISED_AFTER, model.clock)
 }
 
-fn is_replaced_in_place(model: &Model, pod: PodIndex) -> bool {
+fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
     let request = model
         .state
         .slots
@@ -250,7 +250,7 @@ fn is_replaced_in_place(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// Whether the pod's launches are those of an update's successor. The update fails at the third that does.
-fn is_starting_with_new_options(model: &Model, pod: PodIndex) -> bool {
+fn is_starting_with_new_options(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod).filter(|slot| !slot.votes());
     slot.and_then(|slot| slot.wish.updating.as_ref())
         .is_some_and(|updating| updating.moves)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::KeptData;
-use etcd_launch::{LogPosition, Phase, PodIndex};
+use etcd_launch::{LogPosition, Phase, SlotName};
 
 use super::idle::{self, IdleVolume};
 use super::{Access, KnownCopy, Location, Volume};
@@ -49,7 +49,7 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
 }
 
 /// How far a member's data goes, as its executor or its etcd has reported.
-pub(crate) fn last_entry(model: &Model, pod: PodIndex) -> Option<LogPosition> {
+pub(crate) fn last_entry(model: &Model, pod: SlotName) -> Option<LogPosition> {
     let end_of_wal = model.seen(pod).disk_room.and_then(|report| report.log_end);
     let committed = model.readings(pod).map(|readings| readings.committed());
     end_of_wal.or(committed)
@@ -94,7 +94,7 @@ fn with_damage(access: Access, kept: &KeptData) -> Access {
     }
 }
 
-fn volume(pod: PodIndex, placement: &Placement, is_retained: bool) -> Volume {
+fn volume(pod: SlotName, placement: &Placement, is_retained: bool) -> Volume {
     Volume {
         pod,
         reservation: placement.reservation_id.clone(),
@@ -103,7 +103,7 @@ fn volume(pod: PodIndex, placement: &Placement, is_retained: bool) -> Volume {
     }
 }
 
-fn has_no_wal(model: &Model, pod: PodIndex) -> bool {
+fn has_no_wal(model: &Model, pod: SlotName) -> bool {
     let report = model.seen(pod).disk_room;
     report.is_some_and(|report| report.has_no_log)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::quorum;
 use crate::model::Model;
@@ -17,7 +17,7 @@ const READ_AFTER_OUTAGE_OF: Duration = Duration::from_secs(10);
 /// A volume whose contents only a reader task can report.
 #[derive(Clone, Copy)]
 pub(crate) struct IdleVolume<'r> {
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     pub(crate) placement: &'r Placement,
     /// Whether its pod has left it. Otherwise it waits in a member slot for the next cluster.
     pub(crate) is_retained: bool,
@@ -44,7 +44,7 @@ pub(crate) fn volumes<'r>(
             || state.protection(volume) == Some(Protection::Unsaved)
     });
     in_slots.chain(retained.map(|former| IdleVolume {
-        pod: former.pod,
+        pod: former.pod.slot(),
         placement: &former.placement,
         is_retained: true,
     }))

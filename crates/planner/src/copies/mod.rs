@@ -14,7 +14,7 @@ pub(crate) mod idle;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use etcd_launch::{ClusterId, LogPosition, MemberId, PodIndex, SupersededIdentity};
+use etcd_launch::{ClusterId, LogPosition, MemberId, SlotName, SupersededIdentity};
 
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
@@ -50,7 +50,7 @@ pub(crate) enum Location {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Volume {
     /// The member slot that has the volume, or the pod that has left it.
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     pub(crate) reservation: ReservationId,
     pub(crate) host: Hostname,
     pub(crate) is_retained: bool,

@@ -5,7 +5,7 @@ const NEW: ClusterId = ClusterId(0xb);
 
 fn volume(pod: u16) -> Volume {
     Volume {
-        pod: PodIndex(pod),
+        pod: SlotName::of(pod),
         reservation: ReservationId(format!("r-{pod}")),
         host: Hostname(format!("host-{pod}")),
         is_retained: false,

@@ -3,7 +3,7 @@
 //! An executor that misses the message drains when it is told to stop, and one that is not stopped after all ends the
 //! drain by itself.
 
-use etcd_launch::{DRAIN_EXPIRES_AFTER, DRAIN_TIME, PodIndex};
+use etcd_launch::{DRAIN_EXPIRES_AFTER, DRAIN_TIME, SlotName};
 
 use crate::health::member_list::SETTLED_AFTER;
 use crate::health::quorum;
@@ -11,7 +11,7 @@ use crate::model::effect::Effect;
 use crate::turn::draft::Draft;
 
 /// Drains the member that stops next during the last seconds of settling, once for each task.
-pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
+pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
     let (model, now) = (draft.model, draft.now());
     let voters = quorum::voters(&draft.state);
     if voters.len() < 3 || !voters.iter().all(|voter| model.status(*voter).is_serving()) {
@@ -37,7 +37,7 @@ pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: PodIndex) {
 }
 
 /// Drains a member, unless that is done and has not expired. Returns whether it needs more time.
-pub(crate) fn drain(draft: &mut Draft<'_>, pod: PodIndex) -> bool {
+pub(crate) fn drain(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let drained = draft.model.seen(pod).drained;
     let is_due =
         drained.is_none_or(|since| draft.now().since(since) >= DRAIN_EXPIRES_AFTER);
@@ -54,7 +54,7 @@ pub(crate) fn drain(draft: &mut Draft<'_>, pod: PodIndex) -> bool {
 }
 
 /// Whether an early drain needs more time. The executor of a drained member stops it at once.
-pub(super) fn is_in_progress(draft: &mut Draft<'_>, pod: PodIndex) -> bool {
+pub(super) fn is_in_progress(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let end = draft
         .model
         .seen(pod)

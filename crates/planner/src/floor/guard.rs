@@ -1,7 +1,7 @@
 //! The quorum guard. A task is killed only with a [`StopPermit`], and a member is removed only with a
 //! [`RemovalPermit`]. Only this module can create them.
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use super::relaunch;
 use super::stopping::runs_no_etcd;
@@ -46,14 +46,14 @@ pub(super) enum StopGround {
 /// The permission to kill one task in this pass.
 #[must_use]
 pub(super) struct StopPermit {
-    pod: Option<PodIndex>,
+    pod: Option<SlotName>,
     task_id: TaskId,
     agent_id: AgentId,
     ground: StopGround,
 }
 
 impl StopPermit {
-    fn for_pod(draft: &Draft<'_>, pod: PodIndex, ground: StopGround) -> Option<Self> {
+    fn for_pod(draft: &Draft<'_>, pod: SlotName, ground: StopGround) -> Option<Self> {
         let launch = draft.slot(pod).launch.as_ref()?;
         Some(StopPermit {
             pod: Some(pod),
@@ -81,7 +81,7 @@ impl StopPermit {
 /// The permission to remove one member in this pass. Its ground is a serving majority before and after the removal.
 #[must_use]
 pub(crate) struct RemovalPermit {
-    pod: PodIndex,
+    pod: SlotName,
     member_id: MemberId,
 }
 
@@ -96,7 +96,7 @@ impl RemovalPermit {
 /// etcd's list of `members` says who votes, since a lost member may have been a learner.
 pub(crate) fn request_removal_permit(
     draft: &Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     members: &[MemberSeen],
 ) -> Result<RemovalPermit, Cause> {
     let (slots, target) = (&draft.state.slots, &draft.model.target);
@@ -112,7 +112,7 @@ pub(crate) fn request_removal_permit(
     }
     // A pod's two members become one.
     let pairs = slots.iter().filter(|(name, old)| {
-        name.is_leaving() && old.votes() && draft.status(old.pod).is_serving()
+        name.is_leaving() && old.votes() && draft.status(old.pod.slot()).is_serving()
     });
     if serves
         && !target.wants(pod)
@@ -153,7 +153,7 @@ impl Witnesses {
         member_list::is_changing(model) && !has_shown
     }
 
-    fn see_serving(self, model: &Assessment<'_>, pod: PodIndex) -> bool {
+    fn see_serving(self, model: &Assessment<'_>, pod: SlotName) -> bool {
         model.status(pod).is_serving()
             || self == Witnesses::AlsoExecutors
                 && !model.responds(pod)
@@ -179,7 +179,7 @@ pub(super) fn permits_for_stray_tasks(
 /// A permit that holds whatever state the other members are in.
 pub(super) fn unconditional_permit(
     draft: &Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Option<StopPermit> {
     let (state, slot) = (&draft.state, draft.slot(pod));
     let ground = if matches!(state.cluster, Cluster::Abandoning { .. }) {
@@ -203,7 +203,7 @@ pub(super) fn unconditional_permit(
 /// The permit for a voluntary stop, or why the member has to keep running for now.
 pub(super) fn request_permit(
     draft: &Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     cause: StopCause,
 ) -> Result<StopPermit, WaitingReason> {
     let (model, state) = (draft.model, &draft.state);
@@ -240,14 +240,14 @@ pub(super) fn request_permit(
 }
 
 /// Why a member may not be kept from serving now, as by a defragmentation.
-pub(crate) fn obstacle(draft: &Draft<'_>, pod: PodIndex) -> Option<WaitingReason> {
+pub(crate) fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
     quorum_ground(draft, pod, Witnesses::Scheduler).err()
 }
 
 /// A member that was told to stop counts as down from then on.
 fn quorum_ground(
     draft: &Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     witnesses: Witnesses,
 ) -> Result<StopGround, WaitingReason> {
     let (model, state) = (draft.model, &draft.state);
@@ -272,7 +272,7 @@ fn quorum_ground(
         other != pod && witnesses.see_serving(model, other)
     });
     let is_unprobed =
-        |pod: &PodIndex| model.status(*pod).gap() == Some(Gap::NotProbedYet);
+        |pod: &SlotName| model.status(*pod).gap() == Some(Gap::NotProbedYet);
     if count.allows_stop().is_err()
         && let Some(unprobed) = state.slots.names().find(is_unprobed)
     {
@@ -303,7 +303,7 @@ fn quorum_ground(
 /// Whether the scheduler has taken the member out, and will bring it in without help.
 pub(super) fn returns_by_itself(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     slot: &Slot,
 ) -> bool {
     is_being_worked_on(model, pod, slot, Witnesses::Scheduler)
@@ -311,7 +311,7 @@ pub(super) fn returns_by_itself(
 
 fn is_being_worked_on(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     slot: &Slot,
     witnesses: Witnesses,
 ) -> bool {
@@ -348,11 +348,11 @@ fn operation(status: MemberStatus) -> Option<Operation> {
 
 /// Whether neither the scheduler nor its executor gets an answer from a member, and no quorum depends on it.
 /// Its restart may be what everything else waits for.
-pub(crate) fn is_unresponsive(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(crate) fn is_unresponsive(draft: &Draft<'_>, pod: SlotName) -> bool {
     unresponsive_ground(draft, pod).is_some()
 }
 
-fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
+fn unresponsive_ground(draft: &Draft<'_>, pod: SlotName) -> Option<StopGround> {
     let model = draft.model;
     let is_silent = draft
         .status(pod)
@@ -372,7 +372,7 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: PodIndex) -> Option<StopGround> {
 }
 
 /// Whether nobody is served, and no other member is about to start. With that one, this one may make a quorum.
-fn is_idle_without_quorum(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn is_idle_without_quorum(draft: &Draft<'_>, pod: SlotName) -> bool {
     let mut others = draft.state.slots.iter().filter(|(other, _)| *other != pod);
     quorum::possible_quorum(draft.model, &[]).is_empty()
         && others.all(|(other, slot)| {

@@ -4,7 +4,7 @@
 //! Only new work waits: finding a place, founding, adding a member, restarting a running
 //! member, and in the recovery plan launching again. Work that has begun is finished.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::overrides::{Approval, Interruption, PhaseName, PlanName, PlanPart};
 use crate::model::state::{EndKind, PersistedState};
@@ -12,7 +12,7 @@ use crate::model::target::Target;
 use crate::words::WaitingReason;
 
 /// The plan that the pod belongs to now: recovery once its deployment is complete.
-pub(crate) fn plan_of(state: &PersistedState, index: PodIndex) -> PlanName {
+pub(crate) fn plan_of(state: &PersistedState, index: SlotName) -> PlanName {
     if is_deployed(state, index) {
         PlanName::Recovery
     } else {
@@ -22,7 +22,7 @@ pub(crate) fn plan_of(state: &PersistedState, index: PodIndex) -> PlanName {
 
 /// Whether the pod's step of the deploy plan is complete: the pod was a healthy voter, or
 /// an operator forced the step to complete.
-pub(crate) fn is_deployed(state: &PersistedState, index: PodIndex) -> bool {
+pub(crate) fn is_deployed(state: &PersistedState, index: SlotName) -> bool {
     state.slots.get(index).is_some_and(|slot| slot.deployed)
         || state.overrides.is_forced(PlanName::Deploy, index)
 }
@@ -31,7 +31,7 @@ pub(crate) fn is_deployed(state: &PersistedState, index: PodIndex) -> bool {
 pub(crate) fn obstacle(
     state: &PersistedState,
     target: &Target,
-    index: PodIndex,
+    index: SlotName,
 ) -> Option<WaitingReason> {
     interruption(state, index)
         .map(WaitingReason::from)
@@ -41,7 +41,7 @@ pub(crate) fn obstacle(
 /// The same for a repair, which does not wait for the order of pods.
 pub(crate) fn obstacle_to_repair(
     state: &PersistedState,
-    index: PodIndex,
+    index: SlotName,
 ) -> Option<WaitingReason> {
     interruption(state, index).map(WaitingReason::from)
 }
@@ -50,7 +50,7 @@ pub(crate) fn obstacle_to_repair(
 /// begun continues even while plans are paused.
 pub(crate) fn obstacle_to_launch(
     state: &PersistedState,
-    index: PodIndex,
+    index: SlotName,
 ) -> Option<WaitingReason> {
     let slot = state.slots.get(index)?;
     let recovers = plan_of(state, index) == PlanName::Recovery && slot.votes();
@@ -64,7 +64,7 @@ pub(crate) fn obstacle_to_launch(
 
 /// Whether the canary of the deploy plan waits for an operator's approval.
 pub(crate) fn awaits_approval(state: &PersistedState, target: &Target) -> bool {
-    let mut pods = (0..target.members).map(PodIndex);
+    let mut pods = (0..target.members).map(SlotName::of);
     let first_is_up = pods
         .next()
         .is_some_and(|first| lets_others_begin(state, first));
@@ -79,14 +79,14 @@ pub(crate) fn awaits_approval(state: &PersistedState, target: &Target) -> bool {
 
 /// Whether later pods may continue. A running voter with a requested restart must not
 /// hold them back: of two voters neither can stop before a third has joined.
-fn lets_others_begin(state: &PersistedState, index: PodIndex) -> bool {
+fn lets_others_begin(state: &PersistedState, index: SlotName) -> bool {
     let slot = state.slots.get(index);
     let is_to_be_restarted =
         slot.is_some_and(|slot| slot.wish.restart_asked && slot.votes());
     is_to_be_restarted || is_deployed(state, index)
 }
 
-fn interruption(state: &PersistedState, index: PodIndex) -> Option<&Interruption> {
+fn interruption(state: &PersistedState, index: SlotName) -> Option<&Interruption> {
     let plan = plan_of(state, index);
     state.overrides.interruption_over(plan, index)
 }
@@ -95,7 +95,7 @@ fn interruption(state: &PersistedState, index: PodIndex) -> Option<&Interruption
 fn order(
     state: &PersistedState,
     target: &Target,
-    index: PodIndex,
+    index: SlotName,
 ) -> Option<WaitingReason> {
     if plan_of(state, index) != PlanName::Deploy {
         return None;
@@ -104,14 +104,14 @@ fn order(
     let approval = || WaitingReason::AwaitsApproval {
         part: PlanPart::phase(PlanName::Deploy, PhaseName::agents()),
     };
-    let earlier = (0..index.0)
-        .map(PodIndex)
+    let earlier = (0..index.pod().0)
+        .map(SlotName::of)
         .find(|earlier| !lets_others_begin(state, *earlier));
-    let is_first = index == PodIndex(0);
+    let is_first = index == SlotName::of(0);
     if strategy.has_canary() {
         match state.overrides.approved {
             Approval::Nothing => return Some(approval()),
-            Approval::First if !is_first && earlier != Some(PodIndex(0)) => {
+            Approval::First if !is_first && earlier != Some(SlotName::of(0)) => {
                 return Some(approval());
             }
             Approval::First | Approval::All => {}
@@ -121,7 +121,7 @@ fn order(
         earlier
     } else if strategy.has_canary() {
         // Only the canary comes first. The other pods have no order.
-        earlier.filter(|earlier| *earlier == PodIndex(0))
+        earlier.filter(|earlier| *earlier == SlotName::of(0))
     } else {
         None
     };

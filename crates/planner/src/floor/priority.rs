@@ -1,6 +1,6 @@
 //! The order of changes that meet. It holds for the agents that they need, and for their turn at the quorum guard.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::state::Membership;
 use crate::turn::draft::Draft;
@@ -17,7 +17,7 @@ pub(crate) enum Priority {
 }
 
 impl Priority {
-    pub(crate) fn of(draft: &Draft<'_>, pod: PodIndex) -> Priority {
+    pub(crate) fn of(draft: &Draft<'_>, pod: SlotName) -> Priority {
         let slot = draft.slot(pod);
         let has_old_member = !pod.is_leaving() && draft.state.slots.has(pod.leaving());
         let is_missing = slot.deployed && !has_old_member && !slot.votes();

@@ -1,6 +1,6 @@
 //! A member is not stopped if it is known that it could not start again.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::{certificates, clocks, links};
 use crate::model::Model;
@@ -10,7 +10,7 @@ use crate::words::WaitingReason;
 /// Why the member would stay down. One that `is_unresponsive` has nothing left to lose.
 pub(crate) fn obstacle(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     cause: StopCause,
     is_unresponsive: bool,
 ) -> Option<WaitingReason> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{MemberId, Phase, PodIndex};
+use etcd_launch::{MemberId, Phase, SlotName};
 
 use super::guard::{self, StopPermit};
 use crate::health::readings::Readings;
@@ -34,7 +34,7 @@ const CRASHES_IN_A_ROW: u32 = 2;
 /// Which pods must come back first.
 pub(crate) fn judge(
     model: &Assessment<'_>,
-    index: PodIndex,
+    index: SlotName,
 ) -> Result<(), WouldLoseQuorum> {
     let slots = model.state.slots.iter();
     let slots = slots.filter(|(index, slot)| !index.is_leaving() && slot.deployed);
@@ -86,7 +86,7 @@ pub(crate) fn judge(
 }
 
 /// The next step to stop a task: ask the guard, move the leadership away, send the kill.
-pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
+pub(crate) fn stop(draft: &mut Draft<'_>, index: SlotName, cause: StopCause) {
     if draft.slot(index).is_told_to_stop() {
         return stop_at_once(draft, index, cause);
     }
@@ -104,7 +104,7 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
 
 /// Stops a task that no quorum can need, without waiting for other work. If the guard finds that one may, it is an
 /// ordinary stop.
-pub(crate) fn stop_at_once(draft: &mut Draft<'_>, index: PodIndex, cause: StopCause) {
+pub(crate) fn stop_at_once(draft: &mut Draft<'_>, index: SlotName, cause: StopCause) {
     match guard::unconditional_permit(draft, index) {
         Some(permit) => record_and_kill(draft, index, cause, permit),
         None if draft.slot(index).runs() => stop(draft, index, cause),
@@ -121,7 +121,7 @@ pub(crate) fn kill_strays(draft: &mut Draft<'_>) {
 
 fn record_and_kill(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     cause: StopCause,
     permit: StopPermit,
 ) {
@@ -180,7 +180,7 @@ fn is_unheard(draft: &Draft<'_>, task_id: &TaskId) -> bool {
 }
 
 /// Whether a task outlasts its kill, although its agent is reachable. Nothing waits for its end then.
-pub(crate) fn does_not_stop(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(crate) fn does_not_stop(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.slot(pod).runs() && draft.model.health(pod).ignores_kill
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn does_not_stop(draft: &Draft<'_>, pod: PodIndex) -> bool {
 pub(crate) fn runs_no_etcd(
     model: &Model,
     state: &PersistedState,
-    index: PodIndex,
+    index: SlotName,
 ) -> bool {
     let has_crashed = matches!(
         model.phase(index),
@@ -201,7 +201,7 @@ pub(crate) fn runs_no_etcd(
 
 /// Moves the leadership away from a pod that leads, unless that has taken too long.
 /// Returns true while it is under way.
-pub(crate) fn move_leader_away(draft: &mut Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn move_leader_away(draft: &mut Draft<'_>, index: SlotName) -> bool {
     let to = leader_to_move_to(draft, index);
     if let Some(to) = to {
         move_leader(draft, index, to);
@@ -211,7 +211,7 @@ pub(crate) fn move_leader_away(draft: &mut Draft<'_>, index: PodIndex) -> bool {
 
 /// The healthy voter that has applied most of the log, if the pod leads and there is
 /// still time to move the leadership.
-fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
+fn leader_to_move_to(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
     let own_id = draft.slot(index).membership.member_id()?;
     if quorum::leader(draft.model)? != own_id {
         return None;
@@ -229,7 +229,7 @@ fn leader_to_move_to(draft: &Draft<'_>, index: PodIndex) -> Option<MemberId> {
         .map(Readings::member_id)
 }
 
-fn move_leader(draft: &mut Draft<'_>, from: PodIndex, to: MemberId) {
+fn move_leader(draft: &mut Draft<'_>, from: SlotName, to: MemberId) {
     draft.wait(
         from,
         waits!(MovingLeader, "moving leadership to member {to}"),

@@ -1,7 +1,7 @@
 //! etcd's alarms. Each member's status lists all alarms of the cluster.
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use crate::health::{answers, member_list, quorum};
 use crate::model::Model;
@@ -90,7 +90,7 @@ pub(crate) fn of_members(model: &Model, kind: &AlarmKind) -> Vec<Alarm> {
     alarms
 }
 
-fn pod_of(model: &Model, alarm: &Alarm) -> Option<PodIndex> {
+fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
     let mut slots = model.state.slots.iter();
     slots
         .find(|(_, slot)| slot.membership.member_id() == Some(alarm.member_id))
@@ -106,7 +106,7 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
         return;
     }
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
-    let has_room = |index: PodIndex| {
+    let has_room = |index: SlotName| {
         let launch_config = draft.slot(index).launched_launch_config();
         let probe = draft.model.seen(index).last_probe();
         let answer = answers::current(draft.model, index);
@@ -152,7 +152,7 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
 }
 
 /// While a full database is being repaired: the members that will not serve soon. Clients cannot wait for them.
-pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<PodIndex> {
+pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<SlotName> {
     let frees_space = model
         .state
         .maintenance
@@ -174,7 +174,7 @@ pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<PodIndex> {
 }
 
 /// One of those, if no other voter can be defragmented without them.
-pub(crate) fn blocking_member(model: &Assessment<'_>) -> Option<PodIndex> {
+pub(crate) fn blocking_member(model: &Assessment<'_>) -> Option<SlotName> {
     let absent = absent_members(model);
     let voters = quorum::voters(&model.state);
     let present = voters
@@ -256,7 +256,7 @@ pub(crate) fn full_databases(
     )
 }
 
-fn said_of(model: &Model, state: &PersistedState, index: PodIndex) -> String {
+fn said_of(model: &Model, state: &PersistedState, index: SlotName) -> String {
     let quota = state.slots.get(index).and_then(quota).unwrap_or_default();
     answers::current(model, index).map_or_else(
         || index.to_string(),
@@ -271,7 +271,7 @@ pub fn quota(slot: &Slot) -> Option<u64> {
 }
 
 /// How full a member's database is, as text for operators.
-pub fn fullness(index: PodIndex, answer: &MemberAnswer, quota: u64) -> String {
+pub fn fullness(index: SlotName, answer: &MemberAnswer, quota: u64) -> String {
     let (size, in_use) = (answer.db_size_bytes, answer.db_size_in_use_bytes);
     format!(
         "{index} uses {} MB of {} MB ({} MB of keys and their old revisions)",

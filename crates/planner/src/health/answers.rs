@@ -1,6 +1,6 @@
 //! What a probe's answer is believed for. Any one answer may be outdated, or come from another etcd.
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use crate::health::expiry::Source;
 use crate::health::{planned, quorum};
@@ -10,13 +10,13 @@ use crate::model::observed::{MemberAnswer, Probe};
 use crate::model::time::Timestamp;
 
 /// The newest answer of a pod's etcd, unless it has expired. Outside `health`, there are only `Readings`.
-pub(super) fn current(model: &Model, pod: PodIndex) -> Option<&MemberAnswer> {
+pub(super) fn current(model: &Model, pod: SlotName) -> Option<&MemberAnswer> {
     current_with_time(model, pod).map(|(_, answer)| answer)
 }
 
 pub(super) fn current_with_time(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Option<(Timestamp, &MemberAnswer)> {
     let probe = model.seen(pod).last_probe()?;
     if Source::Probe.has_expired(model.clock.since(probe.at)) {
@@ -28,7 +28,7 @@ pub(super) fn current_with_time(
 /// The current answers of all members.
 pub(super) fn all(
     model: &Model,
-) -> impl Iterator<Item = (PodIndex, &MemberAnswer)> + Clone {
+) -> impl Iterator<Item = (SlotName, &MemberAnswer)> + Clone {
     model
         .pods()
         .filter_map(|pod| Some((pod, current(model, pod)?)))
@@ -36,7 +36,7 @@ pub(super) fn all(
 
 /// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
 /// leader, alarms, version and size must not count, and the member itself may well serve.
-pub(crate) fn validate(model: &mut Model, pod: PodIndex, probe: &mut Probe) {
+pub(crate) fn validate(model: &mut Model, pod: SlotName, probe: &mut Probe) {
     let cluster = model.state.cluster.incarnation();
     let expected = cluster.filter(|_| !model.state.is_cluster_unknown());
     let foreign = probe.answer.as_ref().ok().filter(|answer| {
@@ -83,14 +83,14 @@ fn lists(answer: &MemberAnswer, member_id: MemberId) -> bool {
 }
 
 /// Whether a second answer has the same member list: another member's, or this member's previous one.
-pub(super) fn is_repeated(model: &Model, pod: PodIndex, answer: &MemberAnswer) -> bool {
+pub(super) fn is_repeated(model: &Model, pod: SlotName, answer: &MemberAnswer) -> bool {
     !model.history(pod).has_new_list
         || all(model)
             .any(|(other, second)| other != pod && have_same_members(answer, second))
 }
 
 /// The pods whose members a list lacks, although the scheduler is not removing them.
-fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<PodIndex> {
+fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<SlotName> {
     let slots = model.state.slots.iter();
     let missing = slots.filter(|(pod, slot)| {
         slot.membership
@@ -101,14 +101,14 @@ fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<PodIndex> {
     missing.map(|(pod, _)| pod).collect()
 }
 
-fn is_majority(model: &Model, pods: &[PodIndex]) -> bool {
+fn is_majority(model: &Model, pods: &[SlotName]) -> bool {
     let voters = pods.iter().filter(|pod| model.state.slots[**pod].votes());
     voters.count() >= quorum::majority(quorum::voters(&model.state).len())
 }
 
 /// The pods whose removal by hand a list claims, and other sources do not bear out. etcd exits when its member is
 /// removed, so one that serves was not. A majority of the voters has to be seen not to serve.
-fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<PodIndex> {
+fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<SlotName> {
     let mut pods = unlisted(model, answer);
     let needs_proof = !pods.is_empty() && is_majority(model, &pods);
     pods.retain(|pod| {
@@ -129,7 +129,7 @@ pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -
 /// A member whose list lacks most voters, and those of them that may still serve.
 pub(crate) fn disputed_majority(
     model: &Assessment<'_>,
-) -> Option<(PodIndex, Vec<PodIndex>)> {
+) -> Option<(SlotName, Vec<SlotName>)> {
     model.pods().find_map(|source| {
         let answer = current(model, source).filter(|answer| {
             answer.linearizable

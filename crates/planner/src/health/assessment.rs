@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::witness_table::WitnessTable;
 use super::{answers, finding, member_status, planned};
@@ -25,7 +25,7 @@ pub fn assess(model: &Model) -> Assessment<'_> {
     Assessment { model, members }
 }
 
-fn health(model: &Model, pod: PodIndex, slot: &Slot) -> MemberHealth {
+fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
     let table = WitnessTable::of(model, pod);
     let finding = finding::derive(&table);
     let status = member_status::of_finding(model, pod, finding);
@@ -58,12 +58,12 @@ fn health(model: &Model, pod: PodIndex, slot: &Slot) -> MemberHealth {
     }
 }
 
-fn has_waited(model: &Model, pod: PodIndex) -> bool {
+fn has_waited(model: &Model, pod: SlotName) -> bool {
     let wait = model.waits.get(&pod.into());
     wait.is_some_and(|wait| wait.elapsed.values().sum::<Duration>() >= STABILITY_TIMEOUT)
 }
 
 /// Without a quorum, a member that answers may only be waiting for the others.
-fn awaits_quorum(model: &Model, pod: PodIndex) -> bool {
+fn awaits_quorum(model: &Model, pod: SlotName) -> bool {
     model.responds(pod) && !answers::all(model).any(|(_, answer)| answer.linearizable)
 }

@@ -1,14 +1,14 @@
 //! Certificates with which no new client connects, while their members may well take part in Raft.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Subject, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::health::CertificateError;
 
 use crate::health::{answers, clocks, links, quorum};
 use crate::model::Model;
 
 /// Whether clients cannot connect to a member because its certificate has expired.
-pub(crate) fn has_expired(model: &Model, pod: PodIndex) -> bool {
+pub(crate) fn has_expired(model: &Model, pod: SlotName) -> bool {
     let seen = model.seen(pod).certificates.as_ref();
     let certificate = seen.and_then(|seen| seen.clients.as_ref());
     // An answer shows that it has been renewed since it was seen.
@@ -20,12 +20,12 @@ pub(crate) fn has_expired(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// What the executor has found in the pre-issued files.
-pub(crate) fn file_error(model: &Model, pod: PodIndex) -> Option<&CertificateError> {
+pub(crate) fn file_error(model: &Model, pod: SlotName) -> Option<&CertificateError> {
     let (_, report) = links::report(model, pod)?;
     report.diagnostics.certificate_error.as_ref()
 }
 
-pub(crate) fn fault(model: &Model, pod: PodIndex, place: &str) -> Option<Condition> {
+pub(crate) fn fault(model: &Model, pod: SlotName, place: &str) -> Option<Condition> {
     // An answer refutes the executor's finding.
     let (code, cause, remedy) = if let Some(error) = file_error(model, pod)
         && answers::current(model, pod).is_none()
@@ -68,7 +68,7 @@ pub(crate) fn outage(model: &Model) -> Option<Condition> {
     Some(outage)
 }
 
-fn renewal(model: &Model, pod: PodIndex, place: &str) -> Remedy {
+fn renewal(model: &Model, pod: SlotName, place: &str) -> Remedy {
     let launch_config = model.state.slots[pod].launched_launch_config();
     match launch_config
         .and_then(|launch_config| launch_config.tuning.certificate.as_ref())

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use etcd_conditions::{Code, Condition, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::certificates::MAX_CLOCK_SKEW;
 
 use crate::model::Model;
 use crate::model::time::Timestamp;
 
 /// The clock of a pod's host at its executor's last report, and the scheduler's when that came.
-fn readings(model: &Model, pod: PodIndex) -> Option<(Timestamp, Timestamp)> {
+fn readings(model: &Model, pod: SlotName) -> Option<(Timestamp, Timestamp)> {
     let (received, report) = model.seen(pod).health.as_ref()?;
     Some((
         Timestamp(report.diagnostics.clock_ms?),
@@ -21,14 +21,14 @@ fn readings(model: &Model, pod: PodIndex) -> Option<(Timestamp, Timestamp)> {
 /// Whether the clock of a pod's host says that this moment is still far off.
 pub(crate) fn is_in_future_there(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     moment: Timestamp,
 ) -> bool {
     readings(model, pod).is_some_and(|(there, _)| moment.since(there) > MAX_CLOCK_SKEW)
 }
 
 /// How the scheduler's clock relates to that of a pod's host, such as "70 days ahead of". `None` if they agree.
-pub(crate) fn skew(model: &Model, pod: PodIndex) -> Option<String> {
+pub(crate) fn skew(model: &Model, pod: SlotName) -> Option<String> {
     let (there, here) = readings(model, pod)?;
     let difference = Duration::from_millis(here.0.abs_diff(there.0));
     if difference <= MAX_CLOCK_SKEW {
@@ -60,7 +60,7 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
         let remedy = Remedy::manual("Set the clock of the scheduler's host");
         return vec![Condition::of_service(Code::ClockSkew, cause).with([remedy])];
     }
-    let of_pod = |(pod, skew): (PodIndex, Option<String>)| {
+    let of_pod = |(pod, skew): (SlotName, Option<String>)| {
         let host = model.state.slots[pod].hostname()?;
         let cause = format!("the scheduler's clock is {} that of agent {host}", skew?);
         let remedy =

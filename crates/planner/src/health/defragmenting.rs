@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::answers;
 use crate::model::Model;
@@ -35,7 +35,7 @@ pub(crate) fn busy(
     model: &Model,
     state: &PersistedState,
     now: Timestamp,
-) -> Option<PodIndex> {
+) -> Option<SlotName> {
     let round = state.maintenance.round.as_ref()?;
     let mut steps = round.steps.iter();
     let begun = steps.find(|(index, step)| match step.stage {
@@ -52,7 +52,7 @@ pub(crate) fn busy(
     begun.map(|(index, _)| *index)
 }
 
-pub(crate) fn is_defragmenting(model: &Model, index: PodIndex) -> bool {
+pub(crate) fn is_defragmenting(model: &Model, index: SlotName) -> bool {
     model.is_in_flight(|it| matches!(it, Effect::Defragment { pod, .. } if *pod == index))
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn is_defragmenting(model: &Model, index: PodIndex) -> bool {
 /// that need a quorum.
 pub(crate) fn seen_after(
     model: &Model,
-    index: PodIndex,
+    index: SlotName,
     at: Timestamp,
 ) -> Option<&MemberAnswer> {
     let probe = model.seen(index).last_probe()?;

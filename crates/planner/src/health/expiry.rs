@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::health::REPORT_INTERVAL;
 use etcd_launch::room::{TOLD_EVERY, TOLD_WITHOUT_QUORUM_EVERY};
 
@@ -55,7 +55,7 @@ pub struct AnswerAge(Duration);
 impl AnswerAge {
     /// `None` if the member has no answer that counts.
     #[must_use]
-    pub fn of(model: &Model, pod: PodIndex) -> Option<Self> {
+    pub fn of(model: &Model, pod: SlotName) -> Option<Self> {
         let readings = model.readings(pod)?;
         Some(AnswerAge(model.clock.since(readings.at)))
     }

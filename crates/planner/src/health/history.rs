@@ -9,7 +9,7 @@ mod test_support;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_launch::{MemberId, Phase, PodIndex};
+use etcd_launch::{MemberId, Phase, SlotName};
 
 pub(crate) use self::state::{MemberHistory, ProbeHistory};
 use crate::health::{answers, assess, defragmenting, member_status, planned, quorum};
@@ -30,7 +30,7 @@ pub(crate) const CRASH_SERIES_ENDS_AFTER: Duration = Duration::from_secs(300);
 /// Every member has seen the election that the scheduler has asked for within this time.
 const LEADER_MOVES_WITHIN: Duration = Duration::from_secs(15);
 
-pub(crate) fn record_probe(model: &mut Model, pod: PodIndex, probe: Probe) {
+pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     let (at, answer) = (probe.at, probe.answer.as_ref().ok());
     let has_quorum =
         answer.is_some_and(|answer| answer.linearizable && answer.leader.is_some());
@@ -71,7 +71,7 @@ fn forget_answers(seen: &mut Seen) {
     (probes.last, probes.answering_since, probes.healthy_since) = (None, None, None);
 }
 
-fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>) {
+fn record_progress(model: &mut Model, pod: SlotName, applied_before: Option<u64>) {
     let now = model.clock;
     let is_behind = member_status::lag(model, pod).is_some_and(|lag| lag > 0);
     let answer = answers::current(model, pod);
@@ -104,7 +104,7 @@ fn record_progress(model: &mut Model, pod: PodIndex, applied_before: Option<u64>
 
 pub(crate) fn record_client_check(
     model: &mut Model,
-    pod: PodIndex,
+    pod: SlotName,
     at: Timestamp,
     result: Result<(), ClientCheckError>,
 ) {
@@ -144,7 +144,7 @@ pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
 }
 
 /// An executor has reported another phase.
-pub(crate) fn record_phase(model: &mut Model, pod: PodIndex, phase: &Phase) {
+pub(crate) fn record_phase(model: &mut Model, pod: SlotName, phase: &Phase) {
     let now = model.clock;
     if let Phase::Crashed { exit, .. } = phase {
         model.see(pod, forget_answers);
@@ -157,7 +157,7 @@ pub(crate) fn record_phase(model: &mut Model, pod: PodIndex, phase: &Phase) {
 /// The pod's task has ended, for this reason.
 pub(crate) fn record_task_end(
     model: &mut Model,
-    pod: PodIndex,
+    pod: SlotName,
     kind: EndKind,
     reason: &str,
 ) {
@@ -183,7 +183,7 @@ pub(crate) fn record_task_end(
 }
 
 /// Whether a voter's launch ends before it has served. Of an earlier scheduler's launch, that is not known.
-fn is_start_abandoned(model: &Model, pod: PodIndex) -> bool {
+fn is_start_abandoned(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod).filter(|slot| slot.votes());
     slot.and_then(|slot| slot.launch.as_ref())
         .is_some_and(|launch| {
@@ -193,7 +193,7 @@ fn is_start_abandoned(model: &Model, pod: PodIndex) -> bool {
         })
 }
 
-fn record_crash(model: &mut Model, pod: PodIndex, reason: &str) {
+fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
     // etcd exits when its member is removed.
     if planned::is_being_removed(model, pod) {
         return;
@@ -224,7 +224,7 @@ pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
                 && next.reservation_of(pod) == model.state.reservation_of(pod)
         })
     };
-    let lost: Vec<PodIndex> = model
+    let lost: Vec<SlotName> = model
         .state
         .slots
         .iter()
@@ -264,7 +264,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         .failed_pods
         .retain(|pod| is_formed && state.slots.has(*pod));
     let assessment = assess(model);
-    let counting: Vec<PodIndex> = model
+    let counting: Vec<SlotName> = model
         .pods()
         .filter(|pod| counts_for_replacement(&assessment, *pod))
         .collect();
@@ -281,12 +281,12 @@ pub(crate) fn record_pass(model: &mut Model) {
 
 /// Whether this moment counts towards `service.replace_after`. A scheduler that sees no majority may be the one that is
 /// cut off. If that time counted, the first member to answer after the cut would let it remove the others.
-pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: PodIndex) -> bool {
+pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: SlotName) -> bool {
     model.is_witnessed_down(pod)
         && quorum::count_without(model, &model.state, pod).is_majority()
 }
 
-fn count_downtime(model: &mut Model, pod: PodIndex, counts: bool) {
+fn count_downtime(model: &mut Model, pod: SlotName, counts: bool) {
     let (now, is_unreachable) = (model.clock, model.is_unreachable(pod));
     let is_reported = model.task(pod).is_some();
     let is_down = model.state.slots[pod].down_since.is_some();
@@ -307,7 +307,7 @@ fn count_downtime(model: &mut Model, pod: PodIndex, counts: bool) {
     }
 }
 
-fn record_status(model: &mut Model, pod: PodIndex, status: MemberStatus, at: Timestamp) {
+fn record_status(model: &mut Model, pod: SlotName, status: MemberStatus, at: Timestamp) {
     let now: Timestamp = model.clock;
     let is_formed = model.state.cluster.is_formed();
     let launch = model.running(pod);

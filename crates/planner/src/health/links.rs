@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use etcd_launch::health::{HealthReport, LinkState};
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use crate::health::expiry::Source;
 use crate::health::planned;
@@ -23,13 +23,13 @@ const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
 const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
 
 /// The current report of a pod's executor, and when it came.
-pub(crate) fn report(model: &Model, pod: PodIndex) -> Option<(Timestamp, &HealthReport)> {
+pub(crate) fn report(model: &Model, pod: SlotName) -> Option<(Timestamp, &HealthReport)> {
     let (at, report) = model.seen(pod).health.as_ref()?;
     (!Source::HealthReport.has_expired(model.clock.since(*at))).then_some((*at, report))
 }
 
 /// Notes the links that this report shows as down, and the one before as up.
-pub(crate) fn note_losses(model: &mut Model, from: PodIndex, new: &HealthReport) {
+pub(crate) fn note_losses(model: &mut Model, from: SlotName, new: &HealthReport) {
     let down = new
         .links
         .outgoing
@@ -51,7 +51,7 @@ pub(crate) fn note_losses(model: &mut Model, from: PodIndex, new: &HealthReport)
 }
 
 /// The death of a host breaks its links first, while its last answers still look fresh.
-fn has_outlived_link(model: &Model, from: PodIndex, to: PodIndex) -> bool {
+fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
     let member_id = model
         .state
         .slots
@@ -71,7 +71,7 @@ fn has_outlived_link(model: &Model, from: PodIndex, to: PodIndex) -> bool {
 }
 
 /// Whether a member's data would be gone with its process.
-pub(crate) fn is_data_deleted(model: &Model, pod: PodIndex) -> bool {
+pub(crate) fn is_data_deleted(model: &Model, pod: SlotName) -> bool {
     model
         .seen(pod)
         .health
@@ -79,13 +79,13 @@ pub(crate) fn is_data_deleted(model: &Model, pod: PodIndex) -> bool {
         .is_some_and(|(_, report)| report.is_data_deleted)
 }
 
-pub(crate) fn is_up(model: &Model, from: PodIndex, to: MemberId) -> bool {
+pub(crate) fn is_up(model: &Model, from: SlotName, to: MemberId) -> bool {
     report(model, from)
         .is_some_and(|(_, report)| report.links.outgoing.get(&to) == Some(&LinkState::Up))
 }
 
 /// Whether the requests of one pod's etcd to a member keep failing.
-pub(crate) fn is_silent(model: &Model, from: PodIndex, to: MemberId) -> bool {
+pub(crate) fn is_silent(model: &Model, from: SlotName, to: MemberId) -> bool {
     report(model, from)
         .is_some_and(|(_, report)| report.diagnostics.silent_peers.contains(&to))
 }
@@ -93,8 +93,8 @@ pub(crate) fn is_silent(model: &Model, from: PodIndex, to: MemberId) -> bool {
 /// The state of a link, unless it was reported before `since`.
 fn state(
     model: &Model,
-    from: PodIndex,
-    to: PodIndex,
+    from: SlotName,
+    to: SlotName,
     since: Timestamp,
 ) -> Option<&LinkState> {
     let (_, report) = report(model, from).filter(|(at, _)| *at >= since)?;
@@ -104,7 +104,7 @@ fn state(
         .get(&model.state.slots.get(to)?.membership.member_id()?)
 }
 
-fn error(model: &Model, from: PodIndex, to: PodIndex) -> Option<&str> {
+fn error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
     // Each start of etcd brings a task status.
     let started = model.seen(to).task.as_ref()?.at;
     match state(model, from, to, started.plus(RECONNECTS_WITHIN))? {
@@ -114,20 +114,20 @@ fn error(model: &Model, from: PodIndex, to: PodIndex) -> Option<&str> {
 }
 
 /// Whether both directions fail.
-pub(crate) fn are_partitioned(model: &Model, one: PodIndex, other: PodIndex) -> bool {
+pub(crate) fn are_partitioned(model: &Model, one: SlotName, other: SlotName) -> bool {
     error(model, one, other).is_some() && error(model, other, one).is_some()
 }
 
 /// A link that fails although etcd runs at both ends.
 pub(crate) struct FailedLink {
-    pub(crate) from: PodIndex,
-    pub(crate) to: PodIndex,
+    pub(crate) from: SlotName,
+    pub(crate) to: SlotName,
     /// Both members, the peer URL and etcd's errors.
     pub(crate) cause: String,
 }
 
 /// Whether the executor has sent its last periodic report.
-pub(crate) fn is_reporting(model: &Model, pod: PodIndex) -> bool {
+pub(crate) fn is_reporting(model: &Model, pod: SlotName) -> bool {
     report(model, pod).is_some_and(|(at, _)| {
         !Source::ExecutorHeartbeat.has_expired(model.clock.since(at))
     })
@@ -136,7 +136,7 @@ pub(crate) fn is_reporting(model: &Model, pod: PodIndex) -> bool {
 /// The period in which the member has served its executor without a gap, by a current report.
 pub(crate) fn served_executor_during(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Option<Range<Timestamp>> {
     let (reported_at, report) =
         report(model, pod).filter(|_| is_reporting(model, pod))?;
@@ -146,8 +146,8 @@ pub(crate) fn served_executor_during(
 
 fn failed_link(
     model: &Assessment<'_>,
-    from: PodIndex,
-    to: PodIndex,
+    from: SlotName,
+    to: SlotName,
 ) -> Option<FailedLink> {
     let error = error(model, from, to).filter(|_| has_outlived_link(model, from, to))?;
     let source_started = model.seen(from).task.as_ref().map(|task| task.at);
@@ -232,13 +232,13 @@ pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 /// Applies if one of these members may hang. The oldest task comes first, which gives each a turn.
 pub(crate) fn restart_remedy(
     model: &Assessment<'_>,
-    pods: impl Iterator<Item = PodIndex>,
+    pods: impl Iterator<Item = SlotName>,
 ) -> Option<Remedy> {
     let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
     let silent =
         pods.filter(|pod| model.seen(*pod).silent_since().is_some_and(is_long_ago));
     // An adoption does not know which pods are members, so a second restart helps no more than the first.
-    let is_restarted = |pod: &PodIndex| {
+    let is_restarted = |pod: &SlotName| {
         let launch = model.running(*pod).filter(|launch| launch.follows_stop);
         let outage = model
             .observed
@@ -254,7 +254,7 @@ pub(crate) fn restart_remedy(
     Some(restart_if_hanging(pod))
 }
 
-pub(crate) fn restart_if_hanging(pod: PodIndex) -> Remedy {
+pub(crate) fn restart_if_hanging(pod: SlotName) -> Remedy {
     let pod = Pod(pod);
     let (logs, restart) = (Action::logs(pod.0), Action::RestartPod { pod });
     Remedy::new(
@@ -265,7 +265,7 @@ pub(crate) fn restart_if_hanging(pod: PodIndex) -> Remedy {
 }
 
 /// Why it is not proven that the other healthy voters have connected to this member since its launch.
-pub(crate) fn unconfirmed(model: &Assessment<'_>, to: PodIndex) -> Option<Cause> {
+pub(crate) fn unconfirmed(model: &Assessment<'_>, to: SlotName) -> Option<Cause> {
     let launched = model.running(to)?.issued;
     let mut others = model
         .pods()

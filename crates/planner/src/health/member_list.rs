@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::{alarms, answers, defragmenting, quorum};
 use crate::model::Model;
@@ -93,7 +93,7 @@ pub(crate) fn is_changing(model: &Model) -> bool {
     change_in_flight(model) || !last_change_has_shown(model)
 }
 
-pub(crate) fn is_being_removed(model: &Model, index: etcd_launch::PodIndex) -> bool {
+pub(crate) fn is_being_removed(model: &Model, index: etcd_launch::SlotName) -> bool {
     model.is_in_flight(
         |it| matches!(it, Effect::RemoveMember { pod, .. } if *pod == index),
     )
@@ -144,7 +144,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
 /// Whether etcd itself lists a pod's member as a learner. The state alone does not prove
 /// that: the member may have been promoted since, or is being promoted, and the others may need
 /// its vote.
-pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: SlotName) -> bool {
     let model = draft.model;
     let pod = model.state.slots.get(index);
     let member_id = pod.and_then(|slot| slot.membership.member_id());
@@ -161,7 +161,7 @@ pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: PodIndex) -> bool {
 
 /// Whether a pod's member is a healthy voter, and has been one for long enough for etcd
 /// to accept membership changes.
-pub(crate) fn is_settled(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn is_settled(draft: &Draft<'_>, index: SlotName) -> bool {
     draft.status(index).is_serving()
         && quorum::has_answered_for(draft, index, SETTLED_AFTER)
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{Phase, SlotName};
 
 use crate::health::witness_table::WitnessTable;
 use crate::health::{alarms, answers, finding, member_list, planned, quorum};
@@ -30,11 +30,11 @@ pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
 
 /// The status of a pod's member.
 #[must_use]
-pub fn of(model: &Model, pod: PodIndex) -> MemberStatus {
+pub fn of(model: &Model, pod: SlotName) -> MemberStatus {
     of_finding(model, pod, finding::derive(&WitnessTable::of(model, pod)))
 }
 
-pub(super) fn of_finding(model: &Model, pod: PodIndex, finding: Finding) -> MemberStatus {
+pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> MemberStatus {
     let Some(slot) = model.state.slots.get(pod) else {
         return MemberStatus::ABSENT;
     };
@@ -61,7 +61,7 @@ pub(super) fn of_finding(model: &Model, pod: PodIndex, finding: Finding) -> Memb
 /// Whether a running member has not been probed since the scheduler's start or pause. Whatever depends on its health
 /// waits meanwhile. A probe that fails ends the wait too.
 #[must_use]
-pub fn awaits_first_probe(model: &Model, pod: PodIndex) -> bool {
+pub fn awaits_first_probe(model: &Model, pod: SlotName) -> bool {
     let table = WitnessTable::of(model, pod);
     finding::awaits_first_probe(&table, finding::derive(&table))
 }
@@ -69,7 +69,7 @@ pub fn awaits_first_probe(model: &Model, pod: PodIndex) -> bool {
 /// `None` if the answer proves that the pod's member is a voter that takes part in Raft.
 pub(super) fn symptom_of_answer(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     answer: &MemberAnswer,
 ) -> Option<Symptom> {
     let is_ours = model.state.ids_of(pod).is_some_and(|ids| {
@@ -100,7 +100,7 @@ pub(super) fn symptom_of_answer(
 
 /// How many entries that are known to be committed a member has not applied. `None` if it does not answer.
 #[must_use]
-pub fn lag(model: &Model, pod: PodIndex) -> Option<u64> {
+pub fn lag(model: &Model, pod: SlotName) -> Option<u64> {
     let own = answers::current(model, pod)?;
     let committed = answers::all(model)
         .filter(|(_, answer)| answer.cluster_id == own.cluster_id)
@@ -112,7 +112,7 @@ pub fn lag(model: &Model, pod: PodIndex) -> Option<u64> {
 /// Work on a member that has a fault does not end the fault.
 fn has_failed_before(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     slot: &Slot,
     operation: Operation,
 ) -> bool {
@@ -130,7 +130,7 @@ fn has_failed_before(
 /// What is known of a member that should serve.
 fn unplanned(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     finding: Finding,
     since: Timestamp,
 ) -> MemberStatus {

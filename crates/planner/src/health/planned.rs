@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{Phase, SlotName};
 
 use crate::health::{alarms, answers, defragmenting, witness_table};
 use crate::model::Model;
@@ -34,13 +34,13 @@ const MASTER_FOUND_WITHIN: Duration = Duration::from_secs(2);
 /// Whether the scheduler is removing this pod's member on request. Its peers then hang up,
 /// and its etcd exits.
 #[must_use]
-pub fn is_being_removed(model: &Model, pod: PodIndex) -> bool {
+pub fn is_being_removed(model: &Model, pod: SlotName) -> bool {
     let slots = &model.state.slots;
     let Some(slot) = slots.get(pod) else {
         return false;
     };
     let is_requested = |cause| cause != ReplaceCause::Policy;
-    let successor_votes = slots.get(pod.successor()).is_some_and(Slot::votes);
+    let successor_votes = slots.get(pod.current()).is_some_and(Slot::votes);
     let is_cancelled =
         !pod.is_leaving() && slots.get(pod.leaving()).is_some_and(|old| old.duty.stays());
     slot.duty.way().is_some() && slot.duty.cause().is_some_and(is_requested)
@@ -76,7 +76,7 @@ pub(super) fn is_new_cluster(model: &Model) -> bool {
 }
 
 /// Whether the member has not served yet in a launch that is recent.
-pub(super) fn is_new_launch(model: &Model, pod: PodIndex) -> bool {
+pub(super) fn is_new_launch(model: &Model, pod: SlotName) -> bool {
     let launch = model.running(pod);
     launch.is_some_and(|launch| {
         model.history(pod).served_in != Some(launch.generation)
@@ -85,7 +85,7 @@ pub(super) fn is_new_launch(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// The work that explains why this member does not serve.
-pub(super) fn operation(model: &Model, pod: PodIndex, slot: &Slot) -> Option<Operation> {
+pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Operation> {
     let state = &model.state;
     if !state.cluster.is_formed() {
         return Some(Operation::Bootstrap);
@@ -128,7 +128,7 @@ pub(super) fn operation(model: &Model, pod: PodIndex, slot: &Slot) -> Option<Ope
 }
 
 /// Whether the pod's task has outlasted the grace period of its stop.
-pub(crate) fn is_stop_overdue(model: &Model, pod: PodIndex) -> bool {
+pub(crate) fn is_stop_overdue(model: &Model, pod: SlotName) -> bool {
     let limit = Duration::from_millis(model.target.stop_grace_ms) + SETTLES_WITHIN;
     let since = model.history(pod).stopping_since;
     since.is_some_and(|since| !is_recent(model, since, limit))
@@ -155,7 +155,7 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
 }
 
 /// Whether the member has not served since this launch, and its start makes progress.
-fn is_starting(model: &Model, pod: PodIndex, launch: &Launch) -> bool {
+fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     let (seen, evidence) = (model.seen(pod), model.history(pod));
     let is_inherited = model.started.is_none_or(|started| launch.issued < started);
     if evidence.served_in == Some(launch.generation)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use crate::health::{answers, assess, tolerance};
 use crate::model::Model;
@@ -14,7 +14,7 @@ use crate::words::StopWouldCostQuorum;
 /// Whether a member's etcd has answered without a break for at least this long.
 pub(crate) fn has_answered_for(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     time: Duration,
 ) -> bool {
     let since = draft.model.seen(index).answering_since();
@@ -32,7 +32,7 @@ pub(crate) fn is_confirmed(model: &Model) -> bool {
 }
 
 /// The pods whose members are voters.
-pub fn voters(state: &PersistedState) -> Vec<PodIndex> {
+pub fn voters(state: &PersistedState) -> Vec<SlotName> {
     state
         .slots
         .iter()
@@ -58,7 +58,7 @@ impl VoterCount {
     pub(crate) fn of(
         model: &Assessment<'_>,
         state: &PersistedState,
-        serves: impl Fn(PodIndex) -> bool,
+        serves: impl Fn(SlotName) -> bool,
     ) -> Self {
         let mut pods = voters(state);
         pods.retain(|pod| serves(*pod) && !is_going_down(state, *pod));
@@ -87,20 +87,20 @@ impl VoterCount {
 pub(crate) fn count_without(
     model: &Assessment<'_>,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> VoterCount {
     let serves = |other| other != pod && model.status(other).is_serving();
     VoterCount::of(model, state, serves)
 }
 
 impl Draft<'_> {
-    pub(crate) fn count_without(&self, pod: PodIndex) -> VoterCount {
+    pub(crate) fn count_without(&self, pod: SlotName) -> VoterCount {
         count_without(self.model, &self.state, pod)
     }
 }
 
 /// Whether a pod's member was told to stop, or an operator has paused it.
-pub(crate) fn is_going_down(state: &PersistedState, index: PodIndex) -> bool {
+pub(crate) fn is_going_down(state: &PersistedState, index: SlotName) -> bool {
     let slot = state.slots.get(index);
     slot.is_some_and(|slot| slot.wish.paused.is_some() || slot.is_told_to_stop())
 }
@@ -112,13 +112,13 @@ pub(crate) fn is_going_down(state: &PersistedState, index: PodIndex) -> bool {
 pub fn may_stop(
     model: &Model,
     state: &PersistedState,
-    index: PodIndex,
+    index: SlotName,
 ) -> Result<(), StopWouldCostQuorum> {
     count_without(&assess(model), state, index).allows_stop()
 }
 
 /// Whether a pod's member leads.
-pub(crate) fn leads(model: &Model, state: &PersistedState, index: PodIndex) -> bool {
+pub(crate) fn leads(model: &Model, state: &PersistedState, index: SlotName) -> bool {
     let slot = state.slots.get(index);
     let member_id = slot.and_then(|slot| slot.membership.member_id());
     member_id.is_some() && leader(model) == member_id
@@ -138,8 +138,8 @@ pub fn leader(model: &Model) -> Option<MemberId> {
 /// have no majority: then no write is acknowledged that is not on the disks.
 pub(crate) fn possible_quorum(
     model: &Assessment<'_>,
-    fenced: &[PodIndex],
-) -> Vec<PodIndex> {
+    fenced: &[SlotName],
+) -> Vec<SlotName> {
     // A lost member may have been a learner.
     let voting = model.state.slots.values().filter(|slot| slot.votes());
     let mut voters = voters(&model.state);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::{answers, certificates, links, member_status, quorum, serving};
 use crate::model::Model;
@@ -97,7 +97,7 @@ pub(crate) fn unplanned_outage(
     recovery: Recovery,
 ) -> Option<Outage> {
     let outage = outage(model, recovery)?;
-    let is_planned = |(pod, slot): (PodIndex, &Slot)| {
+    let is_planned = |(pod, slot): (SlotName, &Slot)| {
         slot.wish.paused.is_none() && !model.status(pod).is_fault()
     };
     let mut voters = model
@@ -188,7 +188,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
         let cause = "the hosts have other addresses than before, so the members do not find each other";
         return Some(no_quorum(cause.to_owned(), recovery(model)));
     }
-    let with_data: Vec<PodIndex> = voters
+    let with_data: Vec<SlotName> = voters
         .iter()
         .copied()
         .filter(|pod| state.may_have_data(*pod))
@@ -256,7 +256,7 @@ fn is_unregistered_and_silent(finding: Finding) -> bool {
 }
 
 /// An etcd that runs unhindered and answers nobody may only be cut off from its clients.
-fn if_port_is_blocked(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
+fn if_port_is_blocked(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let (_, report) = links::report(model, pod)?;
     let is_silent = model.status(pod).symptom() == Some(Symptom::NoAnswer);
     let port = model.placement(pod)?.needs.client_port;
@@ -268,7 +268,7 @@ fn if_port_is_blocked(model: &Assessment<'_>, pod: PodIndex) -> Option<Remedy> {
 }
 
 /// What the first voter that is heard of, or its executor, says against a quorum.
-fn seen_failing(model: &Assessment<'_>, voters: &[PodIndex]) -> Option<String> {
+fn seen_failing(model: &Assessment<'_>, voters: &[SlotName]) -> Option<String> {
     let answering = voters
         .iter()
         .find_map(|pod| match model.finding(*pod).probe {
@@ -289,10 +289,10 @@ fn seen_failing(model: &Assessment<'_>, voters: &[PodIndex]) -> Option<String> {
 /// Enough voters answer. It is an outage once they have had no quorum for longer than an election takes.
 fn without_leader(
     model: &Assessment<'_>,
-    answering: &[PodIndex],
+    answering: &[SlotName],
     needed: usize,
 ) -> Option<Outage> {
-    let failing: Vec<(PodIndex, Symptom)> = answering
+    let failing: Vec<(SlotName, Symptom)> = answering
         .iter()
         .filter_map(|pod| Some((*pod, model.status(*pod).symptom()?)))
         .collect();
@@ -321,7 +321,7 @@ fn no_quorum(cause: String, remedies: Vec<Remedy>) -> Outage {
 
 fn listed<'b>(
     model: &Assessment<'_>,
-    pods: impl Iterator<Item = &'b (PodIndex, String)>,
+    pods: impl Iterator<Item = &'b (SlotName, String)>,
     with_unmanaged: bool,
 ) -> String {
     let unmanaged = model.state.unmanaged_voters().filter(|_| with_unmanaged);
@@ -342,7 +342,7 @@ fn is_being_restored(model: &Assessment<'_>) -> bool {
 }
 
 /// The fault of a pod's volume, for operators. The state has a missing volume only later, since the member may then be given up.
-pub(crate) fn volume_fault(model: &Model, pod: PodIndex) -> Option<VolumeFault> {
+pub(crate) fn volume_fault(model: &Model, pod: SlotName) -> Option<VolumeFault> {
     let slot = model.state.slots.get(pod)?;
     let is_missed = !slot.runs()
         && slot.votes()
@@ -354,7 +354,7 @@ pub(crate) fn volume_fault(model: &Model, pod: PodIndex) -> Option<VolumeFault> 
 }
 
 /// Whether the offers of a pod's agent have lacked its volume for so long.
-fn is_not_offered(model: &Model, pod: PodIndex, duration: Duration) -> bool {
+fn is_not_offered(model: &Model, pod: SlotName, duration: Duration) -> bool {
     let reservation = model.state.reservation_of(pod);
     let offered = reservation.and_then(|id| model.observed.volumes_seen.get(id));
     offered.is_some_and(|volume| {
@@ -365,7 +365,7 @@ fn is_not_offered(model: &Model, pod: PodIndex, duration: Duration) -> bool {
 /// How the data on the volumes of these pods may become usable again.
 pub(crate) fn repairs(
     model: &Assessment<'_>,
-    pods: impl IntoIterator<Item = PodIndex>,
+    pods: impl IntoIterator<Item = SlotName>,
 ) -> Vec<Remedy> {
     let (mut remedies, mut forgotten) = (Vec::new(), Vec::new());
     for pod in pods {
@@ -396,7 +396,7 @@ pub(crate) fn repairs(
 }
 
 /// The placement of a member that may have voted, unless its host is given up.
-fn placement_with_data(model: &Model, pod: PodIndex) -> Option<&Placement> {
+fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
     let may_vote = |slot: &&Slot| {
         let has_started = slot
             .membership
@@ -408,7 +408,7 @@ fn placement_with_data(model: &Model, pod: PodIndex) -> Option<&Placement> {
     slot?.placement.as_ref()
 }
 
-fn repair(model: &Model, pod: PodIndex, host: &Hostname, task: &str) -> Remedy {
+fn repair(model: &Model, pod: SlotName, host: &Hostname, task: &str) -> Remedy {
     // The refusal of a restart would hide the remedies that follow.
     if model.is_unreachable(pod) {
         return Remedy::manual(format!(
@@ -422,7 +422,7 @@ fn repair(model: &Model, pod: PodIndex, host: &Hostname, task: &str) -> Remedy {
 }
 
 /// How to get at the data of reservations that their agents have forgotten.
-fn salvage(forgotten: &[(PodIndex, &Placement)]) -> Option<Remedy> {
+fn salvage(forgotten: &[(SlotName, &Placement)]) -> Option<Remedy> {
     let directory = |placement: &Placement| {
         // Mesos writes the slashes of a role as spaces.
         let role = placement
@@ -458,16 +458,16 @@ fn salvage(forgotten: &[(PodIndex, &Placement)]) -> Option<Remedy> {
     )))
 }
 
-fn runs_within_reach(model: &Assessment<'_>, pod: PodIndex) -> bool {
+fn runs_within_reach(model: &Assessment<'_>, pod: SlotName) -> bool {
     !model.is_unreachable(pod) && model.runs(pod)
 }
 
 /// Whether enough members run for a quorum, and do not find each other.
-fn do_not_meet(model: &Assessment<'_>, voters: &[PodIndex]) -> bool {
-    let runs = |voter: &&PodIndex| {
+fn do_not_meet(model: &Assessment<'_>, voters: &[SlotName]) -> bool {
+    let runs = |voter: &&SlotName| {
         model.task(**voter).is_some() && runs_within_reach(model, **voter)
     };
-    let running: Vec<&PodIndex> = voters.iter().filter(runs).collect();
+    let running: Vec<&SlotName> = voters.iter().filter(runs).collect();
     if let ([only], [_]) = (voters, running.as_slice()) {
         // Its learner may have become a voter unseen.
         let mut slots = model.state.slots.values();
@@ -483,7 +483,7 @@ fn do_not_meet(model: &Assessment<'_>, voters: &[PodIndex]) -> bool {
 }
 
 /// The members with their errors, and an error that they all have only once.
-fn grouped(silent: &[(PodIndex, String)]) -> String {
+fn grouped(silent: &[(SlotName, String)]) -> String {
     let groups = silent
         .chunk_by(|(_, one), (_, other)| one == other)
         .map(|group| {
@@ -519,7 +519,7 @@ pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
 }
 
 /// Whether Mesos does not reach the pod's task, or does not list its agent.
-pub(crate) fn is_host_away(model: &Model, pod: PodIndex) -> bool {
+pub(crate) fn is_host_away(model: &Model, pod: SlotName) -> bool {
     let placement = model.placement(pod);
     let listed = model.observed.agents.as_ref().zip(placement);
     listed.is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
@@ -527,7 +527,7 @@ pub(crate) fn is_host_away(model: &Model, pod: PodIndex) -> bool {
 }
 
 /// Applies if Mesos does not reach the agent of a pod.
-pub(crate) fn if_host_is_lost(model: &Model, pod: PodIndex) -> Option<Remedy> {
+pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
     let placement = model.placement(pod)?;
     let answers = answers::current(model, pod).is_some();
     (is_host_away(model, pod)
@@ -566,7 +566,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
     }) else {
         return false;
     };
-    let takes_part = |pod: PodIndex| {
+    let takes_part = |pod: SlotName| {
         let is_reachable = model.task(pod).is_some() && !model.is_unreachable(pod);
         // A member that has come back needs time. Restarts that an operator tries must not put off the advice.
         let launch = model.running(pod).filter(|launch| {
@@ -588,7 +588,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
 
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one
 /// of them is where it was, and those may have the oldest logs.
-pub(crate) fn are_scattered(state: &PersistedState, running: &[&PodIndex]) -> bool {
+pub(crate) fn are_scattered(state: &PersistedState, running: &[&SlotName]) -> bool {
     let found = running.iter().filter(|it| !state.slots[***it].has_moved());
     found.count() + 1 < quorum::majority(quorum::voters(state).len())
 }

@@ -3,7 +3,7 @@
 //! Whether the member has a leader or confirms reads is left out on purpose. That is one witness' word on whether it
 //! serves, and `finding.rs` alone weighs those.
 
-use etcd_launch::{ClusterId, EtcdVersion, LogPosition, MemberId, PodIndex};
+use etcd_launch::{ClusterId, EtcdVersion, LogPosition, MemberId, SlotName};
 
 use super::{alarms, answers};
 use crate::model::Model;
@@ -20,19 +20,19 @@ pub(crate) struct Readings<'m> {
 
 impl Model {
     /// `None` if the member does not respond to the scheduler.
-    pub(crate) fn readings(&self, pod: PodIndex) -> Option<Readings<'_>> {
+    pub(crate) fn readings(&self, pod: SlotName) -> Option<Readings<'_>> {
         let (at, answer) = answers::current_with_time(self, pod)?;
         Some(Readings { at, answer })
     }
 
     /// Those of all members that respond.
-    pub(crate) fn all_readings(&self) -> impl Iterator<Item = (PodIndex, Readings<'_>)> {
+    pub(crate) fn all_readings(&self) -> impl Iterator<Item = (SlotName, Readings<'_>)> {
         self.pods()
             .filter_map(|pod| Some((pod, self.readings(pod)?)))
     }
 
     /// Whether the member's etcd responds to the scheduler. It need not serve for that.
-    pub(crate) fn responds(&self, pod: PodIndex) -> bool {
+    pub(crate) fn responds(&self, pod: SlotName) -> bool {
         self.readings(pod).is_some()
     }
 }

@@ -1,6 +1,6 @@
 //! Whether clients are served, for the API. The planner itself reads its assessment.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::health::ProcessState;
 
 use super::witness_table::WitnessTable;
@@ -32,7 +32,7 @@ pub enum Witness {
 }
 
 /// Whether a pod's member serves clients.
-pub fn of_member(model: &Model, index: PodIndex) -> Serving {
+pub fn of_member(model: &Model, index: SlotName) -> Serving {
     let finding = finding::derive(&WitnessTable::of(model, index));
     match finding.reason {
         Reason::ServesScheduler => Serving::Seen(Witness::Scheduler),
@@ -44,7 +44,7 @@ pub fn of_member(model: &Model, index: PodIndex) -> Serving {
 }
 
 /// Why the scheduler does not see the member serve, for operators.
-pub(crate) fn describe(model: &Model, pod: PodIndex, finding: Finding) -> String {
+pub(crate) fn describe(model: &Model, pod: SlotName, finding: Finding) -> String {
     let state = model.task(pod).map(|task| task.state);
     match finding.reason {
         Reason::Stopped(why) => why.as_str().to_owned(),
@@ -75,7 +75,7 @@ pub(crate) fn describe(model: &Model, pod: PodIndex, finding: Finding) -> String
 }
 
 /// Why the kernel keeps the member's etcd from running, if it does.
-pub(crate) fn process_state(model: &Model, pod: PodIndex) -> Option<&'static str> {
+pub(crate) fn process_state(model: &Model, pod: SlotName) -> Option<&'static str> {
     match links::report(model, pod)?.1.diagnostics.process? {
         ProcessState::BlockedOnIo => Some("etcd is blocked on disk I/O"),
         ProcessState::Suspended => Some("the etcd process is suspended"),
@@ -84,7 +84,7 @@ pub(crate) fn process_state(model: &Model, pod: PodIndex) -> Option<&'static str
 }
 
 /// How the last probe has failed, for operators.
-pub(crate) fn probe_error(model: &Model, pod: PodIndex) -> Option<&str> {
+pub(crate) fn probe_error(model: &Model, pod: SlotName) -> Option<&str> {
     let error = model.seen(pod).last_probe()?.answer.as_ref().err()?;
     Some(&error.why)
 }

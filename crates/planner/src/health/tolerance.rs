@@ -1,13 +1,13 @@
 //! How many more voters may fail, counted over etcd's member list and the links between its members.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::{assess, defragmenting, links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::state::UnmanagedMember;
 
-fn healthy_voters(model: &Assessment<'_>) -> Vec<PodIndex> {
+fn healthy_voters(model: &Assessment<'_>) -> Vec<SlotName> {
     let mut voters = quorum::voters(&model.state);
     voters.retain(|pod| model.status(*pod).is_serving());
     voters
@@ -27,7 +27,7 @@ pub(crate) fn is_linked(model: &Assessment<'_>, member: &UnmanagedMember) -> boo
 }
 
 /// How many voters reach each other, at most, among these pods and the unmanaged members.
-pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[PodIndex]) -> usize {
+pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[SlotName]) -> usize {
     let Some((first, rest)) = pods.split_first() else {
         return model
             .state
@@ -35,7 +35,7 @@ pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[PodIndex]) -> usi
             .filter(|member| is_linked(model, member))
             .count();
     };
-    let reached: Vec<PodIndex> = rest
+    let reached: Vec<SlotName> = rest
         .iter()
         .copied()
         .filter(|pod| !links::are_partitioned(model, *first, *pod))

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_launch::health::ProcessState;
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{Phase, SlotName};
 
 use super::expiry::Source;
 use super::finding::RETURN_GRACE;
@@ -88,7 +88,7 @@ pub(super) enum MesosAnswer {
 }
 
 impl WitnessTable {
-    pub(super) fn of(model: &Model, pod: PodIndex) -> Self {
+    pub(super) fn of(model: &Model, pod: SlotName) -> Self {
         let (history, since) = (model.history(pod), unavailable_since(model, pod));
         let returned_at = history
             .unreachable_at
@@ -167,7 +167,7 @@ impl WitnessTable {
 }
 
 /// Since when this scheduler has not seen the member as a healthy voter.
-pub(super) fn unavailable_since(model: &Model, pod: PodIndex) -> Timestamp {
+pub(super) fn unavailable_since(model: &Model, pod: SlotName) -> Timestamp {
     let known = [
         model.history(pod).unavailable_since(),
         model.seen(pod).silent_since(),
@@ -184,7 +184,7 @@ fn said_at<T>(model: &Model, at: Timestamp, answer: T) -> Statement<T> {
     Statement { answer, age }
 }
 
-fn probe(model: &Model, pod: PodIndex) -> Option<Statement<ProbeAnswer>> {
+fn probe(model: &Model, pod: SlotName) -> Option<Statement<ProbeAnswer>> {
     let Some(probe) = model.seen(pod).last_probe() else {
         return is_first_probe_due(model, pod)
             .then(|| said_at(model, model.clock, ProbeAnswer::Due));
@@ -208,7 +208,7 @@ fn probe(model: &Model, pod: PodIndex) -> Option<Statement<ProbeAnswer>> {
     Some(said_at(model, probe.at, answer))
 }
 
-fn is_first_probe_due(model: &Model, pod: PodIndex) -> bool {
+fn is_first_probe_due(model: &Model, pod: SlotName) -> bool {
     let Some(launch) = model.running(pod) else {
         return false;
     };
@@ -219,7 +219,7 @@ fn is_first_probe_due(model: &Model, pod: PodIndex) -> bool {
     launch.issued <= observing_since && model.clock.since(observing_since) < FIRST_PROBE
 }
 
-fn executor(model: &Model, pod: PodIndex) -> Option<Statement<ExecutorAnswer>> {
+fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
     let seen = model.seen(pod);
     let report = seen.disk_room?;
     if report.etcd?.serves {
@@ -246,7 +246,7 @@ fn executor(model: &Model, pod: PodIndex) -> Option<Statement<ExecutorAnswer>> {
 
 fn served_without_gap(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
     since: Timestamp,
 ) -> Option<Duration> {
     let (at, report) = model.seen(pod).health.as_ref()?;
@@ -256,7 +256,7 @@ fn served_without_gap(
 }
 
 /// Only peers that serve are asked. The age is that of the oldest report that the answer rests on.
-fn peers(model: &Model, pod: PodIndex) -> Option<Statement<PeersAnswer>> {
+fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
     let Some(member_id) = model.state.slots.get(pod)?.membership.member_id() else {
         return Some(said_at(model, model.clock, PeersAnswer::MissIt));
     };
@@ -283,7 +283,7 @@ fn peers(model: &Model, pod: PodIndex) -> Option<Statement<PeersAnswer>> {
             is_frozen |= links::is_silent(model, peer, member_id);
         }
     }
-    let has_current_executor = |peer: PodIndex| {
+    let has_current_executor = |peer: SlotName| {
         let launch_config = model.state.slots[peer].launched_launch_config();
         launch_config.is_some_and(|launch_config| {
             launch_config.program.executor == model.target.program.executor
@@ -301,7 +301,7 @@ fn peers(model: &Model, pod: PodIndex) -> Option<Statement<PeersAnswer>> {
     Some(said_at(model, oldest?, answer))
 }
 
-fn mesos(model: &Model, pod: PodIndex) -> Option<Statement<MesosAnswer>> {
+fn mesos(model: &Model, pod: SlotName) -> Option<Statement<MesosAnswer>> {
     if let Some(why) = stop_reason(model, pod) {
         return Some(said_at(model, model.clock, MesosAnswer::Stopped(why)));
     }
@@ -323,14 +323,14 @@ fn mesos(model: &Model, pod: PodIndex) -> Option<Statement<MesosAnswer>> {
     Some(said_at(model, task.at, answer))
 }
 
-fn agent_unregistered(model: &Model, pod: PodIndex) -> Option<Duration> {
+fn agent_unregistered(model: &Model, pod: SlotName) -> Option<Duration> {
     let (at, agents) = model.observed.recovered_agents.as_ref()?;
     agents
         .contains(&model.placement(pod)?.agent_id)
         .then(|| model.clock.since(*at))
 }
 
-fn stop_reason(model: &Model, pod: PodIndex) -> Option<StopReason> {
+fn stop_reason(model: &Model, pod: SlotName) -> Option<StopReason> {
     match (model.state.slots.get(pod), model.running(pod)) {
         (None, _) => Some(StopReason::NoSlot),
         (Some(slot), _) if slot.membership.is_lost() => Some(StopReason::DataLost),

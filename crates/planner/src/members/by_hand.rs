@@ -4,7 +4,7 @@
 //! its id, so the pod gets a new member on its volume. A member that was added by hand
 //! with a pod's peer URL belongs to that pod.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::stopping;
 use crate::health::member_list;
@@ -17,7 +17,7 @@ use crate::turn::draft::Draft;
 
 /// Updates a pod's record from a member list that is newer than the scheduler's last
 /// change.
-pub(crate) fn take_note(draft: &mut Draft<'_>, index: PodIndex, members: &[MemberSeen]) {
+pub(crate) fn take_note(draft: &mut Draft<'_>, index: SlotName, members: &[MemberSeen]) {
     let own = draft
         .slot(index)
         .membership

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
@@ -51,7 +51,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
 }
 
 /// The member is removed if the others have a quorum, and returns if they lose it before that.
-fn give_up_missing_data(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
+fn give_up_missing_data(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     if is_data_needed(draft, index) {
         return;
     }
@@ -62,7 +62,7 @@ fn give_up_missing_data(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
 }
 
 /// Leaves a place where nothing was started. The pod tries other agents first.
-fn leave_unusable_place(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
+fn leave_unusable_place(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     let slot = draft.slot_mut(index);
     slot.launch = None;
     if let Some(placement) = &slot.placement {

@@ -1,6 +1,6 @@
 //! Gives up places and members that are lost, or that a procedure no longer needs.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::stopping;
 use crate::model::offer::AgentId;
@@ -17,7 +17,7 @@ use crate::turn::draft::Draft;
 const AVOID_FROM_STEP: u32 = 4;
 
 /// Gives up a place that the pod never got, or has lost.
-pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
+pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     let Some(placement) = draft.slot(index).placement.clone() else {
         return;
     };
@@ -35,7 +35,7 @@ pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: PodIndex, why: &s
 
 /// Whether a voter whose data is missing keeps its place, since only its disk may be unmounted. It does
 /// until the others are seen to have a quorum, and so every acknowledged write.
-pub(crate) fn is_data_needed(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn is_data_needed(draft: &Draft<'_>, index: SlotName) -> bool {
     // A learner may have been promoted unseen.
     let slot = draft.slot(index);
     let may_vote = slot.votes()
@@ -70,7 +70,7 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
 
 /// Takes a pod's place away and keeps it as an old place. Nothing on it is changed, since
 /// it may have the newest copy of the data.
-pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
+pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     let now = draft.now();
     let present = draft.state.ids_of(index);
     let has_failed =
@@ -115,14 +115,14 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: PodIndex, why: &st
         }
         draft.state.abandoned.push(AbandonedPlacement {
             superseded,
-            ..AbandonedPlacement::new(index, placement, now, why, fate)
+            ..AbandonedPlacement::new(index.pod(), placement, now, why, fate)
         });
     }
 }
 
 /// Records that a pod's member is lost for good. What follows depends on whether the
 /// cluster has formed.
-pub(crate) fn lose_member(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
+pub(crate) fn lose_member(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     match draft.state.cluster {
         // No pod has a member id, or all ids are being cleared.
         Cluster::Unborn | Cluster::Abandoning { .. } => {}
@@ -146,7 +146,7 @@ pub(crate) fn lose_member(draft: &mut Draft<'_>, index: PodIndex, why: &str) {
 }
 
 /// The same, but a voter returns if the others lose their quorum before its removal.
-pub(crate) fn lose_member_revocably(draft: &mut Draft<'_>, pod: PodIndex, why: &str) {
+pub(crate) fn lose_member_revocably(draft: &mut Draft<'_>, pod: SlotName, why: &str) {
     let slot = draft.slot(pod);
     let voter = slot.membership.enrolled().filter(|_| slot.votes()).cloned();
     lose_member(draft, pod, why);
@@ -156,7 +156,7 @@ pub(crate) fn lose_member_revocably(draft: &mut Draft<'_>, pod: PodIndex, why: &
 }
 
 /// Whether a slot has no member, and no task or data to wait for.
-pub(crate) fn has_left(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(crate) fn has_left(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.slot(pod).membership == Membership::Absent
         && (!draft.has_task_to_stop(pod) || stopping::does_not_stop(draft, pod))
         && !draft.state.is_reseed_source(pod)

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use etcd_launch::{MemberId, PodIndex, SupersededIdentity};
+use etcd_launch::{MemberId, SlotName, SupersededIdentity};
 
 use crate::floor::plan_order;
 use crate::health::{member_list, quorum, quorum_loss};
@@ -110,17 +110,17 @@ enum MembershipChange {
     /// A learner is promoted or removed, or a member gets its new peer URL.
     Finish,
     /// A voter that is no longer needed and is down, the highest first. It keeps others from being added.
-    RemoveDown(Reverse<u16>),
+    RemoveDown(Reverse<SlotName>),
     /// The state says already that it is being added.
     ContinueAdding,
     Add,
     /// Any other voter that is no longer needed, the highest first.
-    RemoveVoter(Reverse<u16>),
+    RemoveVoter(Reverse<SlotName>),
 }
 
 /// The pods whose membership must change, the next one first.
-fn pods_to_change(draft: &Draft<'_>, due: &DueRemovals) -> Vec<PodIndex> {
-    let mut changes: Vec<(MembershipChange, PodIndex)> = draft
+fn pods_to_change(draft: &Draft<'_>, due: &DueRemovals) -> Vec<SlotName> {
+    let mut changes: Vec<(MembershipChange, SlotName)> = draft
         .state
         .slots
         .names()
@@ -133,7 +133,7 @@ fn pods_to_change(draft: &Draft<'_>, due: &DueRemovals) -> Vec<PodIndex> {
 
 fn needed_change(
     draft: &Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     due: &DueRemovals,
 ) -> Option<MembershipChange> {
     let slot = draft.slot(pod);
@@ -148,9 +148,9 @@ fn needed_change(
     match slot.membership {
         Membership::InitialMember(_) | Membership::Voter(_) if due.contains_key(&pod) => {
             if removal::is_out(draft, pod) {
-                Some(MembershipChange::RemoveDown(Reverse(pod.0)))
+                Some(MembershipChange::RemoveDown(Reverse(pod)))
             } else {
-                Some(MembershipChange::RemoveVoter(Reverse(pod.0)))
+                Some(MembershipChange::RemoveVoter(Reverse(pod)))
             }
         }
         Membership::InitialMember(_) | Membership::Voter(_) => {
@@ -171,7 +171,7 @@ fn needed_change(
 
 /// etcd accepts one learner at a time, so one that cannot start would keep all others out. An offer is proof of the
 /// agent's presence, and may be newer than the list of agents.
-fn is_agent_away(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn is_agent_away(draft: &Draft<'_>, pod: SlotName) -> bool {
     let is_offered = draft.volume_seen(pod).is_some_and(|volume| {
         volume.present && draft.now().since(volume.newest) < OFFERED_WITHIN
     });
@@ -181,7 +181,7 @@ fn is_agent_away(draft: &Draft<'_>, pod: PodIndex) -> bool {
 /// Whether a paused plan or the order of pods holds back the change that this pod needs.
 /// A change that has begun is finished, since a learner left behind would keep all others
 /// from joining.
-fn is_held(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn is_held(draft: &Draft<'_>, index: SlotName) -> bool {
     let (state, target) = (&draft.state, &draft.model.target);
     match draft.slot(index).membership {
         // The operator in a paused container may be about to add it by hand. A pod that has no
@@ -213,7 +213,7 @@ fn is_held(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// scheduler's call has arrived.
 fn take_note_of_member_list(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     list: member_list::MemberList<'_>,
 ) {
     let members = list.members;
@@ -275,7 +275,7 @@ fn take_note_of_member_list(
 /// What became of a member that was being added. `None` if that is not known yet.
 fn after_adding(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     members: &[MemberSeen],
     peer_url: String,
 ) -> Option<Membership> {
@@ -311,7 +311,7 @@ fn after_adding(
 /// older list may still show them.
 pub(crate) fn new_member_at<'m>(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     members: &'m [MemberSeen],
     peer_url: &String,
 ) -> Option<&'m MemberSeen> {
@@ -323,18 +323,18 @@ pub(crate) fn new_member_at<'m>(
 }
 
 /// The pod without which a growing cluster would stay at two voters.
-fn missing_third(draft: &Draft<'_>, index: PodIndex) -> Option<PodIndex> {
+fn missing_third(draft: &Draft<'_>, index: SlotName) -> Option<SlotName> {
     let state = &draft.state;
     // The third may need the agent of an old volume, which is released only after the growth.
     let grows = !draft.slot(index).deployed
         && state.abandoned.iter().all(|old| old.fate != Fate::Keep)
         && quorum::voter_count(state) == 1
-        && !state.slots.names().any(PodIndex::is_leaving);
+        && !state.slots.names().any(SlotName::is_leaving);
     let mut others = draft
         .wanted_pods()
         .filter(|pod| grows && *pod != index && !draft.slot(*pod).votes());
     let third = others.next()?;
-    let is_coming = |pod: PodIndex| {
+    let is_coming = |pod: SlotName| {
         // A serial plan places it only after this one.
         let is_later = plan_order::obstacle(state, &draft.model.target, pod).is_some()
             && placing::impossible(draft.model).is_none();
@@ -347,7 +347,7 @@ fn missing_third(draft: &Draft<'_>, index: PodIndex) -> Option<PodIndex> {
 
 /// Begins to add a member as soon as etcd would accept it. The state says so before the
 /// call is sent.
-fn begin_adding(draft: &mut Draft<'_>, index: PodIndex) {
+fn begin_adding(draft: &mut Draft<'_>, index: SlotName) {
     if let Some(third) = missing_third(draft, index) {
         let why = cause!(
             "{third} needs an agent first, because two voters are less available than one"
@@ -367,7 +367,7 @@ fn begin_adding(draft: &mut Draft<'_>, index: PodIndex) {
     add(draft, index, peer_url);
 }
 
-fn add(draft: &mut Draft<'_>, index: PodIndex, peer_url: String) {
+fn add(draft: &mut Draft<'_>, index: SlotName, peer_url: String) {
     if let Some(why) = member_list::unfinished(draft.model) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
@@ -382,7 +382,7 @@ fn add(draft: &mut Draft<'_>, index: PodIndex, peer_url: String) {
 
 /// Makes a learner a voter once it reports that it has caught up. etcd's own check asks for 90% of the
 /// Raft index, which says little when the index is high, as after a restore.
-fn promote(draft: &mut Draft<'_>, index: PodIndex, enrolled: &Enrolled) {
+fn promote(draft: &mut Draft<'_>, index: SlotName, enrolled: &Enrolled) {
     if draft.slot(index).is_told_to_stop() {
         // The others would need the vote of a member that goes down.
         return;

@@ -1,6 +1,6 @@
 //! The launch configurations that members are launched with.
 
-use etcd_launch::{Phase, PodIndex, TlsStage};
+use etcd_launch::{Phase, SlotName, TlsStage};
 
 use crate::health::links;
 use crate::model::Model;
@@ -21,7 +21,7 @@ pub(crate) fn kept_back<'r>(model: &Model, slot: &'r Slot) -> Option<&'r KeptBac
 }
 
 /// Why a member cannot run with its launch configuration, if that shows before the time limit.
-pub(crate) fn failing(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
+pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
     let slot = draft.slot(index);
     let report = draft
         .model
@@ -84,7 +84,7 @@ pub(crate) fn describe_change(old: &LaunchConfig, new: &LaunchConfig) -> Option<
 }
 
 /// The launch configuration of a voter with the same resources, for a member that got less than the target has.
-fn of_same_size(draft: &Draft<'_>, index: PodIndex) -> Option<LaunchConfig> {
+fn of_same_size(draft: &Draft<'_>, index: SlotName) -> Option<LaunchConfig> {
     let needs = draft.slot(index).placement.as_ref()?.needs;
     let mut voters = draft
         .state
@@ -104,7 +104,7 @@ fn of_same_size(draft: &Draft<'_>, index: PodIndex) -> Option<LaunchConfig> {
 }
 
 /// The launch configuration for a new member while the update is stopped: the one that the failed member has returned to.
-fn before_failed_update(draft: &Draft<'_>, pod: PodIndex) -> Option<LaunchConfig> {
+fn before_failed_update(draft: &Draft<'_>, pod: SlotName) -> Option<LaunchConfig> {
     let (failed_pod, _) = failed(draft.model, &draft.state)?;
     if draft.slot(pod).wish.updating.is_some() || !draft.state.cluster.is_formed() {
         return None;
@@ -119,7 +119,7 @@ fn before_failed_update(draft: &Draft<'_>, pod: PodIndex) -> Option<LaunchConfig
 /// Chooses the launch configuration for a launch. A member that has run keeps its launch configuration. A member that
 /// has never run gets the launch configuration of new members. If the target has failed on another
 /// member, it is not tried on new ones.
-pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: PodIndex) {
+pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: SlotName) {
     let wanted = of_same_size(draft, index)
         .filter(|_| draft.state.cluster.is_formed())
         .unwrap_or_else(|| launch_config_of_new_members(draft.model, &draft.state));
@@ -158,10 +158,10 @@ pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: PodIndex) {
 pub(crate) fn failed<'r>(
     model: &Model,
     state: &'r PersistedState,
-) -> Option<(PodIndex, &'r str)> {
+) -> Option<(SlotName, &'r str)> {
     let slots = state.slots.iter();
     slots
-        .filter(|(_, slot)| !state.overrides.is_forced(PlanName::Update, slot.pod))
+        .filter(|(_, slot)| !state.overrides.is_forced(PlanName::Update, slot.pod.slot()))
         .find_map(|(index, slot)| Some((index, kept_back(model, slot)?.why.as_str())))
 }
 
@@ -180,7 +180,7 @@ pub(crate) fn has_begun(state: &PersistedState, etcd: &Programs) -> bool {
 /// The voters with known launch configurations.
 pub(crate) fn with_launch_configs(
     state: &PersistedState,
-) -> impl Iterator<Item = (PodIndex, &LaunchConfig)> {
+) -> impl Iterator<Item = (SlotName, &LaunchConfig)> {
     let voters = state.slots.iter().filter(|(_, slot)| slot.votes());
     voters.filter_map(|(index, slot)| Some((index, slot.wish.launch_config.as_ref()?)))
 }
@@ -191,7 +191,7 @@ pub(crate) fn with_launch_configs(
 /// voter.
 pub(crate) fn not_older_than_others(
     state: &PersistedState,
-    index: PodIndex,
+    index: SlotName,
     launch_config: LaunchConfig,
 ) -> LaunchConfig {
     let minor = |launch_config: &LaunchConfig| {

@@ -2,7 +2,7 @@
 
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
 use etcd_launch::{
-    ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, PodIndex,
+    ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, SlotName,
 };
 
 use crate::floor::plan_order;
@@ -102,7 +102,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
 }
 
 /// Whether the pod can be launched, apart from its resources and a back-off.
-pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let born = matches!(
         draft.state.cluster,
@@ -119,7 +119,7 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: PodIndex) -> bool {
         && plan_order::obstacle_to_launch(&draft.state, index).is_none()
 }
 
-fn back_off(draft: &mut Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
+fn back_off(draft: &mut Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let failures = &draft.slot(index).failures;
     let until = failures
         .retry_at
@@ -136,7 +136,7 @@ fn back_off(draft: &mut Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
 /// Why an operator has to act before a launch can succeed, if the last one was refused
 /// because of its data. The pod is still launched again, with growing delays, since
 /// somebody may have brought back the right volume.
-pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
+pub(crate) fn data_at_fault(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let slot = draft.slot(index);
     let end = slot.last_end()?;
     let (why, failures) = (end.why.clone(), slot.failures.in_a_row);
@@ -169,7 +169,7 @@ pub(crate) fn data_at_fault(draft: &Draft<'_>, index: PodIndex) -> Option<Waitin
 /// came. If the reservation is being made in this turn, that offer.
 fn own_resources(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     needs: fn(&Placement) -> Needs,
 ) -> Option<(OfferId, Timestamp)> {
     if let Some(accept) = draft.accepts.get(&index) {
@@ -191,7 +191,7 @@ fn own_resources(
         .map(|offer| (offer.id.clone(), offer.received))
 }
 
-fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
+fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
     let Some(peers) = peers(draft, index) else {
         let why = Cause::NoMemberList;
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
@@ -282,7 +282,7 @@ fn launch(draft: &mut Draft<'_>, index: PodIndex, offer_id: OfferId) {
 
 fn launch_spec(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     placement: &Placement,
     peers: Vec<InitialMember>,
 ) -> Option<LaunchSpec> {
@@ -364,7 +364,7 @@ fn launch_spec(
 /// the list from the state. They cannot wait for etcd's list: a member may have been
 /// promoted without the scheduler seeing it, and the quorum that confirms the list may
 /// need it.
-fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<InitialMember>> {
+fn peers(draft: &Draft<'_>, index: SlotName) -> Option<Vec<InitialMember>> {
     // A voter that was added by hand needs the exact list, too.
     let is_new = matches!(
         &draft.slot(index).membership,
@@ -408,18 +408,17 @@ fn peers(draft: &Draft<'_>, index: PodIndex) -> Option<Vec<InitialMember>> {
 
 /// Whether a member that does not vote yet may delete the data of a former member on its
 /// volume. All voters must be healthy, and at least two.
-fn others_have_all(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn others_have_all(draft: &Draft<'_>, index: SlotName) -> bool {
     let is_learner = draft.slot(index).membership.is_learner();
     let voters = quorum::voters(&draft.state);
-    let is_healthy = |voter: &PodIndex| draft.status(*voter).is_serving();
+    let is_healthy = |voter: &SlotName| draft.status(*voter).is_serving();
     is_learner && voters.len() >= 2 && voters.iter().all(is_healthy)
 }
 
 /// A member's name in the list that another member is launched with. A leaving member and
 /// its successor have the same name, and names in the list must be unique.
-fn name_among_peers(other: PodIndex, launched: PodIndex) -> String {
-    if other != launched
-        && (other.is_leaving() || other.successor() == launched.successor())
+fn name_among_peers(other: SlotName, launched: SlotName) -> String {
+    if other != launched && (other.is_leaving() || other.current() == launched.current())
     {
         format!("{}-other", other.task_name())
     } else {
@@ -435,7 +434,7 @@ mod tests {
 
     #[test]
     fn every_member_gets_a_list_of_unique_names() {
-        let all = [PodIndex(1), PodIndex(2), PodIndex(2).leaving()];
+        let all = [SlotName::of(1), SlotName::of(2), SlotName::of(2).leaving()];
         for launched in all {
             let names = BTreeSet::from(all.map(|it| name_among_peers(it, launched)));
             assert_eq!(names.len(), all.len(), "{launched}: {names:?}");

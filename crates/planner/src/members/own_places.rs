@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::members::giving_up;
 use crate::model::observed::{OfferStream, VolumeSeen};
@@ -50,7 +50,7 @@ pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
 }
 
 /// Why the pod has lost its place, if it has.
-fn why_place_is_gone(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
+fn why_place_is_gone(draft: &Draft<'_>, index: SlotName) -> Option<String> {
     let slot = draft.slot(index);
     let placement = slot.placement.as_ref()?;
     let now = draft.now();
@@ -113,7 +113,7 @@ fn restores_backup(state: &PersistedState, slot: &Slot) -> bool {
     is_new && matches!(source, Some(RestoreSource::Backup { .. }))
 }
 
-fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: PodIndex) {
+fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: SlotName) {
     // A running task uses the volume, so offers say nothing about it.
     let volume = draft.state.reservation_of(index);
     let reader = volume.and_then(|volume| draft.model.inventory.readers.get(volume));

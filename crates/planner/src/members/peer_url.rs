@@ -8,7 +8,7 @@
 //! etcd's member list is changed. If all have moved, no member reaches another, and an operator has to reseed
 //! from the newest data (`changes/lifecycle/reseed.rs`).
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::health::{member_list, quorum};
 use crate::members::launch_config;
@@ -20,7 +20,7 @@ use crate::words::{Cause, WaitingReason};
 
 impl Draft<'_> {
     /// The peer URL of a pod at its present place.
-    pub(crate) fn peer_url(&self, index: PodIndex) -> Option<String> {
+    pub(crate) fn peer_url(&self, index: SlotName) -> Option<String> {
         let slot = self.slot(index);
         let placement = slot.placement.as_ref()?;
         let own = slot.wish.launch_config.as_ref().filter(|_| slot.votes());
@@ -40,7 +40,7 @@ pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
 }
 
 /// The new peer URL of a member, if etcd's member list must be changed for it.
-fn outdated<'d>(draft: &'d Draft<'_>, index: PodIndex) -> Option<(&'d Enrolled, String)> {
+fn outdated<'d>(draft: &'d Draft<'_>, index: SlotName) -> Option<(&'d Enrolled, String)> {
     let slot = draft.slot(index);
     let enrolled = slot.membership.enrolled()?;
     let wanted = draft.peer_url(index)?;
@@ -52,14 +52,14 @@ fn outdated<'d>(draft: &'d Draft<'_>, index: PodIndex) -> Option<(&'d Enrolled, 
 /// Whether the member list must be changed now: while the member is down. An only voter has
 /// no peers, and without it there is no quorum, so its URL changes after its restart. Nobody finds a
 /// member that has moved, whether it runs or not.
-pub(crate) fn is_due(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn is_due(draft: &Draft<'_>, index: SlotName) -> bool {
     let is_alone = quorum::voters(&draft.state).len() == 1;
     let has_moved = draft.slot(index).has_moved();
     outdated(draft, index).is_some() && (has_moved || draft.model.runs(index) == is_alone)
 }
 
 /// Has etcd change the URL in its member list.
-pub(crate) fn change(draft: &mut Draft<'_>, index: PodIndex) {
+pub(crate) fn change(draft: &mut Draft<'_>, index: SlotName) {
     let Some((enrolled, peer_url)) = outdated(draft, index) else {
         return;
     };
@@ -79,7 +79,7 @@ fn changing(peer_url: &str) -> WaitingReason {
 }
 
 /// The peer URL of a pod's member, as the others have it.
-fn known_to_others(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
+fn known_to_others(draft: &Draft<'_>, index: SlotName) -> Option<String> {
     let member_id = draft.slot(index).membership.member_id()?;
     let mut members = member_list::unconfirmed(draft)?.iter();
     let member = members.find(|it| it.member_id == member_id)?;
@@ -89,7 +89,7 @@ fn known_to_others(draft: &Draft<'_>, index: PodIndex) -> Option<String> {
 /// Whether a launch has to wait until the member list has the new URL. Without quorum the list
 /// cannot change. Then the member is launched in the stage that fits the URL in the list. That may be
 /// the new one, if the quorum was lost right after the change.
-pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: SlotName) -> bool {
     let goal = draft.model.target.tls;
     let is_switching =
         launch_config::with_launch_configs(&draft.state).any(|(_, it)| it.tls != goal);
@@ -98,7 +98,7 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     if !changes || others.voters == 1 || !draft.slot(index).votes() {
         return false;
     }
-    let was_asked = |voter: &PodIndex| {
+    let was_asked = |voter: &SlotName| {
         let runs = *voter != index && draft.model.runs(*voter);
         !runs || draft.model.finding(*voter).probe != ProbeResult::NotProbed
     };

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{LogPosition, PodIndex};
+use etcd_launch::{LogPosition, SlotName};
 
 use crate::model::Model;
 use crate::model::evidence::RevisionSeen;
@@ -59,7 +59,7 @@ fn write_interval(model: &Model, recorded_at: Timestamp) -> Duration {
 /// Notes the log position that a member's answer proves.
 pub(crate) fn note_answer(
     model: &mut Model,
-    index: PodIndex,
+    index: SlotName,
     answer: &MemberAnswer,
     now: Timestamp,
 ) {

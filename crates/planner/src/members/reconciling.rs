@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_backoff::Backoff;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, TaskId};
@@ -44,7 +44,7 @@ pub(crate) fn ask_about_tasks(draft: &mut Draft<'_>) {
 
 /// Whether Mesos no longer knows how the pod's task is. Its agent may return with another
 /// id, which only offers show.
-pub(crate) fn is_out_of_sight(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn is_out_of_sight(draft: &Draft<'_>, index: SlotName) -> bool {
     // A new master says nothing for ten minutes, if it still expects the agent with the old id.
     let asked = draft.model.session().and_then(|session| session.reconciled);
     let is_unanswered =

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::{draining, guard, stopping};
 use crate::health::member_list;
@@ -13,7 +13,7 @@ use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
 /// The members that have to leave although they may be healthy, with the reason for operators.
-pub(crate) type DueRemovals = BTreeMap<PodIndex, String>;
+pub(crate) type DueRemovals = BTreeMap<SlotName, String>;
 
 /// Why a member leaves that the target no longer wants.
 pub(crate) const DECOMMISSIONED: &str = "the service is to have fewer members";
@@ -21,7 +21,7 @@ pub(crate) const DECOMMISSIONED: &str = "the service is to have fewer members";
 /// The next step: move the leadership away, drain, remove. Each needs a permit of its own pass.
 pub(super) fn remove(
     draft: &mut Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     why: &str,
     members: &[MemberSeen],
 ) {
@@ -58,6 +58,6 @@ pub(super) fn remove(
 }
 
 /// Whether the member leaves first, without waiting for the others. A missing probe is not enough for that.
-pub(super) fn is_out(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(super) fn is_out(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.model.health(pod).is_down || draft.model.finding(pod).is_inactive()
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::Model;
 use crate::model::finding::Finding;
@@ -22,11 +22,11 @@ pub(crate) struct MemberHealth {
 /// A model with its members' health. It borrows the model, so it cannot become outdated.
 pub struct Assessment<'m> {
     pub(crate) model: &'m Model,
-    pub(crate) members: Vec<(PodIndex, MemberHealth)>,
+    pub(crate) members: Vec<(SlotName, MemberHealth)>,
 }
 
 impl Assessment<'_> {
-    pub(crate) fn health(&self, pod: PodIndex) -> MemberHealth {
+    pub(crate) fn health(&self, pod: SlotName) -> MemberHealth {
         let absent = MemberHealth {
             status: MemberStatus::ABSENT,
             finding: Finding::ABSENT,
@@ -37,21 +37,21 @@ impl Assessment<'_> {
         found.map_or(absent, |(_, health)| *health)
     }
 
-    pub(crate) fn status(&self, pod: PodIndex) -> MemberStatus {
+    pub(crate) fn status(&self, pod: SlotName) -> MemberStatus {
         self.health(pod).status
     }
 
-    pub(crate) fn finding(&self, pod: PodIndex) -> Finding {
+    pub(crate) fn finding(&self, pod: SlotName) -> Finding {
         self.health(pod).finding
     }
 
     /// Whether any source sees it serve. Only its status decides whether it counts for the quorum.
-    pub(crate) fn is_seen_serving(&self, pod: PodIndex) -> bool {
+    pub(crate) fn is_seen_serving(&self, pod: SlotName) -> bool {
         self.finding(pod).serves()
     }
 
     /// Whether the member may be treated as down without an operator's request.
-    pub(crate) fn is_witnessed_down(&self, pod: PodIndex) -> bool {
+    pub(crate) fn is_witnessed_down(&self, pod: SlotName) -> bool {
         self.finding(pod).down_since().is_some()
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::VolumeRequest;
-use etcd_launch::{LaunchSpec, MemberId, PodGeneration, PodIndex, Tuning};
+use etcd_launch::{LaunchSpec, MemberId, PodGeneration, SlotName, Tuning};
 
 use crate::model::alarm::Alarm;
 use crate::model::observed::Verification;
@@ -27,7 +27,7 @@ pub enum Effect {
     /// ACCEPT an offer with operations for one pod.
     Accept {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The pod's generation.
         generation: PodGeneration,
         /// The offer. It leaves the model when the effect is issued.
@@ -43,7 +43,7 @@ pub enum Effect {
         /// The offer that shows the place.
         offer_id: OfferId,
         /// The pod that had the place.
-        pod: PodIndex,
+        pod: SlotName,
         /// The place.
         placement: Box<Placement>,
         /// Whether the volume was created.
@@ -72,7 +72,7 @@ pub enum Effect {
     /// KILL a task.
     Kill {
         /// The pod, unless the task is a stray.
-        pod: Option<PodIndex>,
+        pod: Option<SlotName>,
         /// The task.
         task_id: TaskId,
         /// Its agent.
@@ -84,28 +84,28 @@ pub enum Effect {
     /// Add a learner to the cluster.
     AddLearner {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Its peer URL.
         peer_url: String,
     },
     /// Make a learner a voter.
     Promote {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Its member id.
         member_id: MemberId,
     },
     /// Remove a member from the cluster.
     RemoveMember {
         /// The pod that had the member.
-        pod: PodIndex,
+        pod: SlotName,
         /// Its member id.
         member_id: MemberId,
     },
     /// Change the peer URL of a member.
     ChangePeerUrl {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Its member id.
         member_id: MemberId,
         /// The new URL.
@@ -114,7 +114,7 @@ pub enum Effect {
     /// Have an executor get new certificates for its member.
     RenewCertificates {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The pod's agent.
         agent_id: AgentId,
         /// The pod's executor.
@@ -123,7 +123,7 @@ pub enum Effect {
     /// Tell an executor which jobs to do on its volume.
     AskVolume {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The pod's agent.
         agent_id: AgentId,
         /// The pod's executor.
@@ -134,7 +134,7 @@ pub enum Effect {
     /// Tell an executor to take its member out of load balancers.
     Drain {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The pod's agent.
         agent_id: AgentId,
         /// The pod's executor.
@@ -149,7 +149,7 @@ pub enum Effect {
     /// options, would start.
     RunTrial {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The pod's agent.
         agent_id: AgentId,
         /// The pod's executor.
@@ -167,7 +167,7 @@ pub enum Effect {
     /// does not serve meanwhile.
     Defragment {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Its member id.
         member_id: MemberId,
         /// The round, named by the time of its request.
@@ -235,7 +235,7 @@ pub enum Effect {
     /// Ask the leader to hand over the leadership.
     MoveLeader {
         /// The pod that leads.
-        from: PodIndex,
+        from: SlotName,
         /// The member that is to lead.
         to: MemberId,
     },

@@ -3,7 +3,7 @@
 
 use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
-use etcd_launch::{ClusterId, PodIndex, Report, RoomReport, TrialAnswer};
+use etcd_launch::{ClusterId, Report, RoomReport, SlotName, TrialAnswer};
 
 use crate::model::adoption::NotAdopted;
 use crate::model::effect::{EffectId, Outcome};
@@ -82,19 +82,19 @@ pub enum Event {
     /// An operator gives up a pod's retained volumes, saved or not.
     VolumesDiscarded {
         /// The pod that has left them.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// A member's ports were asked for their certificates.
     CertificatesSeen {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The certificates.
         seen: CertificatesSeen,
     },
     /// The scheduler refused certificates to the executor of a pod, or gave them.
     CertificatesAnswered {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Why they were refused.
         refused: Option<String>,
     },
@@ -114,24 +114,24 @@ pub enum Event {
     /// An operator asks to restart a pod in place.
     RestartAsked {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// The same with `--force`: what executors report of the quorum counts too.
     ForcedRestartAsked {
         /// Which pod.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// An operator asks to replace a pod's member. `replacement::validate` has allowed it.
     ReplaceAsked {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Where to, and who leaves first.
         how: HowToReplace,
     },
     /// An operator cancels a replacement. `replacement::validate_cancel` has allowed it.
     ReplaceCanceled {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// An operator says that a host is gone for good. `agents::judge_gone` has allowed it.
     AgentGone {
@@ -148,14 +148,14 @@ pub enum Event {
     /// An operator asks to pause a pod. `pause::judge` has allowed it.
     PauseAsked {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The operator.
         by: String,
     },
     /// An operator asks to resume a paused pod.
     ResumeAsked {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// An operator sends a command to a plan. It was judged and allowed.
     PlanCommand(PlanCommand),
@@ -192,16 +192,16 @@ pub enum Event {
         /// Whether the restore goes on if the present data cannot be saved.
         without_saving: bool,
         /// Pods that never come back, as the operator says.
-        fenced: Vec<PodIndex>,
+        fenced: Vec<SlotName>,
         /// The operator.
         by: String,
     },
     /// An operator wants the cluster to begin anew with the data of this pod.
     ReseedAsked {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Pods that never come back, as the operator says.
-        fenced: Vec<PodIndex>,
+        fenced: Vec<SlotName>,
         /// The operator.
         by: String,
     },

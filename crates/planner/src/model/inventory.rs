@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::volume_jobs::{KeptData, VolumeReport};
-use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex};
+use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, SlotName};
 
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::retained::VolumeState;
@@ -121,7 +121,7 @@ pub(crate) struct Reader {
 
 #[derive(Clone, Debug)]
 pub(crate) struct ReaderTask {
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     pub(crate) generation: PodGeneration,
     pub(crate) task_id: TaskId,
     pub(crate) executor_id: ExecutorId,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_launch::EtcdVersion;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::adoption::PlaceFound;
 use super::evidence::{AuthState, ClientCheckError};
@@ -49,11 +49,11 @@ impl MonotonicTime {
 #[derive(Clone, Debug)]
 pub enum Observation {
     /// A member's answer to a probe, or why there was none.
-    Probe(PodIndex, Result<MemberAnswer, NoAnswer>),
+    Probe(SlotName, Result<MemberAnswer, NoAnswer>),
     /// A member has served a read, but only after this long.
-    SlowRead(PodIndex, Duration),
+    SlowRead(SlotName, Duration),
     /// Whether a new client could connect to a member and commit a request.
-    ClientCheck(PodIndex, Result<(), ClientCheckError>),
+    ClientCheck(SlotName, Result<(), ClientCheckError>),
     /// The revision of the key space, from a linearizable read.
     Revision(i64),
     /// The revisions that etcd has, and the work that needs them.
@@ -61,7 +61,7 @@ pub enum Observation {
     /// etcd's authentication, as it was read back.
     Authentication(AuthState),
     /// The hashes of the members' keys at this revision.
-    Hashes(i64, BTreeMap<PodIndex, HashSeen>),
+    Hashes(i64, BTreeMap<SlotName, HashSeen>),
     /// The scheduler's host lacks what a connection needs, such as file descriptors. The text is for operators.
     HostError(String),
     /// The scheduler has not run since the time of this observation.

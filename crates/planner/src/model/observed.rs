@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{
-    ClusterId, EtcdSigns, LogPosition, MemberId, PodIndex, Report, TrialVerdict,
+    ClusterId, EtcdSigns, LogPosition, MemberId, Report, SlotName, TrialVerdict,
 };
 
 use crate::model::adoption::NotAdopted;
@@ -50,9 +50,9 @@ pub struct Observed {
     /// What was seen of each slot. [`Model::seen`](super::Model::seen) finds it by name.
     pub slots: BTreeMap<ReservationId, Seen>,
     /// Pods that have not served since a fault. By name, since a successor has another reservation.
-    pub(crate) failed_pods: BTreeSet<PodIndex>,
+    pub(crate) failed_pods: BTreeSet<SlotName>,
     /// When the first pod last reported that it has lost its link to the member.
-    pub(crate) links_lost: BTreeMap<(PodIndex, MemberId), Timestamp>,
+    pub(crate) links_lost: BTreeMap<(SlotName, MemberId), Timestamp>,
     /// Tasks whose agent or executor is no more, and which have not been heard of since.
     pub doubted_tasks: BTreeSet<TaskId>,
     /// Tasks of ours that no state knows.
@@ -60,7 +60,7 @@ pub struct Observed {
     /// Since when no member has answered a read that needs a quorum.
     pub without_quorum_since: Option<Timestamp>,
     /// Why agents were refused for a pod when they last made an offer.
-    pub refusals: BTreeMap<PodIndex, BTreeMap<AgentId, OfferRefusal>>,
+    pub refusals: BTreeMap<SlotName, BTreeMap<AgentId, OfferRefusal>>,
     /// When a change of members was last asked for: what members said before
     /// does not tell what came of it.
     pub membership_asked: Option<Timestamp>,
@@ -335,7 +335,7 @@ pub struct HashRound {
     /// At which revision of the key space.
     pub revision: i64,
     /// What they said. Who did not answer is not in it.
-    pub hashes: BTreeMap<PodIndex, HashSeen>,
+    pub hashes: BTreeMap<SlotName, HashSeen>,
 }
 
 /// The certificates of a member's ports.

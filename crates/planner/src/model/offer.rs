@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use etcd_config::Megabytes;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use serde::{Deserialize, Serialize};
 
 use crate::model::time::{Timestamp, time_in};
@@ -399,7 +399,7 @@ impl fmt::Display for Bundle {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReservedBundle {
     /// The pod in the labels, if it is a valid pod name.
-    pub pod: Option<PodIndex>,
+    pub pod: Option<SlotName>,
     /// The framework in the labels.
     pub framework_id: Option<FrameworkId>,
     /// The resources. `disk` does not include the volumes.

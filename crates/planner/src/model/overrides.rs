@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use serde::{Deserialize, Serialize};
 
 use crate::model::state::TargetId;
@@ -78,7 +78,7 @@ impl PhaseName {
     }
 
     /// The phase of a plan that contains the pod's step.
-    pub fn of(plan: PlanName, pod: PodIndex) -> Self {
+    pub fn of(plan: PlanName, pod: SlotName) -> Self {
         match plan {
             PlanName::Recovery | PlanName::Decommission => PhaseName(pod.to_string()),
             _ => PhaseName::agents(),
@@ -100,7 +100,7 @@ pub struct PlanPart {
     /// The phase. `None` for the whole plan.
     pub phase: Option<PhaseName>,
     /// The step, named by its pod. `None` for the whole phase.
-    pub step: Option<PodIndex>,
+    pub step: Option<SlotName>,
 }
 
 impl PlanPart {
@@ -123,7 +123,7 @@ impl PlanPart {
     }
 
     /// One step.
-    pub fn step(plan: PlanName, pod: PodIndex) -> Self {
+    pub fn step(plan: PlanName, pod: SlotName) -> Self {
         PlanPart {
             plan,
             phase: Some(PhaseName::of(plan, pod)),
@@ -132,7 +132,7 @@ impl PlanPart {
     }
 
     /// Whether this part contains the pod's step.
-    pub fn contains(&self, plan: PlanName, pod: PodIndex) -> bool {
+    pub fn contains(&self, plan: PlanName, pod: SlotName) -> bool {
         self.plan == plan
             && self
                 .phase
@@ -182,7 +182,7 @@ pub struct ForcedStep {
     /// The plan.
     pub plan: PlanName,
     /// The pod of the step.
-    pub pod: PodIndex,
+    pub pod: SlotName,
 }
 
 /// How far an operator has approved the canary of the deploy plan.
@@ -228,7 +228,7 @@ impl Overrides {
     pub fn interruption_over(
         &self,
         plan: PlanName,
-        pod: PodIndex,
+        pod: SlotName,
     ) -> Option<&Interruption> {
         self.interruptions
             .iter()
@@ -237,7 +237,7 @@ impl Overrides {
     }
 
     /// Whether an operator forced this step to complete.
-    pub fn is_forced(&self, plan: PlanName, pod: PodIndex) -> bool {
+    pub fn is_forced(&self, plan: PlanName, pod: SlotName) -> bool {
         self.forced.contains(&ForcedStep { plan, pod })
     }
 
@@ -258,7 +258,7 @@ impl Overrides {
     }
 
     /// A step has completed. Forgets the commands for it.
-    pub(crate) fn step_completed(&mut self, plan: PlanName, pod: PodIndex) {
+    pub(crate) fn step_completed(&mut self, plan: PlanName, pod: SlotName) {
         self.forced.remove(&ForcedStep { plan, pod });
         self.resume(&PlanPart::step(plan, pod));
         if PhaseName::of(plan, pod) != PhaseName::agents() {
@@ -297,7 +297,7 @@ mod tests {
         fn check(part: &PlanPart, expected: &str) {
             let mut found = String::new();
             for plan in PlanName::ALL {
-                for pod in [PodIndex(0), PodIndex(1)] {
+                for pod in [SlotName::of(0), SlotName::of(1)] {
                     if part.contains(plan, pod) {
                         found.push_str(&format!("{plan} {pod}, "));
                     }
@@ -309,7 +309,7 @@ mod tests {
         check(&PlanPart::plan(Deploy), "deploy etcd-0, deploy etcd-1");
         let agents = PlanPart::phase(Deploy, PhaseName::agents());
         check(&agents, "deploy etcd-0, deploy etcd-1");
-        check(&PlanPart::step(Deploy, PodIndex(1)), "deploy etcd-1");
+        check(&PlanPart::step(Deploy, SlotName::of(1)), "deploy etcd-1");
         check(
             &PlanPart::plan(Recovery),
             "recovery etcd-0, recovery etcd-1",
@@ -322,14 +322,14 @@ mod tests {
     #[test]
     fn the_widest_interruption_is_the_reason() {
         let mut overrides = Overrides::default();
-        let step = PlanPart::step(PlanName::Deploy, PodIndex(1));
+        let step = PlanPart::step(PlanName::Deploy, SlotName::of(1));
         let plan = PlanPart::plan(PlanName::Deploy);
         overrides.interrupt(&step, "alice", Timestamp(1));
         overrides.interrupt(&plan, "bob", Timestamp(2));
         overrides.interrupt(&plan, "carol", Timestamp(3));
         let over = |overrides: &Overrides, pod| {
             overrides
-                .interruption_over(PlanName::Deploy, PodIndex(pod))
+                .interruption_over(PlanName::Deploy, SlotName::of(pod))
                 .map(|found| found.by.clone())
         };
         assert_eq!(over(&overrides, 0).as_deref(), Some("bob"));
@@ -337,7 +337,7 @@ mod tests {
         overrides.resume(&plan);
         assert_eq!(over(&overrides, 0), None);
         assert_eq!(over(&overrides, 1).as_deref(), Some("alice"));
-        overrides.step_completed(PlanName::Deploy, PodIndex(1));
+        overrides.step_completed(PlanName::Deploy, SlotName::of(1));
         assert_eq!(overrides, Overrides::default());
     }
 }

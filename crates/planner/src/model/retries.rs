@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_backoff::Backoff;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::offer::{OperationId, ReservationId};
 use super::time::Timestamp;
@@ -16,7 +16,7 @@ const OPERATIONS_APART: Duration = Duration::from_secs(11);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Call {
     /// An ACCEPT for a pod.
-    Operation(PodIndex, OperationKind),
+    Operation(SlotName, OperationKind),
     Decline,
     TearDown,
     ChangeMembership,
@@ -101,7 +101,7 @@ impl Attempts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Retries {
     pub(crate) calls: BTreeMap<Call, Attempts>,
-    pub(crate) streaks: BTreeMap<PodIndex, Streak>,
+    pub(crate) streaks: BTreeMap<SlotName, Streak>,
 }
 
 /// The operations of a pod since one had to be repeated, until one succeeds.

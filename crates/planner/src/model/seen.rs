@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
 
@@ -56,7 +56,7 @@ pub struct Seen {
 
 impl Model {
     /// What was seen of the slot with this name.
-    pub fn seen(&self, name: PodIndex) -> &Seen {
+    pub fn seen(&self, name: SlotName) -> &Seen {
         static NOTHING: LazyLock<Seen> = LazyLock::new(Seen::default);
         let id = self.state.reservation_of(name);
         id.and_then(|id| self.observed.slots.get(id))
@@ -64,13 +64,13 @@ impl Model {
     }
 
     /// The same, mutable. Nothing can be seen of a slot without a reservation.
-    pub fn seen_mut(&mut self, name: PodIndex) -> Option<&mut Seen> {
+    pub fn seen_mut(&mut self, name: SlotName) -> Option<&mut Seen> {
         let id = self.state.reservation_of(name)?;
         Some(self.observed.slots.entry(id.clone()).or_default())
     }
 
     /// Notes something of a slot.
-    pub fn see(&mut self, name: PodIndex, note: impl FnOnce(&mut Seen)) {
+    pub fn see(&mut self, name: SlotName, note: impl FnOnce(&mut Seen)) {
         self.seen_mut(name).map(note);
     }
 
@@ -78,7 +78,7 @@ impl Model {
     pub fn seen_of_all<T>(
         &self,
         of: impl Fn(&Seen) -> Option<T>,
-    ) -> BTreeMap<PodIndex, T> {
+    ) -> BTreeMap<SlotName, T> {
         let names = self.state.slots.names();
         names
             .filter_map(|name| Some((name, of(self.seen(name))?)))
@@ -102,7 +102,7 @@ pub struct Restarts {
 impl Model {
     /// The unplanned restarts of a pod's member.
     #[must_use]
-    pub fn restarts(&self, pod: PodIndex) -> &Restarts {
+    pub fn restarts(&self, pod: SlotName) -> &Restarts {
         &self.history(pod).restarts
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use etcd_launch::{
-    ClusterId, ClusterToken, Identity, PodGeneration, PodIndex, SupersededIdentity,
+    ClusterId, ClusterToken, Identity, PodGeneration, SlotName, SupersededIdentity,
 };
 
 use crate::model::offer::{AgentId, FrameworkId, Hostname, ReservationId};
@@ -198,17 +198,17 @@ impl PersistedState {
     }
 
     /// The reservation of a slot.
-    pub fn reservation_of(&self, name: PodIndex) -> Option<&ReservationId> {
+    pub fn reservation_of(&self, name: SlotName) -> Option<&ReservationId> {
         Some(&self.slots.get(name)?.placement.as_ref()?.reservation_id)
     }
 
     /// The slot of an executor. That knows only the name which the slot had at the launch.
     pub fn slot_of_executor(
         &self,
-        name: PodIndex,
+        name: SlotName,
         generation: PodGeneration,
-    ) -> Option<PodIndex> {
-        let mut names = [name, name.successor(), name.leaving()].into_iter();
+    ) -> Option<SlotName> {
+        let mut names = [name, name.current(), name.leaving()].into_iter();
         names.find(|name| self.is_present(*name, generation))
     }
 
@@ -283,7 +283,7 @@ impl PersistedState {
 
     /// Whether an executor with this generation runs the pod now. That of an executor that was
     /// found is not known.
-    pub fn is_present(&self, index: PodIndex, generation: PodGeneration) -> bool {
+    pub fn is_present(&self, index: SlotName, generation: PodGeneration) -> bool {
         let slot = self.slots.get(index);
         !generation.is_reader()
             && slot.is_some_and(|slot| {
@@ -292,7 +292,7 @@ impl PersistedState {
     }
 
     /// Whether the cluster is being re-bootstrapped from the data in this member slot.
-    pub(crate) fn is_reseed_source(&self, slot: PodIndex) -> bool {
+    pub(crate) fn is_reseed_source(&self, slot: SlotName) -> bool {
         matches!(self.restore_source(), Some(RestoreSource::Member { pod, .. }) if *pod == slot)
     }
 
@@ -320,7 +320,7 @@ impl PersistedState {
     }
 
     /// The ids of a pod's present member, without the cluster's token.
-    pub(crate) fn ids_of(&self, pod: PodIndex) -> Option<SupersededIdentity> {
+    pub(crate) fn ids_of(&self, pod: SlotName) -> Option<SupersededIdentity> {
         Some(SupersededIdentity {
             cluster_id: self.cluster.incarnation()?.cluster_id,
             member_id: self.slots.get(pod)?.membership.member_id()?,
@@ -328,7 +328,7 @@ impl PersistedState {
     }
 
     /// The ids of a pod's present member. `None` before it has some.
-    pub fn identity_of(&self, pod: PodIndex) -> Option<Identity> {
+    pub fn identity_of(&self, pod: SlotName) -> Option<Identity> {
         let birth = self.cluster.incarnation()?;
         let member = self.slots.get(pod)?.membership.member_id()?;
         Some(Identity {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use etcd_config::DeployStrategy;
 use etcd_config::placement::PlacementConstraints;
-use etcd_launch::{PodIndex, TlsStage, Tuning};
+use etcd_launch::{SlotName, TlsStage, Tuning};
 
 use crate::model::offer::{
     Bundle, DiskKind, DiskSource, Megabytes, MilliCpus, PortRange,
@@ -197,8 +197,8 @@ impl Target {
     }
 
     /// Whether the target has this pod. For a leaving member, its successor's pod counts.
-    pub fn wants(&self, pod: PodIndex) -> bool {
-        pod.successor().0 < self.members
+    pub fn wants(&self, pod: SlotName) -> bool {
+        pod.pod().0 < self.members
     }
 
     /// Whether members use fixed ports of their agents. Then two members cannot share an
@@ -209,7 +209,7 @@ impl Target {
 
     /// The address or name of a pod on an agent with this address. It is part of the peer
     /// URL for as long as the pod stays there.
-    pub fn address_of(&self, pod: PodIndex, agent_address: &str) -> String {
+    pub fn address_of(&self, pod: SlotName, agent_address: &str) -> String {
         match &self.network {
             Network::Host => agent_address.to_owned(),
             Network::Virtual(network) => {

@@ -1,6 +1,6 @@
 //! The clusters that the service's tasks name in their labels. No task status has a label, so the master is asked.
 
-use etcd_launch::{ClusterId, PodIndex};
+use etcd_launch::{ClusterId, SlotName};
 
 use super::adoption::TaskFound;
 use super::observed::MemberAnswer;
@@ -15,7 +15,7 @@ pub struct LabelledTask {
     /// Its executor, which names the address of its etcd.
     pub executor_id: ExecutorId,
     /// Its pod.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// Its agent.
     pub agent_id: AgentId,
     /// The reservation with its volume.
@@ -33,7 +33,7 @@ pub struct LabelledTask {
 impl LabelledTask {
     /// A task that has been found in the master's list, with the label and the pod of its name.
     #[must_use]
-    pub fn new(task: &TaskFound, pod: PodIndex, cluster_id: ClusterId) -> Self {
+    pub fn new(task: &TaskFound, pod: SlotName, cluster_id: ClusterId) -> Self {
         LabelledTask {
             task_id: task.task_id.clone(),
             executor_id: task.executor_id.clone(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::Model;
 use crate::model::offer::{Bundle, Megabytes};
@@ -71,7 +71,7 @@ pub(super) fn has_ended(placement: &Placement, reserved: &Bundle) -> bool {
     }
 }
 
-pub(crate) fn set_resize(draft: &mut Draft<'_>, index: PodIndex, resize: Option<Resize>) {
+pub(crate) fn set_resize(draft: &mut Draft<'_>, index: SlotName, resize: Option<Resize>) {
     let now = draft.now();
     let Some(placement) = &mut draft.slot_mut(index).placement else {
         return;
@@ -86,7 +86,7 @@ pub(crate) fn set_resize(draft: &mut Draft<'_>, index: PodIndex, resize: Option<
 
 /// Lets the next launch use the new amounts, if they are reserved. Returns the amounts
 /// before, for a rollback.
-pub(crate) fn begin(draft: &mut Draft<'_>, index: PodIndex) -> Option<Needs> {
+pub(crate) fn begin(draft: &mut Draft<'_>, index: SlotName) -> Option<Needs> {
     let slot = draft.slot(index);
     let to = wanted(draft.model, slot)?;
     let placement = slot.placement.as_ref()?;
@@ -123,7 +123,7 @@ pub(crate) fn go_back(slot: &mut Slot, needs: Option<Needs>) {
 }
 
 /// Records that the member is launched with its new amounts.
-pub(crate) fn take_up(draft: &mut Draft<'_>, index: PodIndex) {
+pub(crate) fn take_up(draft: &mut Draft<'_>, index: SlotName) {
     let now = draft.now();
     let Some(placement) = &mut draft.slot_mut(index).placement else {
         return;
@@ -141,7 +141,7 @@ pub(crate) fn take_up(draft: &mut Draft<'_>, index: PodIndex) {
 
 /// An offer has the pod's other resources but lacks the additional ones. After some time
 /// the member is launched with its old amounts.
-pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Timestamp) {
+pub(crate) fn note_missing(draft: &mut Draft<'_>, index: SlotName, offered: Timestamp) {
     let slot = draft.slot_mut(index);
     let Some(resize) = slot.placement.as_mut().and_then(|at| at.resize.as_mut()) else {
         return;
@@ -157,7 +157,7 @@ pub(crate) fn note_missing(draft: &mut Draft<'_>, index: PodIndex, offered: Time
 }
 
 /// Records a failed change of amounts, which is tried again later.
-pub(super) fn refuse(draft: &mut Draft<'_>, index: PodIndex, why: Cause) {
+pub(super) fn refuse(draft: &mut Draft<'_>, index: SlotName, why: Cause) {
     let now = draft.now();
     if let Some(placement) = &mut draft.slot_mut(index).placement {
         note_refused(placement, why.into(), now);

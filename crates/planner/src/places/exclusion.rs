@@ -1,7 +1,7 @@
 //! Members on hosts that `node.placement_constraint` does not allow. A constraint that changes moves no member.
 
 use etcd_config::placement::Constraint;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::constraints::{self, Spot};
 use crate::model::Model;
@@ -12,14 +12,14 @@ use crate::model::state::PersistedState;
 pub(crate) fn excluding_constraint<'m>(
     model: &'m Model,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Option<&'m Constraint> {
     let placement = state.slots.get(pod)?.placement.as_ref()?;
     let agent = model.observed.agents.as_ref()?.get(&placement.agent_id)?;
     // While another pod has no agent, an even spread would look uneven. Only rules about the agent itself count then.
     let others: Option<Vec<Spot<'_>>> = (0..model.target.members)
-        .map(PodIndex)
-        .filter(|other| *other != pod.successor())
+        .map(SlotName::of)
+        .filter(|other| *other != pod.current())
         .map(|other| state.slots.get(other)?.placement.as_ref().map(Spot::from))
         .collect();
     let others = others.unwrap_or_default();

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::Model;
 use crate::model::offer::DiskKind;
@@ -17,7 +17,7 @@ use crate::model::target::{DiskRequirement, Target};
 pub(super) fn candidates<'m>(
     model: &'m Model,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Vec<Cow<'m, Target>> {
     let slot = &state.slots[pod];
     let target = Cow::Borrowed(&model.target);
@@ -57,7 +57,7 @@ pub(super) fn candidates<'m>(
 pub(crate) fn accepts(
     model: &Model,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
     placement: &Placement,
 ) -> bool {
     // The target's settings have worked here, whatever has failed elsewhere.
@@ -72,7 +72,7 @@ fn failure<'r>(model: &Model, state: &'r PersistedState) -> Option<&'r KeptBack>
     state
         .slots
         .values()
-        .filter(|slot| !state.overrides.is_forced(PlanName::Update, slot.pod))
+        .filter(|slot| !state.overrides.is_forced(PlanName::Update, slot.pod.slot()))
         .filter_map(|slot| slot.wish.kept_back.as_ref())
         .find(|failure| failure.target == model.target_id)
 }
@@ -81,7 +81,7 @@ fn failure<'r>(model: &Model, state: &'r PersistedState) -> Option<&'r KeptBack>
 fn previous_placement<'r>(
     model: &Model,
     state: &'r PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Option<&'r Placement> {
     let slot = &state.slots[pod];
     let mut placements: Vec<&Placement> = Vec::new();
@@ -90,7 +90,7 @@ fn previous_placement<'r>(
         let former = state
             .abandoned
             .iter()
-            .rfind(|old| old.pod == pod && !old.fate.is_due());
+            .rfind(|old| old.pod.slot() == pod && !old.fate.is_due());
         if !slot.votes() {
             placements.extend(former.map(|old| &old.placement));
         }

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::release_guard::{self, Retention};
 use crate::health::{member_list, quorum};
@@ -90,7 +90,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
             let is_rest = place
                 .partial_since
                 .is_some_and(|since| seen.at.since(since) >= REST_AFTER);
-            let call = Call::Operation(place.pod, OperationKind::Release);
+            let call = Call::Operation(place.pod.slot(), OperationKind::Release);
             match release_guard::request_permit(
                 &draft.state,
                 &place,
@@ -175,7 +175,7 @@ pub(crate) fn unproved(draft: &Draft<'_>) -> Option<Cause> {
 }
 
 /// Whether a member has been a healthy voter for some time without a break.
-pub(crate) fn has_proved_itself(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn has_proved_itself(draft: &Draft<'_>, index: SlotName) -> bool {
     let since = draft.model.seen(index).healthy_since();
     draft.status(index).is_serving()
         && since.is_some_and(|since| draft.now().since(since) >= PROVED_AFTER)
@@ -237,7 +237,7 @@ mod tests {
             size: Megabytes(1),
         });
         AbandonedPlacement {
-            pod: PodIndex(0),
+            pod: etcd_launch::PodIndex(0),
             placement: Placement {
                 agent_id: AgentId("a".into()),
                 hostname: Hostname("h".into()),

@@ -7,7 +7,7 @@
 use etcd_conditions::{Action, Code, Condition, Remedy};
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{Bundle, Megabytes, OfferId};
@@ -24,7 +24,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// reserved. If the agent has too little, the launch is tried without, and says again what it needs.
 pub(crate) fn lend(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     offer_id: &OfferId,
 ) -> Option<Megabytes> {
     let slot = draft.slot(index);

@@ -100,10 +100,10 @@ fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
     let mut abandoned = state.abandoned.iter();
     let old = abandoned.find(|old| old.placement.reservation_id == *id)?;
     Some(PortCause::Kept {
-        pod: old.pod,
+        pod: old.pod.slot(),
         awaits_approval: (state.kept_for_operator().any(|it| it == old)
             || state.is_held_by_restore(old))
-            && !state.retains_unwritable_volume(old.pod),
+            && !state.retains_unwritable_volume(old.pod.slot()),
     })
 }
 

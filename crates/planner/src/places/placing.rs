@@ -15,7 +15,7 @@ mod refusing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::plan_order;
 use crate::floor::priority::Priority;
@@ -45,7 +45,7 @@ const OUTCOMES_IN_FULL: usize = 100;
 
 /// Finds a place for every pod that needs one.
 pub(crate) fn place_pods(draft: &mut Draft<'_>) {
-    let (mut wanting, settled): (Vec<PodIndex>, Vec<PodIndex>) = draft
+    let (mut wanting, settled): (Vec<SlotName>, Vec<SlotName>) = draft
         .wanted_pods()
         .partition(|index| wants_place(draft, *index));
     for index in settled {
@@ -109,7 +109,7 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
 }
 
 /// A pod that is being repaired, and needs another agent for that.
-pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<PodIndex> {
+pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<SlotName> {
     if !draft.state.cluster.is_formed() {
         return None;
     }
@@ -129,7 +129,7 @@ pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<PodIndex> {
 
 /// Whether the pod needs a place now. While the cluster is forming or starts over, places
 /// are fixed.
-pub(crate) fn wants_place(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn wants_place(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let stage_allows = match draft.state.cluster {
         Cluster::Unborn => true,
@@ -159,7 +159,7 @@ fn collects_until(draft: &Draft<'_>) -> Option<Timestamp> {
     (until > draft.now()).then_some(until)
 }
 
-fn place(draft: &mut Draft<'_>, index: PodIndex) {
+fn place(draft: &mut Draft<'_>, index: SlotName) {
     let freed = old_place::freed(draft, index);
     let offers = draft.untaken_offers().into_iter();
     let offers =
@@ -177,7 +177,7 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
     });
     let target: &Target = fitting.unwrap_or(&candidates[0]);
     let (rules, needs) = (Rules::of(draft, target, index, &spots), target.needs);
-    let staying = others.iter().filter(|(pod, _)| pod.successor() != index);
+    let staying = others.iter().filter(|(pod, _)| pod.current() != index);
     let staying: Vec<Spot<'_>> = staying.map(|(_, it)| Spot::from(it)).collect();
     let mut best: Option<Choice<'_>> = None;
     let mut refusals = BTreeMap::new();
@@ -238,7 +238,7 @@ fn place(draft: &mut Draft<'_>, index: PodIndex) {
 
 /// The places of the other members. A lost member has no place any more, even if it is
 /// not removed yet.
-fn places_of_others(draft: &Draft<'_>, index: PodIndex) -> BTreeMap<PodIndex, Placement> {
+fn places_of_others(draft: &Draft<'_>, index: SlotName) -> BTreeMap<SlotName, Placement> {
     draft
         .state
         .slots
@@ -251,7 +251,7 @@ fn places_of_others(draft: &Draft<'_>, index: PodIndex) -> BTreeMap<PodIndex, Pl
 /// The result for each offer, with a description for the first ones.
 fn outcomes(
     rules: &Rules<'_>,
-    index: PodIndex,
+    index: SlotName,
     offers: &[&Offer],
     best: Option<&Choice<'_>>,
 ) -> Vec<OfferOutcome> {
@@ -283,7 +283,7 @@ fn outcomes(
     outcomes
 }
 
-pub(crate) fn why_no_place(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
+pub(crate) fn why_no_place(draft: &Draft<'_>, index: SlotName) -> WaitingReason {
     let by_agent = draft.refusals.get(&index).filter(|it| !it.is_empty());
     if let Some(why) = impossible(draft.model) {
         let refusals = by_agent.map(refusal::count).unwrap_or_default();
@@ -355,7 +355,7 @@ fn take(
     draft: &mut Draft<'_>,
     offer: &Offer,
     disk: Option<Disk>,
-    index: PodIndex,
+    index: SlotName,
     target: &Target,
 ) {
     let placement = Placement {

@@ -12,6 +12,7 @@
 //!
 //! A volume that is unread or unwritable, or has replaced data that is not saved, stays whatever its fate.
 
+use etcd_launch::SlotName;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -70,8 +71,8 @@ pub(super) fn mark_unneeded(
         if former.fate != Fate::Keep || protection == Some(Protection::Unsaved) {
             continue;
         }
-        let is_unneeded = state.slots.get(former.pod).is_some_and(Slot::votes)
-            || !target.wants(former.pod)
+        let is_unneeded = state.slots.get(former.pod.slot()).is_some_and(Slot::votes)
+            || !target.wants(former.pod.slot())
             || kept_for.contains(&former.pod);
         if state.lifecycle() == Lifecycle::Absent {
             // No cluster has formed, and no restore has replaced one, so no client has written anything.
@@ -161,7 +162,7 @@ impl ReleasePermit<'_> {
     pub(super) fn into_effect(self, offer_id: OfferId, offered: &RoomSeen) -> Effect {
         Effect::Release {
             offer_id,
-            pod: self.former.pod,
+            pod: self.former.pod.slot(),
             placement: Box::new(self.former.placement.clone()),
             has_volume: self.ground != ReleaseGround::NoVolume,
             shown: offered.reserved.clone(),
@@ -199,7 +200,7 @@ pub(super) fn request_permit<'a>(
 /// Whether a reservation stays, whatever the offers show.
 pub(super) fn is_needed(state: &PersistedState, former: &AbandonedPlacement) -> bool {
     // The cluster counts on a lost member until it is removed. It may even become a voter at this moment.
-    let is_still_member = [former.pod, former.pod.leaving()]
+    let is_still_member = [former.pod.slot(), SlotName::Leaving(former.pod)]
         .into_iter()
         .filter_map(|pod| state.slots.get(pod))
         .any(|slot| slot.membership.is_lost());

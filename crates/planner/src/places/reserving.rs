@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::effect::Operation;
 use crate::model::observed::RoomSeen;
@@ -22,7 +22,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(60);
 /// Reserves more for a place, from an offer of its agent.
 pub(crate) fn reserve_more(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     offer: &Offer,
     placement: Placement,
     amount: Bundle,
@@ -37,7 +37,7 @@ pub(crate) fn reserve_more(
 
 /// Reserves again what a place has lost beside its volume, for example because somebody has
 /// unreserved it. An executor that ends gives back its part later, so this must have lasted.
-pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: PodIndex) {
+pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
     let now = draft.now();
     let lasts = draft.volume_seen(index).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
@@ -97,7 +97,7 @@ pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
 
 fn look_for_one(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     resize: &Resize,
     asked: Timestamp,
 ) {
@@ -161,7 +161,7 @@ fn look_for_one(
 }
 
 /// Whether offers of the pod's agent are needed to see its free or reserved resources.
-pub(crate) fn looks_for_room(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn looks_for_room(draft: &Draft<'_>, index: SlotName) -> bool {
     let says_so = matches!(
         draft.waiting.get(&index),
         Some(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::effect::Operation;
 use crate::model::observed::TaskState;
@@ -70,7 +70,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
     }
 }
 
-pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Timestamp>) {
+pub(crate) fn set_over(draft: &mut Draft<'_>, index: SlotName, since: Option<Timestamp>) {
     if let Some(placement) = &mut draft.slot_mut(index).placement {
         placement.over_since = since;
     }
@@ -78,7 +78,7 @@ pub(crate) fn set_over(draft: &mut Draft<'_>, index: PodIndex, since: Option<Tim
 
 /// Since when a member's task is known to run with the recorded amounts, while nothing
 /// else changes its place.
-fn runs_as_recorded_since(draft: &Draft<'_>, index: PodIndex) -> Option<Timestamp> {
+fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestamp> {
     let slot = draft.slot(index);
     let launch = slot.running()?;
     let seen = draft.model.task(index)?;
@@ -94,7 +94,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: PodIndex) -> Option<Timestam
 }
 
 /// Whether offers are needed to give back a surplus.
-pub(crate) fn looks_for_surplus(draft: &Draft<'_>, index: PodIndex) -> bool {
+pub(crate) fn looks_for_surplus(draft: &Draft<'_>, index: SlotName) -> bool {
     let placement = draft.slot(index).placement.as_ref();
     placement.is_some_and(|placement| placement.over_since.is_some())
         && runs_as_recorded_since(draft, index).is_some()

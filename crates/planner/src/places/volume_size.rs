@@ -1,6 +1,6 @@
 //! Resizes a volume between two launches.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::effect::Operation;
 use crate::model::offer::{Bundle, Megabytes, OfferId};
@@ -14,7 +14,7 @@ use crate::turn::draft::Draft;
 /// no task uses it, and in a separate ACCEPT. Returns false if nothing has to be resized.
 pub(crate) fn resize_volume(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     offer_id: &OfferId,
 ) -> bool {
     let offer = draft.model.observed.offers.get(offer_id);

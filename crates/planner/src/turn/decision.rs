@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::effect::Effect;
 use crate::model::observed::VolumeSeen;
@@ -22,11 +22,11 @@ pub struct Decision {
     /// The effects, in order.
     pub effects: Vec<Effect>,
     /// Why pods wait.
-    pub waiting: BTreeMap<PodIndex, WaitingReason>,
+    pub waiting: BTreeMap<SlotName, WaitingReason>,
     /// Why the service as a whole waits.
     pub service_waiting: Option<WaitingReason>,
     /// New refusals of offers. They are kept until the agent offers again.
-    pub refusals: BTreeMap<PodIndex, BTreeMap<AgentId, OfferRefusal>>,
+    pub refusals: BTreeMap<SlotName, BTreeMap<AgentId, OfferRefusal>>,
     /// What this turn's offers show of the pods' volumes.
     pub volumes_seen: BTreeMap<ReservationId, VolumeSeen>,
     /// Reservations with the service's labels that the state does not know.
@@ -53,7 +53,7 @@ pub struct Judged {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferOutcome {
     /// The pod.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The agent.
     pub agent_id: AgentId,
     /// The agent's host.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use etcd_launch::{PodGeneration, PodIndex};
+use etcd_launch::{PodGeneration, SlotName};
 
 use crate::model::assessment::Assessment;
 use crate::model::effect::{Effect, Operation};
@@ -25,10 +25,10 @@ pub(crate) struct Draft<'m> {
     pub(crate) state: PersistedState,
     pub(crate) effects: Vec<Effect>,
     /// The offers that are used in this turn, by pod.
-    pub(crate) accepts: BTreeMap<PodIndex, DraftAccept>,
-    pub(crate) waiting: BTreeMap<PodIndex, WaitingReason>,
+    pub(crate) accepts: BTreeMap<SlotName, DraftAccept>,
+    pub(crate) waiting: BTreeMap<SlotName, WaitingReason>,
     pub(crate) service_waiting: Option<WaitingReason>,
-    pub(crate) refusals: BTreeMap<PodIndex, BTreeMap<AgentId, OfferRefusal>>,
+    pub(crate) refusals: BTreeMap<SlotName, BTreeMap<AgentId, OfferRefusal>>,
     volumes_seen: BTreeMap<ReservationId, VolumeSeen>,
     pub(crate) unknown_reservations: BTreeSet<String>,
     pub(crate) judged: Judged,
@@ -37,7 +37,7 @@ pub(crate) struct Draft<'m> {
     /// Whether declined offers are needed again for a new purpose.
     pub(crate) wants_declined_offers: bool,
     /// The volumes that could not be resized in this pass, and why. Each is a failure of the update.
-    pub(crate) failed_resizes: Vec<(PodIndex, Cause)>,
+    pub(crate) failed_resizes: Vec<(SlotName, Cause)>,
     wake_at: Option<Timestamp>,
 }
 
@@ -80,26 +80,26 @@ impl<'m> Draft<'m> {
     }
 
     /// The status of a member at the beginning of this pass.
-    pub(crate) fn status(&self, pod: PodIndex) -> MemberStatus {
+    pub(crate) fn status(&self, pod: SlotName) -> MemberStatus {
         self.model.status(pod)
     }
 
     /// The pods that the target wants, in order.
-    pub(crate) fn wanted_pods(&self) -> impl Iterator<Item = PodIndex> + use<> {
-        (0..self.model.target.members).map(PodIndex)
+    pub(crate) fn wanted_pods(&self) -> impl Iterator<Item = SlotName> + use<> {
+        (0..self.model.target.members).map(SlotName::of)
     }
 
     /// The names of all slots, in order.
-    pub(crate) fn slot_names(&self) -> Vec<PodIndex> {
+    pub(crate) fn slot_names(&self) -> Vec<SlotName> {
         self.state.slots.names().collect()
     }
 
-    pub(crate) fn slot(&self, index: PodIndex) -> &Slot {
+    pub(crate) fn slot(&self, index: SlotName) -> &Slot {
         &self.state.slots[index]
     }
 
     /// The slot, mutable. A pod without one gets one.
-    pub(crate) fn slot_mut(&mut self, index: PodIndex) -> &mut Slot {
+    pub(crate) fn slot_mut(&mut self, index: SlotName) -> &mut Slot {
         if !self.state.slots.has(index) && !index.is_leaving() {
             self.state.slots.insert(index, Slot::default());
         }
@@ -108,13 +108,13 @@ impl<'m> Draft<'m> {
     }
 
     /// What offers show of a slot's volume.
-    pub(crate) fn volume_seen(&self, index: PodIndex) -> Option<VolumeSeen> {
+    pub(crate) fn volume_seen(&self, index: SlotName) -> Option<VolumeSeen> {
         self.volumes_seen
             .get(self.state.reservation_of(index)?)
             .copied()
     }
 
-    pub(crate) fn see_volume(&mut self, index: PodIndex, seen: Option<VolumeSeen>) {
+    pub(crate) fn see_volume(&mut self, index: SlotName, seen: Option<VolumeSeen>) {
         match (self.state.reservation_of(index), seen) {
             (Some(id), Some(seen)) => self.volumes_seen.insert(id.clone(), seen),
             (Some(id), None) => self.volumes_seen.remove(id),
@@ -123,24 +123,24 @@ impl<'m> Draft<'m> {
     }
 
     /// Whether Mesos reaches the agent of a pod's task.
-    pub(crate) fn is_reachable(&self, index: PodIndex) -> bool {
+    pub(crate) fn is_reachable(&self, index: SlotName) -> bool {
         !self.model.is_unreachable(index)
     }
 
     /// Whether a pod's task runs where it can be stopped. A lost agent may never return. If
     /// it does, its tasks are killed.
-    pub(crate) fn has_task_to_stop(&self, index: PodIndex) -> bool {
+    pub(crate) fn has_task_to_stop(&self, index: SlotName) -> bool {
         self.slot(index).runs() && self.is_reachable(index)
     }
 
     /// Sets the reason why a pod waits. The first reason in a turn stays, since it must
     /// be resolved first.
-    pub(crate) fn wait(&mut self, pod: PodIndex, reason: WaitingReason) {
+    pub(crate) fn wait(&mut self, pod: SlotName, reason: WaitingReason) {
         self.waiting.entry(pod).or_insert(reason);
     }
 
     /// The same, with another pass in a second.
-    pub(crate) fn poll(&mut self, pod: PodIndex, reason: WaitingReason) {
+    pub(crate) fn poll(&mut self, pod: SlotName, reason: WaitingReason) {
         self.wait(pod, reason);
         self.wake_in(Duration::from_secs(1));
     }
@@ -173,7 +173,7 @@ impl<'m> Draft<'m> {
     }
 
     /// The same for an operation that the pod cannot go on without. It becomes the pod's waiting reason.
-    pub(crate) fn waits_to_retry(&mut self, pod: PodIndex, kind: OperationKind) -> bool {
+    pub(crate) fn waits_to_retry(&mut self, pod: SlotName, kind: OperationKind) -> bool {
         let reason = self.backs_off(Call::Operation(pod, kind));
         if let Some(reason) = reason {
             self.wait(
@@ -184,7 +184,7 @@ impl<'m> Draft<'m> {
         reason.is_some()
     }
 
-    fn has_operation_for(&self, pod: PodIndex) -> bool {
+    fn has_operation_for(&self, pod: SlotName) -> bool {
         let is_release = |effect: &Effect| matches!(effect, Effect::Release { pod: owner, .. } if *owner == pod);
         self.accepts.contains_key(&pod) || self.effects.iter().any(is_release)
     }
@@ -219,7 +219,7 @@ impl<'m> Draft<'m> {
     /// Uses an offer for these operations.
     pub(crate) fn accept(
         &mut self,
-        index: PodIndex,
+        index: SlotName,
         offer: &Offer,
         operations: Vec<Operation>,
     ) {
@@ -235,7 +235,7 @@ impl<'m> Draft<'m> {
     }
 
     /// Whether an ACCEPT for the pod has no result yet.
-    pub(crate) fn accept_in_flight(&self, index: PodIndex) -> bool {
+    pub(crate) fn accept_in_flight(&self, index: SlotName) -> bool {
         self.model.is_in_flight(
             |effect| matches!(effect, Effect::Accept { pod, .. } if *pod == index),
         )

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::{OpenFiles, Phase, PodIndex};
+use etcd_launch::{OpenFiles, Phase, SlotName};
 
 use crate::changes::lifecycle::advice;
 use crate::changes::pause;
@@ -67,7 +67,7 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
     }
 }
 
-fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
+fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let slot = draft.slot(index);
     let hostname = slot.hostname();
     if let Some(reason) = held_back(draft, index) {
@@ -113,7 +113,7 @@ fn reason(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
 }
 
 /// Why the pod's next step may not begin.
-fn held_back(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
+fn held_back(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let (state, target) = (&draft.state, &draft.model.target);
     match &draft.slot(index).membership {
         Membership::Absent => {
@@ -132,7 +132,7 @@ fn held_back(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
 /// that now.
 fn or_cannot_be_placed(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     reason: WaitingReason,
 ) -> WaitingReason {
     let comes_later = matches!(reason, WaitingReason::EarlierStep { .. });
@@ -150,7 +150,7 @@ fn or_cannot_be_placed(
 
 fn reason_of_task(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     seen: &TaskSeen,
     hostname: Option<Hostname>,
 ) -> WaitingReason {
@@ -225,7 +225,7 @@ fn wait_for_initial_members(draft: &Draft<'_>) -> Option<String> {
 }
 
 /// Why a member is not healthy although its etcd has answered before.
-fn not_healthy(draft: &Draft<'_>, index: PodIndex) -> WaitingReason {
+fn not_healthy(draft: &Draft<'_>, index: SlotName) -> WaitingReason {
     let told = draft.model.seen(index).disk_room;
     let files = told.and_then(|told| told.etcd?.open_files);
     let is_full = |files: &OpenFiles| files.used + FILES_IN_RESERVE >= files.limit;

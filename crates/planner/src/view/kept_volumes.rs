@@ -1,7 +1,7 @@
 //! Former volumes that only an operator releases.
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Precondition, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::restore::retained;
 use crate::model::Model;
@@ -28,7 +28,7 @@ pub(crate) fn of_save(model: &Model, place: &AbandonedPlacement) -> Option<Condi
         failure.cause
     );
     let is_releasable = persisted.releasable().any(|other| other == place);
-    let release = is_releasable.then(|| release_remedy(model, pod));
+    let release = is_releasable.then(|| release_remedy(model, pod.slot()));
     let remedies = save_remedy(model, place).into_iter().chain(release);
     Some(Condition::new(Code::VolumeUnread, pod, cause).with(remedies))
 }
@@ -60,7 +60,7 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
             "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent exit"
         );
         return Condition::new(Code::VolumeUnwritable, pod, cause)
-            .with([release_remedy(model, pod)]);
+            .with([release_remedy(model, pod.slot())]);
     }
     if is_unread(persisted, place) {
         let cause = format!(
@@ -68,17 +68,17 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
         );
         let remedies = save_remedy(model, place)
             .into_iter()
-            .chain([release_remedy(model, pod)]);
+            .chain([release_remedy(model, pod.slot())]);
         return Condition::new(Code::VolumeUnread, pod, cause).with(remedies);
     }
     let cause = match describe_success(retained::state(model, place)) {
         Some(result) => {
-            let release = release_remedy(model, pod).text;
+            let release = release_remedy(model, pod.slot()).text;
             format!("its former volume on agent {host} {result}. {release}")
         }
         None => {
             let release = Action::plan(PlanCommand::Resume, PlanName::Decommission);
-            let who = if persisted.slots.has(pod) {
+            let who = if persisted.slots.has(pod.slot()) {
                 "its former member "
             } else {
                 ""
@@ -102,7 +102,9 @@ fn save_remedy(model: &Model, place: &AbandonedPlacement) -> Option<Remedy> {
     if !retained::can_be_saved(model, &place.placement.reservation_id) {
         return None;
     }
-    let save = Action::SaveVolume { pod: Pod(pod) };
+    let save = Action::SaveVolume {
+        pod: Pod(pod.slot()),
+    };
     Some(match retained::state(model, place) {
         VolumeState::Failed(failure) if failure.unusable.is_empty() => {
             let text = format!("Repair that, then run {save}");
@@ -116,11 +118,15 @@ fn save_remedy(model: &Model, place: &AbandonedPlacement) -> Option<Remedy> {
 }
 
 /// The command releases all retained volumes of the pod, so its advice depends on all of them.
-pub(crate) fn release_remedy(model: &Model, pod: PodIndex) -> Remedy {
+pub(crate) fn release_remedy(model: &Model, pod: SlotName) -> Remedy {
     let persisted = &model.state;
     let plan = PlanName::Decommission;
     let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
-    let volumes_of_pod = || persisted.releasable().filter(|place| place.pod == pod);
+    let volumes_of_pod = || {
+        persisted
+            .releasable()
+            .filter(|place| place.pod.slot() == pod)
+    };
     let unwritable =
         volumes_of_pod().filter(|place| persisted.is_unwritable(&place.placement));
     let hosts: Vec<String> = unwritable

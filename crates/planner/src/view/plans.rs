@@ -8,7 +8,7 @@ use etcd_conditions::Code;
 use std::collections::BTreeMap;
 
 pub use etcd_config::DeployStrategy as Strategy;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes;
 use crate::changes::replacement;
@@ -82,7 +82,7 @@ pub struct PhaseView {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepView {
     /// The pod that the step is about.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// The name, for example `etcd-0:[node]`.
     pub name: String,
     /// The status.
@@ -177,7 +177,7 @@ impl Status {
 /// The plans of the service, `deploy` first.
 pub fn plans(
     model: &Model,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> Vec<PlanView> {
     let model = &assess(model);
     if let Some(uninstall) = &model.state.uninstall {
@@ -192,13 +192,13 @@ pub fn plans(
 /// One plan of the service.
 pub(crate) fn plan(
     model: &Assessment<'_>,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
     name: PlanName,
 ) -> PlanView {
     let (strategy, phases) = match name {
         PlanName::Recovery => (Strategy::Parallel, recovering(model, waiting)),
         PlanName::Deploy => {
-            let pods = (0..model.target.members).map(PodIndex);
+            let pods = (0..model.target.members).map(SlotName::of);
             let steps = pods.map(|pod| deploy_step(model, waiting, pod)).collect();
             (Strategy::Serial, vec![agents(model, name, steps)])
         }
@@ -274,7 +274,7 @@ fn agents(model: &Assessment<'_>, plan: PlanName, steps: Vec<StepView>) -> Phase
 /// plan is complete.
 fn recovering(
     model: &Assessment<'_>,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> Vec<PhaseView> {
     // A leaving member belongs to the step of its successor.
     let slots = model.state.slots.names();
@@ -297,8 +297,8 @@ fn recovering(
 /// recovery plan.
 fn deploy_step(
     model: &Assessment<'_>,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
-    index: PodIndex,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
+    index: SlotName,
 ) -> StepView {
     let step = step(model, waiting, PlanName::Deploy, index);
     // A cluster that was adopted from its volumes has yet to serve.
@@ -331,21 +331,21 @@ fn phase(
 }
 
 /// Whether the pod is deployed, and not healthy now.
-fn needs_recovery(model: &Assessment<'_>, index: PodIndex) -> bool {
+fn needs_recovery(model: &Assessment<'_>, index: SlotName) -> bool {
     plan_order::plan_of(&model.state, index) == PlanName::Recovery
         && step_status(model, index) != Status::Complete
 }
 
 /// The name of a pod's step. It is the same in every plan.
-pub fn step_name(pod: PodIndex) -> String {
+pub fn step_name(pod: SlotName) -> String {
     format!("{pod}:[node]")
 }
 
 fn step(
     model: &Assessment<'_>,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
     plan: PlanName,
-    index: PodIndex,
+    index: SlotName,
 ) -> StepView {
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
     let status = match (step_status(model, index), waiting.get(&index)) {
@@ -366,7 +366,7 @@ fn step(
 }
 
 /// How close a pod is to a healthy voter.
-fn step_status(model: &Assessment<'_>, index: PodIndex) -> Status {
+fn step_status(model: &Assessment<'_>, index: SlotName) -> Status {
     let Some(slot) = model.state.slots.get(index) else {
         return Status::Pending;
     };

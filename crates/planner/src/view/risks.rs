@@ -1,7 +1,7 @@
 //! Faults that need an operator although the members may all answer.
 
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::replacement;
 use crate::health::{links, quorum, tolerance};
@@ -65,7 +65,7 @@ fn unmanaged_member(member: &UnmanagedMember) -> Condition {
     )])
 }
 
-fn deleted_data(model: &Assessment<'_>, pod: PodIndex) -> Condition {
+fn deleted_data(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let cause =
         format!("{pod} runs on deleted data files, and would not survive a restart");
     let condition = Condition::new(Code::DataDeleted, pod, cause);

@@ -1,7 +1,7 @@
 //! What a procedure waits for, and why it went no further: the second half of many
 //! waiting reasons. Here are those that several places give.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use thiserror::Error;
 
 /// One cause. Where an operator can help, it names the command.
@@ -12,25 +12,25 @@ pub enum Cause {
     Said(String),
     // A member has to be somewhere first.
     #[error("waiting for {0} to be healthy")]
-    NotHealthy(PodIndex),
+    NotHealthy(SlotName),
     #[error("waiting until {0} has been healthy for 10 s without a break")]
-    Unproved(PodIndex),
+    Unproved(SlotName),
     #[error("waiting for {0} to become a voter")]
-    NotVoter(PodIndex),
+    NotVoter(SlotName),
     #[error("waiting for the first answer of {0}")]
-    NotAsked(PodIndex),
+    NotAsked(SlotName),
     #[error("{0}")]
     Silent(String),
     #[error("{0} is paused. Resume it: `debug pod resume {0}`")]
-    Paused(PodIndex),
+    Paused(SlotName),
 
     // Another procedure is under way.
     #[error("waiting until {0} has been restarted or replaced")]
-    Restarting(PodIndex),
+    Restarting(SlotName),
     #[error("waiting until {0} has joined or left the cluster")]
-    JoiningOrLeaving(PodIndex),
+    JoiningOrLeaving(SlotName),
     #[error("waiting until {0} has left the cluster")]
-    Leaving(PodIndex),
+    Leaving(SlotName),
     #[error("waiting until the last replacement is finished")]
     LastReplacement,
 

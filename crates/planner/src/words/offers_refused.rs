@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Precondition, Remedy};
 use std::collections::BTreeMap;
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::offer::{Hostname, PortRange};
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -49,11 +49,11 @@ pub enum PortCause {
     /// It is reserved for an earlier service of the same name.
     LeftOver,
     /// Another member is there.
-    OfPod(PodIndex),
+    OfPod(SlotName),
     /// A pod has left its place there.
     Kept {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Whether the place is kept until an operator gives it up, and needs no repair before that.
         awaits_approval: bool,
     },

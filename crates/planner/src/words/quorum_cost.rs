@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 /// Why an operator may not stop a member: the cluster would lose quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,11 +12,11 @@ pub struct WouldLoseQuorum {
     /// The number of all voters.
     pub voters: usize,
     /// The paused pods.
-    pub paused: Vec<PodIndex>,
+    pub paused: Vec<SlotName>,
     /// The pods that are down for another reason.
-    pub down: Vec<PodIndex>,
+    pub down: Vec<SlotName>,
     /// The pods that serve clients, but do not answer the scheduler.
-    pub unheard: Vec<PodIndex>,
+    pub unheard: Vec<SlotName>,
 }
 
 impl std::error::Error for WouldLoseQuorum {}
@@ -29,8 +29,8 @@ impl fmt::Display for WouldLoseQuorum {
             "the cluster would lose quorum ({} of {} voters left, {needed} needed)",
             self.left, self.voters
         )?;
-        let names = |pods: &[PodIndex]| {
-            let names: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
+        let names = |pods: &[SlotName]| {
+            let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
             names.join(" and ")
         };
         if !self.paused.is_empty() {

@@ -209,8 +209,12 @@ pub(crate) fn places(decision: &Decision) -> String {
     let mut words = Vec::new();
     for (index, pod) in decision.state.slots.iter() {
         match &pod.placement {
-            Some(placement) => words.push(format!("{}@{}", index.0, placement.agent_id)),
-            None => words.push(format!("{}: {}", index.0, decision.waiting[&index])),
+            Some(placement) => {
+                words.push(format!("{}@{}", index.pod().0, placement.agent_id))
+            }
+            None => {
+                words.push(format!("{}: {}", index.pod().0, decision.waiting[&index]))
+            }
         }
     }
     words.join(" ")

@@ -9,7 +9,7 @@ mod properties;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_launch::{Phase, PodIndex, Refusal, Report};
+use etcd_launch::{Phase, Refusal, Report, SlotName};
 use etcd_planner::model::event::{
     OperationStatus, OperationVerdict, TaskStatus, TaskVerdict,
 };
@@ -169,7 +169,7 @@ fn check_disks(wish: DiskRequirement, agents: &[&str], expected: &str) {
         T0,
     );
     let decision = decide(&model, T0);
-    let pod = &decision.state.slots[PodIndex(0)];
+    let pod = &decision.state.slots[SlotName::of(0)];
     let text = match &pod.placement {
         Some(placement) => match &placement.disk {
             Some(disk) => format!(
@@ -245,7 +245,7 @@ fn what_can_never_be_is_said_at_once() {
     model.apply(Event::Agents(offers.iter().map(facts).collect()), T0);
     // No offer has come, and none has to.
     assert_eq!(
-        decide(&model, T0).waiting[&PodIndex(0)].to_string(),
+        decide(&model, T0).waiting[&SlotName::of(0)].to_string(),
         "cannot be placed: 3 members are wanted, and [[\"@zone\", \"UNIQUE\"]] allows \
          1 member on the 2 agents of this cluster"
     );
@@ -374,7 +374,10 @@ fn decide_on_offers_again(model: &mut Model, at: Timestamp) -> Decision {
 #[test]
 fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
     let mut model = placed_on_a(2);
-    let placement = model.state.slots[PodIndex(0)].placement.clone().unwrap();
+    let placement = model.state.slots[SlotName::of(0)]
+        .placement
+        .clone()
+        .unwrap();
     model.apply(
         Event::OperationStatus(OperationStatus {
             id: placement.create_operation(),
@@ -416,14 +419,14 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
 #[track_caller]
 fn check_refused(refusal: Refusal, etcd_was_started: bool, expected: &str) {
     let mut model = placed_on_a(1);
-    let launch = model.state.slots[PodIndex(0)].launch.clone().unwrap();
+    let launch = model.state.slots[SlotName::of(0)].launch.clone().unwrap();
     let status = |verdict, phase| {
         Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: Some(launch.agent_id.clone()),
             verdict,
             words: format!("TASK_FAILED: not started: {refusal}"),
-            report: Some(Report::new(PodIndex(0), launch.generation, phase)),
+            report: Some(Report::new(SlotName::of(0), launch.generation, phase)),
         })
     };
     if etcd_was_started {
@@ -501,7 +504,7 @@ fn an_old_place_is_given_back_even_if_it_does_not_show_at_first() {
         offer.received = seconds(at);
         if shows {
             let bundle = ReservedBundle {
-                pod: Some(PodIndex(0)),
+                pod: Some(SlotName::of(0)),
                 framework_id: None,
                 resources: offer.free.clone(),
                 volumes: BTreeMap::new(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
 use etcd_planner::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
@@ -52,15 +52,18 @@ fn add_place(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
             has_answered: true,
         });
     }
-    let pod = PodIndex(of_pod);
-    found.places.push(PlaceFound { pod, placement });
+    let pod = SlotName::of(of_pod);
+    found.places.push(PlaceFound {
+        pod: pod.pod(),
+        placement,
+    });
 }
 
 /// A member of a pod on the agent with this number.
 fn add_member(found: &mut Found, of_pod: u16, agent: u16, is_learner: bool) {
     let member = MemberSeen {
         member_id: member_id(agent),
-        name: PodIndex(of_pod).task_name(),
+        name: SlotName::of(of_pod).task_name(),
         peer_urls: vec![format!("http://10.0.0.{agent}:2380")],
         is_learner,
     };
@@ -225,12 +228,12 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
 #[test]
 fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let mut model = model_that_compares();
-    let two = model.state.slots.get_mut(PodIndex(2)).unwrap();
+    let two = model.state.slots.get_mut(SlotName::of(2)).unwrap();
     two.launch.as_mut().unwrap().paused = true;
     let kill = "kill etcd-2";
     let decision = plan(&model, &turn_at(NOW));
     assert!(!decision.to_string().contains(kill), "{decision}");
-    let own = model.state.slots[PodIndex(2)]
+    let own = model.state.slots[SlotName::of(2)]
         .wish
         .launch_config
         .clone()
@@ -244,7 +247,7 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     model.apply(Event::TargetChanged { id, target }, NOW);
     let decision = plan(&model, &turn_at(NOW));
     assert!(decision.to_string().contains(kill), "{decision}");
-    let launch_config = decision.state.slots[PodIndex(2)]
+    let launch_config = decision.state.slots[SlotName::of(2)]
         .wish
         .launch_config
         .as_ref()
@@ -399,7 +402,7 @@ fn a_service_that_was_taken_over_goes_on() {
     assert_eq!(effects, ["reconcile-all", "reconcile"], "{decision}");
     let replaced = replacement::validate(
         &assess(&model),
-        PodIndex(1),
+        SlotName::of(1),
         HowToReplace::default(),
         ReplaceCause::Operator,
     );
@@ -431,7 +434,7 @@ fn members_start_again_on_their_volumes() {
         assert_eq!(pod.membership.member_id().unwrap().0, 0);
         pod.launch.clone_from(&before[index].launch);
     }
-    let pod = PodIndex(0);
+    let pod = SlotName::of(0);
     model.observe_at(Observation::Probe(pod, Ok(answer)), NOW);
     for (index, pod) in before.iter() {
         let now = &model.state.slots[index];
@@ -450,14 +453,14 @@ fn members_start_again_on_their_volumes() {
 /// Mesos tells nothing of the volume as long as it does not reach the agent.
 fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     let place = |model: &mut Model| {
-        let pod = model.state.slots.get_mut(PodIndex(2)).unwrap();
+        let pod = model.state.slots.get_mut(SlotName::of(2)).unwrap();
         pod.placement.clone().unwrap()
     };
     let known = place(&mut model);
-    let pod = model.state.slots.get_mut(PodIndex(2)).unwrap();
+    let pod = model.state.slots.get_mut(SlotName::of(2)).unwrap();
     pod.placement.as_mut().unwrap().volume_id.0.clear();
     let shown = ReservedBundle {
-        pod: Some(PodIndex(2)),
+        pod: Some(SlotName::of(2)),
         framework_id: None,
         resources: Bundle::default(),
         volumes: [(known.volume_id.clone(), known.needs.volume)].into(),

@@ -22,7 +22,7 @@ fn etcd(version: &str) -> Programs {
 /// Members run these versions, the first one leads, and another one is wanted.
 fn wanting(version: &str, running: [&str; 3]) -> Model {
     let mut model = service(Parallel, 3);
-    for (index, version) in (0..).map(PodIndex).zip(running) {
+    for (index, version) in (0..).map(SlotName::of).zip(running) {
         let pod = model.state.slots.get_mut(index).unwrap();
         pod.wish.launch_config.as_mut().unwrap().program = etcd(version);
         says(&mut model, index, |answer| answer.version = version.into());
@@ -38,13 +38,13 @@ fn wanting(version: &str, running: [&str; 3]) -> Model {
 
 const OLD: [&str; 3] = ["3.4.23"; 3];
 
-fn says(model: &mut Model, index: PodIndex, change: impl FnOnce(&mut MemberAnswer)) {
+fn says(model: &mut Model, index: SlotName, change: impl FnOnce(&mut MemberAnswer)) {
     let probe = model.seen_mut(index).and_then(|it| it.probe_mut()).unwrap();
     change(probe.answer.as_mut().unwrap());
 }
 
 /// For longer than an election takes.
-fn loses_leader_for_long(model: &mut Model, pod: PodIndex) {
+fn loses_leader_for_long(model: &mut Model, pod: SlotName) {
     says(model, pod, |answer| answer.leader = None);
     model.see(pod, |seen| {
         seen.set_silent_since(Some(Timestamp(NOW.0 - 9_000)))
@@ -143,26 +143,26 @@ fn everything_is_well_first() {
     check(
         |model| {
             let alarm = "memberID:3 alarm:NOSPACE ".to_owned();
-            says(model, PodIndex(2), |answer| answer.errors.push(alarm));
+            says(model, SlotName::of(2), |answer| answer.errors.push(alarm));
         },
         "etcd-1: before the upgrade: waiting until alarm NOSPACE of member 3 is cleared",
     );
     check(
         |model| {
-            for index in (0..3).map(PodIndex) {
+            for index in (0..3).map(SlotName::of) {
                 says(model, index, |answer| answer.members[1].is_learner = true);
             }
         },
         "etcd-1: before the upgrade: waiting until learner 2 votes or is removed",
     );
     check(
-        |model| says(model, PodIndex(0), |it| it.version = "3.4.20".into()),
+        |model| says(model, SlotName::of(0), |it| it.version = "3.4.20".into()),
         "etcd-1: before the upgrade: the members run different versions: \
          3.4.20 and 3.4.23",
     );
     // One that is not well would come first.
     check(
-        |model| loses_leader_for_long(model, PodIndex(2)),
+        |model| loses_leader_for_long(model, SlotName::of(2)),
         "etcd-2: before the upgrade: waiting for etcd-2 to be healthy",
     );
 }
@@ -176,7 +176,7 @@ fn a_change_that_was_begun_goes_on() {
     );
     // The third one has to begin anew, but may be what was left of the second.
     let mut left = wanting("3.5.30", ["3.4.23", "3.4.23", "3.5.16"]);
-    loses_leader_for_long(&mut left, PodIndex(2));
+    loses_leader_for_long(&mut left, SlotName::of(2));
     snapshot_at(&mut left, NOW);
     check_turn(&left, "kill etcd-2\netcd-2: etcd is stopping");
 }
@@ -192,7 +192,7 @@ fn what_members_run_decides_and_not_what_they_were_given() {
              Upgrade to the newest 3.5 first, then to 3.6.14"
         ),
     );
-    for index in (0..3).map(PodIndex) {
+    for index in (0..3).map(SlotName::of) {
         says(&mut model, index, |answer| answer.version = "3.5.36".into());
     }
     snapshot_at(&mut model, NOW);
@@ -200,7 +200,7 @@ fn what_members_run_decides_and_not_what_they_were_given() {
     let mut model = wanting("3.4.23", ["3.4.23"; 3]);
     // Somebody has put another one in its place.
     model.target.program = etcd("3.4.20");
-    for index in (0..3).map(PodIndex) {
+    for index in (0..3).map(SlotName::of) {
         says(&mut model, index, |answer| answer.version = "3.5.30".into());
     }
     check_turn(
@@ -225,7 +225,7 @@ fn other_changes_need_no_snapshot() {
 }
 
 fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
-    for index in pods.iter().copied().map(PodIndex) {
+    for index in pods.iter().copied().map(SlotName::of) {
         model.see(index, |it| it.set_probe(None));
         let crashed = Phase::Crashed {
             exit: "exit status 2".into(),
@@ -246,7 +246,7 @@ fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
 fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
     let mut model = wanting("3.5.36", ["3.5.36", "3.4.23", "3.4.23"]);
     crash_again_and_again(&mut model, &[1, 2]);
-    let first = model.state.slots.get_mut(PodIndex(0)).unwrap();
+    let first = model.state.slots.get_mut(SlotName::of(0)).unwrap();
     first.wish.updating = Some(Updating {
         since: NOW,
         generation: PodGeneration::default(),
@@ -260,10 +260,10 @@ fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
         let is_kill = |effect: &&Effect| matches!(effect, Effect::Kill { .. });
         effects.iter().filter(is_kill).count()
     };
-    says(&mut model, PodIndex(0), |answer| answer.leader = None);
+    says(&mut model, SlotName::of(0), |answer| answer.leader = None);
     assert_eq!(kills(&model), 1);
     // Nothing shows that the new etcd does better than the old one.
-    model.see(PodIndex(0), |seen| seen.set_probe(None));
+    model.see(SlotName::of(0), |seen| seen.set_probe(None));
     assert_eq!(kills(&model), 0);
 }
 
@@ -319,11 +319,15 @@ fn members_that_end_again_and_again_get_a_patch() {
 #[test]
 fn a_member_that_is_not_well_is_not_kept_from_the_rest() {
     let mut model = wanting("3.5.30", OLD);
-    loses_leader_for_long(&mut model, PodIndex(2));
+    loses_leader_for_long(&mut model, SlotName::of(2));
     model.target.tuning.heartbeat_interval_ms = 150;
     let turn = turn_at(NOW);
     let state = plan(&model, &turn).state;
-    let launch_config = state.slots[PodIndex(2)].wish.launch_config.clone().unwrap();
+    let launch_config = state.slots[SlotName::of(2)]
+        .wish
+        .launch_config
+        .clone()
+        .unwrap();
     assert_eq!(launch_config.tuning, model.target.tuning);
     assert_eq!(launch_config.program, etcd("3.4.23"));
 }
@@ -341,7 +345,7 @@ fn going_back_takes_a_program() {
         // This scheduler has only just started to measure.
         model.target.update_timeout_ms = 0;
         let launch_config = Some(model.target.launch_config(model.target.tls));
-        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
         let from = std::mem::replace(&mut pod.wish.launch_config, launch_config);
         pod.generation = pod.generation.next();
         pod.launch.as_mut().unwrap().generation = pod.generation;
@@ -354,9 +358,9 @@ fn going_back_takes_a_program() {
             moves: false,
         });
         let turn = turn_at(NOW);
-        says(&mut model, PodIndex(1), |answer| answer.leader = None);
+        says(&mut model, SlotName::of(1), |answer| answer.leader = None);
         let state = plan(&model, &turn).state;
-        let pod = &state.slots[PodIndex(1)];
+        let pod = &state.slots[SlotName::of(1)];
         let version = pod
             .wish
             .launch_config
@@ -377,7 +381,7 @@ const NEW: [&str; 3] = ["3.6.14"; 3];
 
 /// What all members say of the version of their data, and of a downgrade.
 fn tell_versions(model: &mut Model, data: &str, downgrade_to: Option<&str>) {
-    for index in (0..3).map(PodIndex) {
+    for index in (0..3).map(SlotName::of) {
         says(model, index, |answer| {
             answer.storage_version = EtcdVersion::parse(data);
             answer.downgrade_to = downgrade_to.and_then(EtcdVersion::parse);
@@ -451,7 +455,7 @@ fn etcd_makes_its_data_ready_before_members_go_back() {
     check_turn(&model, &behind("etcd-0"));
     tell_versions(&mut model, "3.5.0", Some("3.5.0"));
     // It does not know yet.
-    says(&mut model, PodIndex(2), |answer| {
+    says(&mut model, SlotName::of(2), |answer| {
         answer.storage_version = None
     });
     check_turn(&model, &behind("etcd-2"));

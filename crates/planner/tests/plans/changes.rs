@@ -40,7 +40,7 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
 }
 
 /// Load balancers have dropped the member.
-pub(super) fn drained(model: &mut Model, pod: PodIndex) {
+pub(super) fn drained(model: &mut Model, pod: SlotName) {
     let since = Timestamp(model.clock.0 - 3_000);
     model.see(pod, |seen| seen.drained = Some(since));
 }
@@ -108,9 +108,12 @@ fn an_update_goes_through_followers_first() {
 #[test]
 fn an_update_names_an_agent_that_cannot_be_reached() {
     let mut model = changed(service(Parallel, 3), Serial);
-    model.observe_at(Observation::Probe(PodIndex(1), Err("timeout".into())), NOW);
+    model.observe_at(
+        Observation::Probe(SlotName::of(1), Err("timeout".into())),
+        NOW,
+    );
     model
-        .seen_mut(PodIndex(1))
+        .seen_mut(SlotName::of(1))
         .and_then(|it| it.task.as_mut())
         .unwrap()
         .state = TaskState::Unreachable;
@@ -159,7 +162,7 @@ fn a_change_supersedes_the_last_one() {
 #[test]
 fn an_update_waits_for_whoever_is_not_well() {
     let mut model = changed(service(Parallel, 3), Serial);
-    model.see(PodIndex(2), |it| it.set_answering_since(Some(NOW)));
+    model.see(SlotName::of(2), |it| it.set_answering_since(Some(NOW)));
     check(
         model,
         "forceComplete update agents etcd-0",
@@ -181,7 +184,7 @@ fn the_canary_of_an_update() {
         model
             .state
             .slots
-            .get_mut(PodIndex(1))
+            .get_mut(SlotName::of(1))
             .unwrap()
             .wish
             .launch_config = launch_config;
@@ -217,7 +220,7 @@ fn an_update_that_fails() {
         model
             .state
             .slots
-            .get_mut(PodIndex(1))
+            .get_mut(SlotName::of(1))
             .unwrap()
             .wish
             .kept_back = Some(KeptBack {
@@ -258,9 +261,9 @@ fn hand_over(model: &mut Model) {
         how: HowToReplace::default(),
         cause: ReplaceCause::Operator,
     };
-    let old = model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let old = model.state.slots.get_mut(SlotName::of(1)).unwrap();
     old.duty = Duty::HandOver(asked, NOW);
-    model.state.slots.insert(PodIndex(1), Slot::default());
+    model.state.slots.insert(SlotName::of(1), Slot::default());
 }
 
 /// As long as the failure counts, its successor would not get the wanted options.
@@ -268,7 +271,11 @@ fn hand_over(model: &mut Model) {
 fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
     let mut model = changed(service(Parallel, 3), Serial);
     hand_over(&mut model);
-    let old = model.state.slots.get_mut(PodIndex(1).leaving()).unwrap();
+    let old = model
+        .state
+        .slots
+        .get_mut(SlotName::of(1).leaving())
+        .unwrap();
     old.wish.kept_back = Some(KeptBack {
         target: model.target_id.clone(),
         why: "3 launches failed in a row".into(),
@@ -299,7 +306,10 @@ fn a_paused_step_of_an_update_also_holds_the_member_that_leaves() {
     hand_over(&mut model);
     let is_updated = |model: &Model| {
         let state = plan(model, &turn_at(NOW)).state;
-        state.slots[PodIndex(1).leaving()].wish.updating.is_some()
+        state.slots[SlotName::of(1).leaving()]
+            .wish
+            .updating
+            .is_some()
     };
     assert!(is_updated(&model));
     let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());
@@ -376,7 +386,7 @@ fn members_that_are_not_wanted_leave_the_last_first() {
         let id = TargetId("t2".into());
         model.apply(Event::TargetChanged { id, target }, NOW);
         settle(&mut model);
-        drained(&mut model, PodIndex(2));
+        drained(&mut model, SlotName::of(2));
         model
     };
     check(

@@ -37,7 +37,7 @@ fn restart(service: &mut Service, now: Timestamp) {
         framework_id: FrameworkId("framework".into()),
         master_region: None,
     });
-    for pod in (0..3).map(PodIndex) {
+    for pod in (0..3).map(SlotName::of) {
         service.report(pod, answering(pod));
     }
 }

@@ -66,7 +66,7 @@ fn a_former_volume_needs_an_operator() {
     let placement = pod(7).placement.unwrap();
     let id = placement.reservation_id.clone();
     run.model.state.abandoned.push(AbandonedPlacement {
-        pod: PodIndex(1),
+        pod: etcd_launch::PodIndex(1),
         placement,
         since: run.now,
         why: "replaced".to_owned(),
@@ -86,11 +86,11 @@ fn a_former_volume_needs_an_operator() {
 
 #[test]
 fn no_advice_releases_an_unwritable_volume_before_its_repair() {
-    let (mut run, former) = (Run::new(|target| target.members = 5), PodIndex(3));
+    let (mut run, former) = (Run::new(|target| target.members = 5), SlotName::of(3));
     for agent in [3, 4] {
         let placement = pod(agent).placement.unwrap();
         run.model.state.abandoned.push(AbandonedPlacement::new(
-            former,
+            former.pod(),
             placement,
             NOW,
             "replaced",
@@ -149,7 +149,7 @@ fn a_full_database_does_not_hide_deleted_files() {
 fn report_deleted_files(run: &mut Run) {
     let report = etcd_launch::health::HealthReport {
         format: etcd_launch::FORMAT,
-        pod: PodIndex(1),
+        pod: SlotName::of(1),
         generation: etcd_launch::PodGeneration::default(),
         links: etcd_launch::health::PeerLinks::default(),
         is_data_deleted: true,
@@ -165,7 +165,7 @@ fn deleted_files_can_be_copied_only_from_a_member_that_answers() {
     let advises_copy =
         |run: &mut Run| format!("{:?}", conditions(run)).contains("can still be copied");
     assert!(advises_copy(&mut run));
-    run.model.see(PodIndex(1), |seen| seen.set_probe(None));
+    run.model.see(SlotName::of(1), |seen| seen.set_probe(None));
     assert!(!advises_copy(&mut run));
 }
 
@@ -221,7 +221,7 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
     assert!(said.contains(advice), "{said}");
 }
 
-fn report_phase(run: &mut Run, pod: PodIndex, phase: Phase) {
+fn report_phase(run: &mut Run, pod: SlotName, phase: Phase) {
     let launch = run.model.state.slots[pod].launch.as_ref().unwrap();
     let status = TaskStatus {
         task_id: launch.task_id.clone(),
@@ -241,7 +241,7 @@ fn a_slow_bootstrap_is_no_fault() {
     incarnation.since = run.now;
     let cluster_id = incarnation.cluster_id;
     run.model.state.cluster = Cluster::Forming(incarnation);
-    for pod in (0..3).map(PodIndex) {
+    for pod in (0..3).map(SlotName::of) {
         let slot = run.model.state.slots.get_mut(pod).unwrap();
         slot.deployed = false;
         slot.launch.as_mut().unwrap().issued = run.now;
@@ -257,7 +257,7 @@ fn a_slow_bootstrap_is_no_fault() {
         member_id: member_id(2),
         version: "3.7.4".into(),
     };
-    report_phase(&mut run, PodIndex(2), answering);
+    report_phase(&mut run, SlotName::of(2), answering);
     let mut faults_after = |seconds| {
         run.wait(seconds);
         let faults = conditions(&mut run).into_iter().filter(Condition::is_fault);

@@ -20,7 +20,7 @@ fn with(errors: &str, hashes: &[(u16, u32)]) -> Model {
             hash: *hash,
             compact_revision: 1,
         };
-        (PodIndex(*index), seen)
+        (SlotName::of(*index), seen)
     };
     model.observe_at(
         Observation::Hashes(7, hashes.iter().map(seen).collect()),

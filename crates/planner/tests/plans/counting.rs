@@ -9,7 +9,7 @@ use etcd_planner::model::state::{Cluster, Duty, PlacementStage, StopCause};
 use super::changes::settle;
 use super::*;
 
-const ONE: PodIndex = PodIndex(1);
+const ONE: SlotName = SlotName::of(1);
 
 fn healthy() -> Model {
     let mut model = service(Parallel, 3);
@@ -39,7 +39,7 @@ fn a_voter_that_has_been_silent_for_ten_seconds_does_not_count() {
         model.apply(Event::RestartAsked { pod: ONE }, NOW);
         let at = Timestamp(NOW.0 - age_ms);
         model
-            .seen_mut(PodIndex(2))
+            .seen_mut(SlotName::of(2))
             .and_then(|it| it.probe_mut())
             .unwrap()
             .at = at;
@@ -66,7 +66,7 @@ fn a_learner_votes_once_it_is_in_sync() {
     let check = |members: u16, behind: u64, stops: bool, expected: bool| {
         let mut model = service(Parallel, members);
         settle(&mut model);
-        let first = model.state.slots.get_mut(PodIndex(0)).unwrap();
+        let first = model.state.slots.get_mut(SlotName::of(0)).unwrap();
         let launch = first.launch.as_mut().unwrap();
         launch.stop_asked = stops.then_some(StopCause::Pause);
         let pod = model.state.slots.get_mut(ONE).unwrap();
@@ -74,7 +74,7 @@ fn a_learner_votes_once_it_is_in_sync() {
             unreachable!()
         };
         pod.membership = Membership::Learner(enrolled);
-        for (index, probe) in (0..).map(PodIndex).zip(model.observed.probes_mut()) {
+        for (index, probe) in (0..).map(SlotName::of).zip(model.observed.probes_mut()) {
             let answer = probe.answer.as_mut().unwrap();
             answer.raft_index = 20_000;
             answer.members[1].is_learner = true;
@@ -112,9 +112,9 @@ fn the_old_of_two_members_with_one_name_is_removed() {
     for index in [0, 2, 3] {
         let answer = MemberAnswer {
             members: members.clone(),
-            ..answer(PodIndex(index))
+            ..answer(SlotName::of(index))
         };
-        let at = if index == 3 { ONE } else { PodIndex(index) };
+        let at = if index == 3 { ONE } else { SlotName::of(index) };
         let answer = Ok(answer);
         model.see(at, |it| it.set_probe(Some(Probe { at: NOW, answer })));
     }

@@ -6,7 +6,7 @@ use etcd_planner::Outcome;
 use super::ticking::*;
 use super::*;
 
-fn overdue_pods(service: &Service) -> Vec<PodIndex> {
+fn overdue_pods(service: &Service) -> Vec<SlotName> {
     let overdue = service
         .conditions
         .iter()
@@ -32,7 +32,7 @@ fn only_the_head_of_a_queue_is_overdue_and_nothing_is_aborted() {
 
     service.effects.clear();
     service.pass(300, three_members);
-    assert_eq!(overdue_pods(&service), [PodIndex(3)]);
+    assert_eq!(overdue_pods(&service), [SlotName::of(3)]);
     assert!(service.count("revive") > 0);
 
     service.model.target.members = 3;

@@ -7,12 +7,12 @@ use super::*;
 
 /// What an executor tells of the disk under a pod's member: so many MB are free.
 fn told(cared: &mut Cared, pod: u16, free_mib: u64) {
-    let pod = PodIndex(pod);
+    let pod = SlotName::of(pod);
     let generation = cared.model.state.slots[pod].generation;
     told_by(cared, pod, generation, free_mib);
 }
 
-fn told_by(cared: &mut Cared, pod: PodIndex, generation: PodGeneration, free_mib: u64) {
+fn told_by(cared: &mut Cared, pod: SlotName, generation: PodGeneration, free_mib: u64) {
     let report = RoomReport {
         format: FORMAT,
         pod,
@@ -31,7 +31,7 @@ fn told_by(cared: &mut Cared, pod: PodIndex, generation: PodGeneration, free_mib
 fn words(cared: &Cared, pod: u16) -> String {
     let turn = turn_at(cared.now);
     let waiting = plan(&cared.model, &turn).waiting;
-    let why = waiting.get(&PodIndex(pod));
+    let why = waiting.get(&SlotName::of(pod));
     why.map_or_else(|| "nothing".to_owned(), ToString::to_string)
 }
 
@@ -98,9 +98,9 @@ fn what_is_not_known_holds_nobody_back() {
     cared.check(ETCD_1_BEGINS);
 
     let mut cared = Cared::asked();
-    let generation = cared.model.state.slots[PodIndex(1)].generation;
-    told_by(&mut cared, PodIndex(1), generation.next(), 0);
-    told_by(&mut cared, PodIndex(7), generation, 0);
+    let generation = cared.model.state.slots[SlotName::of(1)].generation;
+    told_by(&mut cared, SlotName::of(1), generation.next(), 0);
+    told_by(&mut cared, SlotName::of(7), generation, 0);
     cared.check(ETCD_1_BEGINS);
 }
 

@@ -20,9 +20,9 @@ use super::resizing::{Run, whole};
 use super::*;
 use crate::observing::ObserveAt;
 
-const ZERO: PodIndex = PodIndex(0);
-const ONE: PodIndex = PodIndex(1);
-const TWO: PodIndex = PodIndex(2);
+const ZERO: SlotName = SlotName::of(0);
+const ONE: SlotName = SlotName::of(1);
+const TWO: SlotName = SlotName::of(2);
 
 fn host(agent: u16) -> Hostname {
     Hostname(format!("10.0.0.{agent}"))
@@ -91,9 +91,9 @@ fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
     assert_eq!(refused, Err(why));
 }
 
-fn old_place(agent: u16, pod: PodIndex) -> AbandonedPlacement {
+fn old_place(agent: u16, pod: SlotName) -> AbandonedPlacement {
     AbandonedPlacement {
-        pod,
+        pod: pod.pod(),
         placement: super::pod(agent).placement.unwrap(),
         since: NOW,
         why: String::new(),
@@ -215,17 +215,17 @@ fn with_new_voter() -> Run {
 
 /// What a pod's etcd answers now. One that barely works gives no answer that a quorum has
 /// confirmed.
-fn answers(run: &mut Run, pod: PodIndex, member: u16, linearizable: bool) {
+fn answers(run: &mut Run, pod: SlotName, member: u16, linearizable: bool) {
     let answer = Ok(MemberAnswer {
         linearizable,
         members: (0..4).map(member_seen).collect(),
-        ..answer(PodIndex(member))
+        ..answer(SlotName::of(member))
     });
     run.model
         .observe_at(Observation::Probe(pod, answer), run.now);
 }
 
-fn is_silent(run: &mut Run, pod: PodIndex) {
+fn is_silent(run: &mut Run, pod: SlotName) {
     run.model.observe_at(
         Observation::Probe(pod, Err("timed out".to_owned().into())),
         run.now,
@@ -392,7 +392,7 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
     let mut model = super::resizing::Run::new(|_| {}).model;
     let mut warned = Vec::new();
     for step in 0..6 {
-        let pod = PodIndex(step % 3);
+        let pod = SlotName::of(step % 3);
         let place = model.state.slots[pod].placement.clone().unwrap();
         let drain = Command::DrainAgent {
             host: place.hostname,

@@ -15,7 +15,7 @@ fn flap(
     service: &mut Service,
     gaps: usize,
     seconds: u64,
-    fault: impl Fn(PodIndex, &mut Sources),
+    fault: impl Fn(SlotName, &mut Sources),
 ) -> Verdict {
     for _ in 0..gaps {
         service.pass(seconds, &fault);
@@ -86,9 +86,11 @@ fn it_starts_no_replacement_and_blocks_no_restart() {
         Verdict::Degraded
     );
     assert!(!service.slot(ONE).is_to_be_replaced());
-    let (event, _) = Command::RestartPod { pod: PodIndex(2) }
-        .judge(&service.model, "alice".into())
-        .unwrap();
+    let (event, _) = Command::RestartPod {
+        pod: SlotName::of(2),
+    }
+    .judge(&service.model, "alice".into())
+    .unwrap();
     service.apply(event);
     service.pass(1, |_, _| {});
     assert_eq!(service.count("kill"), 1);
@@ -118,6 +120,6 @@ fn a_serving_member_is_not_the_next_step_while_another_one_is_down() {
         flapping.unwrap().remedies.len()
     };
     assert_ne!(remedies(&service), 0);
-    service.pass(20, only(PodIndex(2), refused));
+    service.pass(20, only(SlotName::of(2), refused));
     assert_eq!(remedies(&service), 0);
 }

@@ -22,7 +22,7 @@ fn only_one_member_restores_a_snapshot_from_a_url() {
                 launch: None,
                 ..pod(index)
             };
-            model.state.slots.insert(PodIndex(index), pod);
+            model.state.slots.insert(SlotName::of(index), pod);
         }
         let turn = Turn {
             now: NOW,
@@ -54,7 +54,7 @@ fn initial_members_begin_with_the_same_data() {
         let incarnation = state.cluster.incarnation().unwrap().clone();
         state.cluster = Cluster::Forming(incarnation);
         for index in initial_members..9 {
-            state.slots.remove(PodIndex(index));
+            state.slots.remove(SlotName::of(index));
         }
         for pod in state.slots.values_mut() {
             let mut enrolled = pod.membership.enrolled().unwrap().clone();

@@ -16,7 +16,7 @@ fn report_link(run: &mut Run, from: u16, to: u16, state: LinkState) {
     };
     let report = HealthReport {
         format: FORMAT,
-        pod: PodIndex(from),
+        pod: SlotName::of(from),
         generation: PodGeneration::default(),
         links,
         is_data_deleted: false,
@@ -31,7 +31,7 @@ fn the_member_between_two_that_do_not_meet_is_not_stopped() {
     run.wait(10);
     let may_stop = |run: &Run| {
         [0, 1, 2].map(|pod| {
-            quorum::may_stop(&run.model, &run.model.state, PodIndex(pod)).is_ok()
+            quorum::may_stop(&run.model, &run.model.state, SlotName::of(pod)).is_ok()
         })
     };
     report_link(&mut run, 1, 2, LinkState::Down("EOF".into()));
@@ -68,7 +68,7 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
             run.decides().service_waiting.unwrap().code(),
             "unmanaged_member"
         );
-        assert!(quorum::may_stop(&run.model, &run.model.state, PodIndex(0)).is_err());
+        assert!(quorum::may_stop(&run.model, &run.model.state, SlotName::of(0)).is_err());
         report_link(&mut run, pod, 7, LinkState::Up);
     }
     assert_eq!(
@@ -84,7 +84,7 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
 fn a_learner_is_promoted_by_its_own_index() {
     for (behind, is_promoted) in [(1_000_000, false), (10, true)] {
         let mut run = Run::new(|_| {});
-        let slot = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
+        let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
         slot.membership =
             Membership::Learner(slot.membership.enrolled().unwrap().clone());
         for probe in run.model.observed.probes_mut() {
@@ -105,7 +105,12 @@ fn a_learner_is_promoted_by_its_own_index() {
 #[test]
 fn an_update_waits_until_a_new_voter_is_healthy() {
     let mut run = Run::new(|_| {});
-    run.model.state.slots.get_mut(PodIndex(2)).unwrap().deployed = false;
+    run.model
+        .state
+        .slots
+        .get_mut(SlotName::of(2))
+        .unwrap()
+        .deployed = false;
     let is_active = |run: &Run| {
         plans(&run.model, &BTreeMap::new())
             .iter()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Condition};
 use etcd_launch::volume_jobs::{KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{
-    ClusterId, FORMAT, LaunchSpec, LogPosition, Phase, PodIndex, Report, RoomReport,
+    ClusterId, FORMAT, LaunchSpec, LogPosition, Phase, Report, RoomReport, SlotName,
     SupersededIdentity,
 };
 use etcd_planner::conditions::{self, command_for};
@@ -99,7 +99,7 @@ impl Host {
             placement.notes.holds = self.has_label.then(|| self.holds());
         }
         PlaceFound {
-            pod: PodIndex(self.pod),
+            pod: SlotName::of(self.pod).pod(),
             placement,
         }
     }
@@ -152,7 +152,7 @@ impl Hosts {
         let mut adopted = Hosts::beside(run, numbered().collect());
         let labelled = known().filter(|(_, host)| !host.is_up && host.has_label);
         let labelled = labelled.map(|(agent, host)| {
-            let (pod, cluster) = (PodIndex(host.pod), ClusterId(host.cluster));
+            let (pod, cluster) = (SlotName::of(host.pod), ClusterId(host.cluster));
             let mut task = LabelledTask::new(&task((agent, host)), pod, cluster);
             task.is_reachable = false;
             task
@@ -250,9 +250,9 @@ impl Hosts {
                 if !self.makes_offers {
                     continue;
                 }
-                let mut offer = offer_of_place(PodIndex(agent), self.run.now);
+                let mut offer = offer_of_place(SlotName::of(agent), self.run.now);
                 for reserved in offer.reserved.values_mut() {
-                    reserved.pod = Some(PodIndex(host.pod));
+                    reserved.pod = Some(SlotName::of(host.pod));
                 }
                 self.apply(Event::Offers(vec![offer]));
                 continue;

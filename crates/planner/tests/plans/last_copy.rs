@@ -14,7 +14,7 @@ use super::resizing::Run;
 use super::*;
 use crate::observing::ObserveAt;
 
-const POD: PodIndex = PodIndex(1);
+const POD: SlotName = SlotName::of(1);
 const OLD_AGENT: u16 = 5;
 
 /// A healthy service beside a host that is off, and has a volume of etcd-1 with this last Raft index.
@@ -28,12 +28,12 @@ fn beside_volume(fate: Option<Fate>, index: u64) -> Hosts {
         let placement = pod(OLD_AGENT).placement.unwrap();
         run.model.state.abandoned.push(AbandonedPlacement {
             superseded: [member].into(),
-            ..AbandonedPlacement::new(POD, placement, NOW, "replaced", fate)
+            ..AbandonedPlacement::new(POD.pod(), placement, NOW, "replaced", fate)
         });
     }
     let old = Host {
         is_up: false,
-        ..Host::new(POD.0, 1, index)
+        ..Host::new(POD.pod().0, 1, index)
     };
     let members = (0..3).map(|pod| (pod, Host::new(pod, 1, 11)));
     let mut hosts = Hosts::beside(run, members.chain([(OLD_AGENT, old)]).collect());
@@ -45,7 +45,7 @@ fn beside_volume(fate: Option<Fate>, index: u64) -> Hosts {
 fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
     let (model, at) = (&mut hosts.run.model, hosts.run.now);
     for index in 0..3 {
-        let pod = PodIndex(index);
+        let pod = SlotName::of(index);
         let answer = if lost.contains(&index) {
             let volume = model.state.reservation_of(pod).unwrap().clone();
             model
@@ -185,7 +185,7 @@ fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
             (
                 7,
                 Action::Reseed {
-                    pod: Pod(PodIndex(0)),
+                    pod: Pod(SlotName::of(0)),
                 },
             ),
             (40, Action::SaveVolume { pod: Pod(POD) }),
@@ -216,6 +216,6 @@ fn a_read_that_has_failed_holds_back_no_advice() {
     hosts.power_on(OLD_AGENT);
     lose_data(&mut hosts, &[1, 2]);
     hosts.pass(140);
-    let pod = Pod(PodIndex(0));
+    let pod = Pod(SlotName::of(0));
     assert_eq!(advised(&hosts), [Action::Reseed { pod }]);
 }

@@ -9,7 +9,7 @@ use super::lost_hosts::take_turn;
 use super::resizing::Run;
 use super::*;
 
-const TWO: PodIndex = PodIndex(2);
+const TWO: SlotName = SlotName::of(2);
 
 fn received(run: &mut Run, bytes: u64) {
     let report = RoomReport {
@@ -112,7 +112,7 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
         }
         if has_changed {
             // etcd exits when its member is removed.
-            run.model.see(PodIndex(1), |seen| seen.set_probe(None));
+            run.model.see(SlotName::of(1), |seen| seen.set_probe(None));
         }
         let launch = run.model.state.slots[TWO].launch.clone().unwrap();
         let status = TaskStatus {

@@ -19,7 +19,7 @@ fn end(run: &mut Run, pod: u16, end: TaskEnd, refusal: Option<Refusal>) {
         words: String::new(),
         report: refusal.map(|refusal| {
             Report::new(
-                PodIndex(pod),
+                SlotName::of(pod),
                 PodGeneration::default(),
                 Phase::Refused(refusal),
             )
@@ -99,6 +99,6 @@ fn the_command_helps_all_killed_members_at_once() {
     run.wait(2);
     run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
     let state = plan(&run.model, &turn_at(run.now)).state;
-    let launch = state.slots[PodIndex(1)].running().unwrap();
+    let launch = state.slots[SlotName::of(1)].running().unwrap();
     assert_eq!(launch.lent_mem, Megabytes(512));
 }

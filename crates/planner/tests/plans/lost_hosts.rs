@@ -20,7 +20,7 @@ use super::resizing::{Run, whole};
 use super::*;
 use crate::observing::ObserveAt;
 
-const TWO: PodIndex = PodIndex(2);
+const TWO: SlotName = SlotName::of(2);
 
 /// Gives etcd-2 a second slot, as in a replacement that joins first.
 fn with_successor(run: &mut Run, new: Slot) {
@@ -29,7 +29,7 @@ fn with_successor(run: &mut Run, new: Slot) {
     slots.insert(TWO, new);
 }
 
-pub(super) fn lose_agent_of(run: &mut Run, pod: PodIndex) {
+pub(super) fn lose_agent_of(run: &mut Run, pod: SlotName) {
     let launch = run.model.state.slots[pod].launch.as_ref().unwrap();
     let seen = TaskSeen {
         task_id: launch.task_id.clone(),
@@ -63,8 +63,8 @@ pub(super) fn offer_of(agent: u16, received: Timestamp) -> Offer {
 }
 
 /// The same with the place of its pod.
-pub(super) fn offer_of_place(pod: PodIndex, received: Timestamp) -> Offer {
-    let placement = super::pod(pod.0).placement.unwrap();
+pub(super) fn offer_of_place(pod: SlotName, received: Timestamp) -> Offer {
+    let placement = super::pod(pod.pod().0).placement.unwrap();
     let ours = ReservedBundle {
         pod: Some(pod),
         framework_id: None,
@@ -73,7 +73,7 @@ pub(super) fn offer_of_place(pod: PodIndex, received: Timestamp) -> Offer {
     };
     Offer {
         reserved: BTreeMap::from([(placement.reservation_id, ours)]),
-        ..offer_of(pod.0, received)
+        ..offer_of(pod.pod().0, received)
     }
 }
 
@@ -204,7 +204,7 @@ fn the_agent_of_the_new_member_is_lost_before_it_votes() {
 fn kept_volumes_on_all_free_agents_are_named() {
     let mut run = Run::new(|_| {});
     let kept = |agent: u16| AbandonedPlacement {
-        pod: PodIndex(agent),
+        pod: etcd_launch::PodIndex(agent),
         placement: pod(agent).placement.unwrap(),
         since: NOW,
         why: "fewer members".into(),
@@ -263,12 +263,12 @@ fn kept_volumes_on_all_free_agents_are_named() {
     );
 }
 
-fn host(pod: PodIndex) -> Hostname {
-    Hostname(format!("10.0.0.{}", pod.0))
+fn host(pod: SlotName) -> Hostname {
+    Hostname(format!("10.0.0.{}", pod.pod().0))
 }
 
 /// Its host dies. Mesos notices that only later.
-pub(super) fn silence(run: &mut Run, pod: PodIndex) {
+pub(super) fn silence(run: &mut Run, pod: SlotName) {
     let answer = Err("no route to host".into());
     run.model
         .observe_at(Observation::Probe(pod, answer), run.now);
@@ -279,7 +279,7 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     let mut run = Run::new(|_| {});
     let refused = agents::judge_gone(&run.model, &host(TWO));
     assert_eq!(refused, Err(AgentRefusal::Answers(TWO)));
-    let unknown = host(PodIndex(7));
+    let unknown = host(SlotName::of(7));
     let refused = agents::judge_gone(&run.model, &unknown);
     assert_eq!(refused, Err(AgentRefusal::NothingThere(unknown)));
     silence(&mut run, TWO);
@@ -316,19 +316,19 @@ fn a_place_is_given_up_once_mesos_has_lost_its_agent() {
 #[test]
 fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     let mut run = Run::new(|_| {});
-    let lost = [PodIndex(1), TWO];
+    let lost = [SlotName::of(1), TWO];
     for pod in lost {
         silence(&mut run, pod);
         lose_agent_of(&mut run, pod);
     }
     let left = run
         .model
-        .seen_mut(PodIndex(0))
+        .seen_mut(SlotName::of(0))
         .and_then(|it| it.probe_mut())
         .unwrap();
     let answer = left.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);
-    let judge = |run: &Run| restore::judge_member(&run.model, PodIndex(0), &[]);
+    let judge = |run: &Run| restore::judge_member(&run.model, SlotName::of(0), &[]);
     assert!(judge(&run).is_err());
     for pod in lost {
         let gone = Event::AgentGone { host: host(pod) };
@@ -344,7 +344,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
         launches.filter(|launch| launch.end.is_some()).count()
     };
     assert_eq!((judge(&run), ended(&run)), (Ok(()), 0));
-    let (pod, by) = (PodIndex(0), "alice".into());
+    let (pod, by) = (SlotName::of(0), "alice".into());
     let fenced = Vec::new();
     run.model
         .apply(Event::ReseedAsked { pod, fenced, by }, run.now);
@@ -380,14 +380,14 @@ fn an_agent_is_emptied() {
 fn a_forced_step_ends_with_its_pod() {
     let mut run = Run::new(|_| {});
     let forced = &mut run.model.state.overrides.forced;
-    for pod in [TWO, PodIndex(4)] {
+    for pod in [TWO, SlotName::of(4)] {
         let plan = PlanName::Recovery;
         forced.insert(ForcedStep { plan, pod });
     }
     run.model.see(TWO, |it| it.set_probe(None));
     take_turn(&mut run);
     let forced = &run.model.state.overrides.forced;
-    let pods: Vec<PodIndex> = forced.iter().map(|step| step.pod).collect();
+    let pods: Vec<SlotName> = forced.iter().map(|step| step.pod).collect();
     assert_eq!(pods, [TWO]);
 }
 
@@ -400,7 +400,13 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
             incarnation.cluster_id = ClusterId(cluster_id);
         }
         let (place, fate) = (pod(7).placement.unwrap(), Fate::KeepForOperator);
-        let place = AbandonedPlacement::new(PodIndex(1), place, NOW, "left over", fate);
+        let place = AbandonedPlacement::new(
+            etcd_launch::PodIndex(1),
+            place,
+            NOW,
+            "left over",
+            fate,
+        );
         model.state.abandoned.push(place);
         let host = Hostname("10.0.0.7".into());
         let advice = agents::judge_deletion(&model, &host)

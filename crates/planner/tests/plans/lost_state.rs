@@ -1,7 +1,7 @@
 //! Which data a scheduler without its state starts from, and what it advises if it cannot know.
 
 use etcd_conditions::{Action, Code, Pod};
-use etcd_launch::{ClusterId, PodIndex};
+use etcd_launch::{ClusterId, SlotName};
 use etcd_planner::changes::restore::retained::{self, SaveError};
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
@@ -38,7 +38,7 @@ fn gone(agent: u16) -> Action {
 
 fn reseed(pod: u16) -> Action {
     Action::Reseed {
-        pod: Pod(PodIndex(pod)),
+        pod: Pod(SlotName::of(pod)),
     }
 }
 
@@ -185,7 +185,10 @@ fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
         Host::new(2, OLD, 9),
     ]);
     assert_eq!(started(&hosts), [1, 2]);
-    assert_eq!(hosts.run.model.state.abandoned[0].pod, PodIndex(0));
+    assert_eq!(
+        hosts.run.model.state.abandoned[0].pod,
+        etcd_launch::PodIndex(0)
+    );
 }
 
 #[test]
@@ -271,15 +274,18 @@ fn a_host_that_returns_after_it_was_declared_gone_counts_again() {
 fn a_retained_volume_is_saved_without_a_member() {
     let mut hosts = Hosts::adopted(&after_fenced_restore(true));
     let save =
-        |hosts: &mut Hosts, pod| retained::save(&mut hosts.run.model, PodIndex(pod));
-    assert_eq!(save(&mut hosts, 2), Err(SaveError::NoVolume(PodIndex(2))));
+        |hosts: &mut Hosts, pod| retained::save(&mut hosts.run.model, SlotName::of(pod));
+    assert_eq!(
+        save(&mut hosts, 2),
+        Err(SaveError::NoVolume(SlotName::of(2)))
+    );
     assert_eq!(save(&mut hosts, 1).unwrap().len(), 1);
     hosts.pass(90);
     assert_eq!(hosts.exported, [(1, OLD)].into());
     assert_eq!(started(&hosts), [0; 0]);
     assert_eq!(
         save(&mut hosts, 1),
-        Err(SaveError::AlreadySaved(PodIndex(1)))
+        Err(SaveError::AlreadySaved(SlotName::of(1)))
     );
 }
 
@@ -317,7 +323,7 @@ fn an_unlabelled_task_holds_a_volume_back_until_its_host_is_gone() {
 #[test]
 fn a_volume_that_the_adoption_may_still_start_is_not_exported() {
     let mut hosts = Hosts::adopted(&after_two_replacements(NEW, false));
-    let refusal = retained::save(&mut hosts.run.model, PodIndex(1)).unwrap_err();
+    let refusal = retained::save(&mut hosts.run.model, SlotName::of(1)).unwrap_err();
     assert!(matches!(refusal, SaveError::MayStillStart(_)), "{refusal}");
 }
 

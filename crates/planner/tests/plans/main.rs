@@ -67,7 +67,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use etcd_config::DeployStrategy;
-use etcd_launch::{ClusterId, ClusterToken, MemberId, PodIndex};
+use etcd_launch::{ClusterId, ClusterToken, MemberId, SlotName};
 use etcd_planner::commands::plan_commands;
 use etcd_planner::model::observed::{
     MemberAnswer, MemberSeen, MesosLink, OfferStream, Probe, Session, TaskSeen, TaskState,
@@ -163,7 +163,9 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
             since: Timestamp(1),
         });
     }
-    state.slots = (0..up).map(|index| (PodIndex(index), pod(index))).collect();
+    state.slots = (0..up)
+        .map(|index| (SlotName::of(index), pod(index)))
+        .collect();
     let mut model = Model::new(id, target(strategy), state);
     model.clock = NOW;
     model.observed.mesos = MesosLink::Connected(Session {
@@ -175,7 +177,7 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
         offers: OfferStream::Suppressed,
     });
     let members: Vec<MemberSeen> = (0..up).map(member_seen).collect();
-    for index in (0..up).map(PodIndex) {
+    for index in (0..up).map(SlotName::of) {
         let answer = Ok(MemberAnswer {
             members: members.clone(),
             ..answer(index)
@@ -248,16 +250,16 @@ fn member_id(index: u16) -> MemberId {
 fn member_seen(index: u16) -> MemberSeen {
     MemberSeen {
         member_id: member_id(index),
-        name: PodIndex(index).task_name(),
+        name: SlotName::of(index).task_name(),
         peer_urls: vec![format!("http://10.0.0.{index}:2380")],
         is_learner: false,
     }
 }
 
-fn answer(index: PodIndex) -> MemberAnswer {
+fn answer(index: SlotName) -> MemberAnswer {
     MemberAnswer {
         cluster_id: ClusterId(1),
-        member_id: member_id(index.0),
+        member_id: member_id(index.pod().0),
         version: "3.5.30".into(),
         storage_version: None,
         downgrade_to: None,
@@ -276,7 +278,7 @@ fn answer(index: PodIndex) -> MemberAnswer {
 
 /// A member that was up has ended by itself.
 fn fail(model: &mut Model, index: u16) {
-    let index = PodIndex(index);
+    let index = SlotName::of(index);
     model.see(index, |it| it.set_probe(None));
     let launch = model.state.slots.get_mut(index).unwrap().launch.as_mut();
     launch.unwrap().end = Some(LaunchEnd {

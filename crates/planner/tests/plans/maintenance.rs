@@ -44,7 +44,7 @@ impl Cared {
 
     pub(super) fn ask(&mut self, pod: Option<u16>, keep_revisions: Option<u64>) {
         let request = MaintenanceRequest {
-            pod: pod.map(PodIndex),
+            pod: pod.map(SlotName::of),
             keep_revisions,
             by: "alice".into(),
         };
@@ -235,7 +235,7 @@ fn what_comes_first() {
         "etcd-1: trying_options",
     );
     let others = "etcd-1: others_not_well";
-    let pod = PodIndex(2);
+    let pod = SlotName::of(2);
     check(
         |cared| {
             cared.model.see(pod, |it| it.set_probe(None));
@@ -258,7 +258,7 @@ fn what_comes_first() {
             probe.answer.as_mut().unwrap().raft_applied_index = 0;
             let probe = cared
                 .model
-                .seen_mut(PodIndex(0))
+                .seen_mut(SlotName::of(0))
                 .and_then(|it| it.probe_mut())
                 .unwrap();
             probe.answer.as_mut().unwrap().raft_applied_index = 1_000_000;
@@ -296,7 +296,7 @@ fn what_comes_first() {
 fn what_waits_for_it() {
     let mut cared = Cared::asked();
     cared.turn();
-    for pod in [0, 1, 2].map(PodIndex) {
+    for pod in [0, 1, 2].map(SlotName::of) {
         cared.model.apply(Event::RestartAsked { pod }, NOW);
     }
     cared.check(
@@ -368,7 +368,7 @@ fn what_was_given_up_may_go_on() {
     let mut cared = Cared::asked();
     cared.turn();
     cared.failed();
-    let pod = PodIndex(2);
+    let pod = SlotName::of(2);
     cared.model.apply(Event::RestartAsked { pod }, cared.now);
     let said = cared.turn();
     assert!(said.contains("etcd-2: one_at_a_time"), "{said}");
@@ -446,7 +446,7 @@ fn one_pod_and_one_more() {
 fn what_is_refused() {
     let check = |model: &Model, pod: Option<u16>, keep, expected: &str| {
         let request = MaintenanceRequest {
-            pod: pod.map(PodIndex),
+            pod: pod.map(SlotName::of),
             keep_revisions: keep,
             by: "alice".into(),
         };

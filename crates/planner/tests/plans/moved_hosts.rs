@@ -29,7 +29,7 @@ fn stays(agent: u16) -> AgentFacts {
 }
 
 fn address(model: &Model, pod: u16) -> String {
-    let placement = model.state.slots[PodIndex(pod)].placement.as_ref();
+    let placement = model.state.slots[SlotName::of(pod)].placement.as_ref();
     placement.unwrap().address.clone()
 }
 
@@ -51,7 +51,7 @@ fn the_others_learn_where_a_member_is() {
         _ => None,
     });
     let changes: Vec<_> = changes.collect();
-    assert_eq!(changes, [(PodIndex(1), "http://10.0.9.1:2380")]);
+    assert_eq!(changes, [(SlotName::of(1), "http://10.0.9.1:2380")]);
 }
 
 /// For some time the master also lists the agent that has become another one.
@@ -63,7 +63,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         ..moved(1)
     };
     let agent_of = |model: &Model| {
-        let placement = model.state.slots[PodIndex(1)].placement.as_ref();
+        let placement = model.state.slots[SlotName::of(1)].placement.as_ref();
         placement.unwrap().agent_id.0.clone()
     };
     let both = vec![stays(0), stays(1), stays(2), returned.clone()];
@@ -82,10 +82,10 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         words: String::new(),
         report: None,
     };
-    model.see(PodIndex(1), |it| it.task = Some(seen));
+    model.see(SlotName::of(1), |it| it.task = Some(seen));
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(agent_of(&model), "agent-new");
-    assert!(!model.state.slots[PodIndex(1)].runs());
+    assert!(!model.state.slots[SlotName::of(1)].runs());
 }
 
 /// For ten minutes it waits for the agents that it knows, and tells nothing of their tasks.
@@ -95,7 +95,7 @@ fn a_new_master_that_is_silent_about_a_task_is_asked_for_offers() {
         let mut model = service(Parallel, 3);
         changes::settle(&mut model);
         if is_silent {
-            model.see(PodIndex(1), |it| it.task = None);
+            model.see(SlotName::of(1), |it| it.task = None);
         }
         if let MesosLink::Connected(session) = &mut model.observed.mesos {
             session.reconciled = Some((NOW, asked));
@@ -114,7 +114,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let mut model = service(Parallel, 3);
     model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
     for pod in 0..3 {
-        let index = PodIndex(pod);
+        let index = SlotName::of(pod);
         let seen = TaskSeen {
             task_id: TaskId(format!("task-{pod}")),
             epoch: 1,
@@ -164,14 +164,17 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         .iter()
         .flat_map(|condition| &condition.candidates);
     let ranked: Vec<_> = rows.map(|row| (row.pod.unwrap().0, row.index)).collect();
-    assert_eq!(ranked, [(PodIndex(1), Some(12)), (PodIndex(0), Some(11))]);
-    let judge = |model: &Model| restore::judge_member(model, PodIndex(1), &[]);
+    assert_eq!(
+        ranked,
+        [(SlotName::of(1), Some(12)), (SlotName::of(0), Some(11))]
+    );
+    let judge = |model: &Model| restore::judge_member(model, SlotName::of(1), &[]);
     assert_eq!(judge(&model), Ok(()));
 
     // If its volume fails meanwhile, `plan stop restore` goes on with one of the others.
     let mut reseeded = model.clone();
-    reseeded.see(PodIndex(0), |seen| seen.set_probe(None));
-    let (pod, fenced, by) = (PodIndex(1), Vec::new(), String::new());
+    reseeded.see(SlotName::of(0), |seen| seen.set_probe(None));
+    let (pod, fenced, by) = (SlotName::of(1), Vec::new(), String::new());
     reseeded.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
     let restore = plan(&reseeded, &turn_at(NOW)).state.restore;
     let sources = restore
@@ -179,7 +182,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         .before
         .into_iter()
         .map(|source| match source {
-            etcd_planner::model::state::RestoreSource::Member { pod, .. } => pod.0,
+            etcd_planner::model::state::RestoreSource::Member { pod, .. } => pod.pod().0,
             other => panic!("{other:?}"),
         });
     assert_eq!(sources.collect::<Vec<_>>(), [1, 0], "etcd-2 has no WAL");

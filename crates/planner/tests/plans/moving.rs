@@ -51,7 +51,7 @@ fn room(run: &Run, mem: u64) -> Bundle {
 }
 
 fn has_begun(run: &Run) -> bool {
-    run.model.state.slots.has(PodIndex(1).leaving())
+    run.model.state.slots.has(SlotName::of(1).leaving())
 }
 
 fn flow(run: &Run) -> bool {
@@ -127,7 +127,7 @@ fn a_place_that_only_the_member_itself_stands_against() {
         for pod in run.model.state.slots.values_mut() {
             let index = pod.name();
             let placement = pod.placement.as_mut().unwrap();
-            let rack = format!("rack-{}", index.0);
+            let rack = format!("rack-{}", index.pod().0);
             placement.attributes.insert("rack".into(), [rack].into());
         }
         run.wait(1);
@@ -160,7 +160,7 @@ fn a_request_outlasts_a_port_that_is_taken() {
     agents[3].reservations.insert(of, ports);
     run.model.apply(Event::Agents(agents), run.now);
     let (pod, how) = (
-        PodIndex(1),
+        SlotName::of(1),
         HowToReplace {
             place: NewPlace::Elsewhere,
             force: false,
@@ -196,7 +196,7 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     });
     let agents = (0..3).map(super::lost_hosts::facts).collect();
     run.model.apply(Event::Agents(agents), run.now);
-    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
     slot.placement.as_mut().unwrap().resize = Some(Resize {
@@ -218,12 +218,12 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
 fn a_move_keeps_the_way_back() {
     let mut run = Run::new(|target| target.user = "etcd".into());
     fail(&mut run.model, 1);
-    let pod = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
     let healthy = pod.wish.launch_config.clone();
     pod.wish.launch_config.as_mut().unwrap().stop_grace_ms += 1;
     pod.wish.updating = Some(updating(healthy.clone()));
     let state = plan(&run.model, &turn_at(run.now)).state;
-    let pod = &state.slots[PodIndex(1)];
+    let pod = &state.slots[SlotName::of(1)];
     assert!(pod.duty.request().is_some(), "it is to move");
     assert_eq!(pod.wish.updating.as_ref().unwrap().from, healthy);
 }
@@ -232,18 +232,18 @@ fn a_move_keeps_the_way_back() {
 #[test]
 fn a_member_that_fails_does_not_wait_for_a_move() {
     let mut run = Run::new(|target| target.stop_grace_ms += 1);
-    let (pod, how) = (PodIndex(0), HowToReplace::default());
+    let (pod, how) = (SlotName::of(0), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let moves = run.model.state.slots.get_mut(pod).unwrap();
     moves.wish.updating = Some(updating(moves.wish.launch_config.clone()));
     fail(&mut run.model, 1);
-    let fails = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let fails = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
     fails.failures.in_a_row = 3;
     let state = plan(&run.model, &turn_at(run.now)).state;
     assert!(
         run.model
             .target
-            .is_launch_config_of(&state.slots[PodIndex(1)])
+            .is_launch_config_of(&state.slots[SlotName::of(1)])
     );
 }
 
@@ -251,7 +251,7 @@ fn a_member_that_fails_does_not_wait_for_a_move() {
 #[test]
 fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
     let mut run = Run::new(|_| {});
-    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
     let mut earlier = slot.wish.launch_config.clone();
@@ -271,7 +271,7 @@ fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
 #[test]
 fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
     let mut run = Run::new(|_| {});
-    let pod = PodIndex(1);
+    let pod = SlotName::of(1);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
     slot.wish.updating = Some(updating(slot.wish.launch_config.clone()));
     slot.generation = slot.generation.next();
@@ -301,7 +301,7 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
 #[test]
 fn a_restart_is_not_forgotten_when_a_successor_comes() {
     let mut run = Run::new(|_| {});
-    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
     slot.duty.choose(Exchange::JoinFirst);
@@ -329,7 +329,7 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
     for slot in run.model.state.slots.values_mut() {
         slot.placement.as_mut().unwrap().domain = Some(zone(slot.pod.0));
     }
-    let (pod, how) = (PodIndex(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let offers = [0, 1, 2].map(|number| Offer {
         domain: Some(zone(number)),
@@ -350,7 +350,7 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
 #[test]
 fn a_move_without_an_agent_fails_until_one_fits() {
     let mut run = Run::new(|target| target.needs.peer_port = 2180);
-    let pod = PodIndex(1);
+    let pod = SlotName::of(1);
     let pass = |run: &mut Run, seconds| {
         run.wait(seconds);
         let decision = plan(&run.model, &turn_at(run.now));
@@ -383,9 +383,13 @@ fn the_preview_names_a_port_that_no_agent_has() {
 #[test]
 fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
     let mut run = Run::new(|_| {});
-    let (dead, how) = (PodIndex(1), HowToReplace::default());
-    run.model.state.slots.get_mut(PodIndex(2)).unwrap().duty = Duty::handing_over(NOW);
-    run.model.state.slots.insert(PodIndex(2), Slot::default());
+    let (dead, how) = (SlotName::of(1), HowToReplace::default());
+    run.model.state.slots.get_mut(SlotName::of(2)).unwrap().duty =
+        Duty::handing_over(NOW);
+    run.model
+        .state
+        .slots
+        .insert(SlotName::of(2), Slot::default());
     fail(&mut run.model, 1);
     run.model.apply(
         Event::Agents([0, 2].map(super::lost_hosts::facts).into()),
@@ -404,7 +408,7 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
 #[test]
 fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() {
     let mut run = Run::new(|_| {});
-    let pod = PodIndex(1);
+    let pod = SlotName::of(1);
     for slot in run.model.state.slots.values_mut().take(2) {
         slot.placement.as_mut().unwrap().user = Some("etcd".into());
     }

@@ -33,7 +33,7 @@ fn reply(member: u16, reply: Reply) -> Option<MemberAnswer> {
     Some(MemberAnswer {
         linearizable,
         members: (0..members).map(member_seen).collect(),
-        ..answer(PodIndex(member))
+        ..answer(SlotName::of(member))
     })
 }
 
@@ -64,7 +64,7 @@ fn with_stray(recorded: Reply) -> Run {
         let answer = reply(member, recorded).ok_or("no answer".into());
         let probe = Probe { at: NOW, answer };
         run.model
-            .see(PodIndex(member), |seen| seen.set_probe(Some(probe)));
+            .see(SlotName::of(member), |seen| seen.set_probe(Some(probe)));
     }
     list(&mut run, TaskList::Pending);
     report_stray(&mut run, TaskVerdict::Alive(TaskState::Running));
@@ -81,7 +81,7 @@ fn task(member: u16, agent: u16, own: Reply) -> TaskList {
         since: NOW,
         has_answered: true,
     };
-    let mut task = LabelledTask::new(&found, PodIndex(member), ClusterId(1));
+    let mut task = LabelledTask::new(&found, SlotName::of(member), ClusterId(1));
     task.answer = reply(member, own);
     TaskList::Listed(vec![task])
 }

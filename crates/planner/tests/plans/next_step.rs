@@ -3,7 +3,7 @@
 use etcd_api::next_step::{most_urgent, slow_disk};
 use etcd_conditions::{Code, Pod, Verdict};
 use etcd_launch::Phase;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::health::CertificateError;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::serving::{self, Serving};
@@ -51,7 +51,7 @@ fn a_wrong_key_is_no_lost_quorum() {
     );
     assert_eq!(service.faults(), [Code::CertificateUnusable]);
     service.assert_next_step(Code::CertificateUnusable, "/old.key on every agent");
-    let may_serve = |pod: &PodIndex| {
+    let may_serve = |pod: &SlotName| {
         !matches!(serving::of_member(&service.model, *pod), Serving::Absent(_))
     };
     assert!(service.model.state.slots.names().filter(may_serve).count() >= 2);
@@ -110,7 +110,7 @@ fn a_slow_disk_explains_only_its_own_member() {
         let mut service = Service::healthy(3);
         service.pass(40, only(ONE, refused));
         service.conditions.push(slow_disk(
-            Pod(PodIndex(slow)),
+            Pod(SlotName::of(slow)),
             &format!("10.0.0.{slow}"),
             109,
         ));
@@ -147,8 +147,8 @@ fn a_failed_launch_stays_the_cause_until_etcd_starts() {
 #[test]
 fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
     let mut service = Service::healthy(3);
-    let survivor = PodIndex(0);
-    for pod in [ONE, PodIndex(2)] {
+    let survivor = SlotName::of(0);
+    for pod in [ONE, SlotName::of(2)] {
         let reservation = service.model.state.reservation_of(pod).unwrap().clone();
         let faults = &mut service.model.state.volume_faults;
         faults.insert(reservation, VolumeFault::Missing);
@@ -221,8 +221,8 @@ fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
         [0, 1].map(|index| step.remedies[index].text.contains("`plan resume recovery`"))
     };
 
-    end_task(&mut service, PodIndex(0));
-    end_task(&mut service, PodIndex(2));
+    end_task(&mut service, SlotName::of(0));
+    end_task(&mut service, SlotName::of(2));
     set_task_state(&mut service, TaskState::Unreachable);
     assert_eq!(
         first_two_remedies(&mut service),
@@ -237,7 +237,7 @@ fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
 fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
     let mut service = Service::healthy(3);
     let defragment = Command::Maintain {
-        pod: Some(PodIndex(0)),
+        pod: Some(SlotName::of(0)),
         keep_revisions: None,
     };
     let (asked, _) = defragment.judge(&service.model, "alice".into()).unwrap();
@@ -291,7 +291,7 @@ fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
         slot.membership =
             Membership::InitialMember(slot.membership.enrolled().unwrap().clone());
     }
-    for pod in (0..3).map(PodIndex) {
+    for pod in (0..3).map(SlotName::of) {
         service.model.see(pod, |seen| seen.set_probe(None));
         let phase = if pod == ONE {
             Phase::EtcdStarted

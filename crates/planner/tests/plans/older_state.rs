@@ -63,7 +63,7 @@ fn listed(cluster: ClusterId, since: Timestamp) -> TaskList {
         since,
         has_answered: true,
     };
-    TaskList::Listed(vec![LabelledTask::new(&task, PodIndex(0), cluster)])
+    TaskList::Listed(vec![LabelledTask::new(&task, SlotName::of(0), cluster)])
 }
 
 fn later() -> TaskList {
@@ -72,7 +72,7 @@ fn later() -> TaskList {
 
 /// Whether the next pass kills the stray task, and whether it launches a member on its offered volume.
 fn kills_and_launches(run: &mut Run) -> (bool, bool) {
-    let offer = offer_of_place(PodIndex(1), run.now);
+    let offer = offer_of_place(SlotName::of(1), run.now);
     run.model.apply(Event::Offers(vec![offer]), run.now);
     let effects = run.decide_without_absorbing().effects;
     (
@@ -135,7 +135,7 @@ fn a_master_that_does_not_answer_is_not_asked_for_ever_while_members_serve() {
 fn retain_volume_of_stray(run: &mut Run) {
     let placement = pod(7).placement.unwrap();
     let former = AbandonedPlacement::new(
-        PodIndex(0),
+        etcd_launch::PodIndex(0),
         placement,
         NOW,
         "fenced",
@@ -161,7 +161,7 @@ fn the_hold_hides_a_save_like_all_other_conditions() {
     retain_volume_of_stray(&mut run);
     observe(&mut run, later());
     run.model.observed.agents = None;
-    retained::save(&mut run.model, PodIndex(0)).unwrap();
+    retained::save(&mut run.model, SlotName::of(0)).unwrap();
     let codes: Vec<Code> = conditions(&mut run)
         .iter()
         .map(|condition| condition.code)

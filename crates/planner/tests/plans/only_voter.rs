@@ -10,7 +10,7 @@ use super::*;
 fn asked(how: Exchange) -> Model {
     let mut model = service(Parallel, 1);
     model.target.members = 1;
-    let pod = model.state.slots.get_mut(PodIndex(0)).unwrap();
+    let pod = model.state.slots.get_mut(SlotName::of(0)).unwrap();
     pod.duty = Duty::Leave(
         how,
         Duty::handing_over(NOW)
@@ -22,7 +22,7 @@ fn asked(how: Exchange) -> Model {
 
 /// Nothing is stopped or removed, and why.
 #[track_caller]
-fn check_kept(model: &Model, index: PodIndex, code: &str) {
+fn check_kept(model: &Model, index: SlotName, code: &str) {
     let turn = turn_at(NOW);
     let decision = plan(model, &turn);
     let kept = &decision.state.slots[index];
@@ -42,7 +42,7 @@ fn it_goes_down_before_its_successor_joins() {
     for how in [Exchange::JoinFirst, Exchange::LeaveFirst, Exchange::InPlace] {
         let mut model = asked(how);
         fail(&mut model, 0);
-        check_kept(&model, PodIndex(0), "stop_would_cost_quorum");
+        check_kept(&model, SlotName::of(0), "stop_would_cost_quorum");
     }
 }
 
@@ -50,7 +50,7 @@ fn it_goes_down_before_its_successor_joins() {
 #[test]
 fn it_goes_down_while_it_leaves() {
     let mut model = asked(Exchange::JoinFirst);
-    model.see(PodIndex(0), |it| {
+    model.see(SlotName::of(0), |it| {
         it.task = Some(TaskSeen {
             task_id: TaskId("task-0".into()),
             epoch: 1,
@@ -61,7 +61,7 @@ fn it_goes_down_while_it_leaves() {
         })
     });
     model.apply(Event::Tick, NOW);
-    let leaving = PodIndex(0).leaving();
+    let leaving = SlotName::of(0).leaving();
     assert!(model.state.slots.has(leaving), "it leaves");
     model.see(leaving, |it| it.set_probe(None));
     let launch = model.state.slots.get_mut(leaving).unwrap().launch.as_mut();
@@ -78,7 +78,7 @@ fn it_goes_down_while_it_leaves() {
 #[test]
 fn a_successor_that_is_left_alone_serves_on() {
     let decision = plan(&asked(Exchange::LeaveFirst), &turn_at(NOW));
-    assert_eq!(decision.state.slots[PodIndex(0)].duty, Duty::Serve);
+    assert_eq!(decision.state.slots[SlotName::of(0)].duty, Duty::Serve);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn the_dry_run_of_its_replacement_names_the_risk() {
         let mut model = service(Parallel, members);
         model.target.members = members;
         let command = etcd_planner::commands::judging::Command::ReplacePod {
-            pod: PodIndex(0),
+            pod: SlotName::of(0),
             how: Default::default(),
             dry_run: true,
         };

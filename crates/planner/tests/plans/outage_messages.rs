@@ -9,13 +9,13 @@ use etcd_planner::model::observed::{TaskEnd, VolumeSeen};
 use super::ticking::{ONE, Service, Sources, only, refused};
 use super::*;
 
-fn is_off(_: PodIndex, sources: &mut Sources) {
+fn is_off(_: SlotName, sources: &mut Sources) {
     refused(sources);
     sources.executor = None;
 }
 
 fn set_all_tasks(service: &mut Service, verdict: TaskVerdict) {
-    for pod in (0..3).map(PodIndex) {
+    for pod in (0..3).map(SlotName::of) {
         let task_id = service.slot(pod).launch.as_ref().unwrap().task_id.clone();
         service.apply(Event::TaskStatus(TaskStatus {
             task_id,
@@ -115,7 +115,7 @@ fn hosts_that_return_with_empty_disks_get_one_explanation() {
 #[test]
 fn one_empty_disk_is_no_reason_for_a_restore() {
     let mut service = Service::healthy(3);
-    let (pod, since) = (PodIndex(1), service.now);
+    let (pod, since) = (SlotName::of(1), service.now);
     let only_this = |other, sources: &mut Sources| {
         if other == pod {
             is_off(other, sources);

@@ -7,7 +7,7 @@ use super::lost_hosts::{facts, take_turn};
 use super::resizing::Run;
 use super::*;
 
-const TWO: PodIndex = PodIndex(2);
+const TWO: SlotName = SlotName::of(2);
 
 /// The master lists these agents. Those of the last pods, so many, are under maintenance from this
 /// time on.
@@ -28,7 +28,7 @@ fn leaves_in_time(run: &Run) -> bool {
 fn paused(run: &Run) -> Vec<u16> {
     let pods = run.model.state.slots.iter();
     let paused = pods.filter(|(_, pod)| pod.wish.paused.is_some());
-    paused.map(|(index, _)| index.0).collect()
+    paused.map(|(index, _)| index.pod().0).collect()
 }
 
 #[test]

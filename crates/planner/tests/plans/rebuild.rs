@@ -26,7 +26,7 @@ impl NewService {
                 launch: None,
                 ..pod(index)
             };
-            model.state.slots.insert(PodIndex(index), slot);
+            model.state.slots.insert(SlotName::of(index), slot);
         }
         NewService {
             model,

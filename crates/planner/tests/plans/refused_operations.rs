@@ -15,12 +15,12 @@ use crate::observing::ObserveAt;
 fn attempts_slow_down_and_the_first_reason_is_shown() {
     for refuses_destroy in [true, false] {
         let mut run = Run::new(|_| {});
-        let slot = &run.model.state.slots[PodIndex(2)];
+        let slot = &run.model.state.slots[SlotName::of(2)];
         let mut former = slot.placement.clone().unwrap();
         former.reservation_id = ReservationId("former".into());
         former.volume_id = VolumeId("former".into());
         run.model.state.abandoned.push(AbandonedPlacement {
-            pod: PodIndex(2),
+            pod: etcd_launch::PodIndex(2),
             placement: former.clone(),
             since: NOW,
             why: "it moved".into(),
@@ -78,7 +78,7 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
 
 #[test]
 fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
-    let (mut run, pod) = (Run::new(|_| {}), PodIndex(2));
+    let (mut run, pod) = (Run::new(|_| {}), SlotName::of(2));
     let mut elsewhere = run.model.state.slots[pod].placement.clone().unwrap();
     elsewhere.reservation_id = ReservationId("never granted".into());
     let mut reserve = Some(Effect::Accept {
@@ -112,7 +112,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
     }
     assert_eq!(attempts, [0, 60, 71]);
     run.model.apply(Event::MasterHeard, run.now);
-    for pod in [0, 1].map(PodIndex) {
+    for pod in [0, 1].map(SlotName::of) {
         let report = etcd_launch::health::HealthReport {
             format: etcd_launch::FORMAT,
             pod,
@@ -137,7 +137,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
 /// The agent of etcd-2 offers this former reservation.
 fn offer(run: &mut Run, former: &Placement, has_volume: bool) {
     let swap = |run: &mut Run, placement| {
-        let slot = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
+        let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
         slot.placement.replace(placement).unwrap()
     };
     let current = swap(run, former.clone());

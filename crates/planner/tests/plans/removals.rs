@@ -15,10 +15,10 @@ fn shrinking(count: u16) -> Service {
 }
 
 /// etcd lists these members, and those that are `down` do not answer.
-fn cluster(listed: &[u16], down: &[u16]) -> impl Fn(PodIndex, &mut Sources) {
+fn cluster(listed: &[u16], down: &[u16]) -> impl Fn(SlotName, &mut Sources) {
     move |pod, sources| {
         answer_of(sources).members = listed.iter().copied().map(member_seen).collect();
-        if down.contains(&pod.0) {
+        if down.contains(&pod.pod().0) {
             refused(sources);
         }
     }
@@ -26,7 +26,7 @@ fn cluster(listed: &[u16], down: &[u16]) -> impl Fn(PodIndex, &mut Sources) {
 
 fn first_removed(service: &Service) -> Option<u16> {
     service.effects.iter().find_map(|effect| match effect {
-        Effect::RemoveMember { pod, .. } => Some(pod.0),
+        Effect::RemoveMember { pod, .. } => Some(pod.pod().0),
         _ => None,
     })
 }
@@ -91,7 +91,7 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
     ] {
         let mut service = shrinking(3);
         for pod in ALL.iter().filter(|pod| !listed.contains(pod)) {
-            service.model.state.slots.remove(PodIndex(*pod));
+            service.model.state.slots.remove(SlotName::of(*pod));
         }
         service.pass(10, cluster(listed, &[]));
         assert_eq!(first_removed(&service), removed, "{listed:?}");
@@ -107,7 +107,7 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
 fn the_last_voter_stays() {
     let mut service = shrinking(1);
     for pod in [0, 2, 3, 4] {
-        service.model.state.slots.remove(PodIndex(pod));
+        service.model.state.slots.remove(SlotName::of(pod));
     }
     service.pass(20, cluster(&[1], &[]));
     assert_eq!(first_removed(&service), None);
@@ -140,7 +140,7 @@ fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
 fn a_surplus_member_that_is_down_leaves_before_another_joins() {
     let mut service = shrinking(3);
     *service.slot(ONE) = Slot {
-        pod: ONE,
+        pod: ONE.pod(),
         placement: pod(1).placement,
         ..Slot::default()
     };

@@ -246,7 +246,7 @@ fn agent(number: u16) -> AgentFacts {
     }
 }
 
-fn maintenance(pod: Option<PodIndex>, keep_revisions: Option<u64>) -> Event {
+fn maintenance(pod: Option<SlotName>, keep_revisions: Option<u64>) -> Event {
     Event::MaintenanceAsked(MaintenanceRequest {
         pod,
         keep_revisions,
@@ -271,7 +271,7 @@ fn outcome(
     agents: u16,
 ) -> String {
     let mut service = service_in(status, cause, agents);
-    let world = |pod: PodIndex, sources: &mut Sources| match pod.0 {
+    let world = |pod: SlotName, sources: &mut Sources| match pod.pod().0 {
         1 => cause.1(sources),
         2 if !has_quorum => hangs(sources),
         _ if !has_quorum && !status.is_serving() => no_leader(sources),
@@ -351,7 +351,7 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
         "{refusal}"
     );
 
-    let two = PodIndex(2);
+    let two = SlotName::of(2);
     for pod in [ONE, two] {
         ask(&mut service, Command::ForceRestartPod { pod }).unwrap();
     }
@@ -400,11 +400,17 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
     let mut service = Service::healthy(5);
     service.apply(Event::RestartAsked { pod: ONE });
     service.pass(70, only(ONE, hangs));
-    ask(&mut service, Command::RestartPod { pod: PodIndex(2) }).unwrap();
+    ask(
+        &mut service,
+        Command::RestartPod {
+            pod: SlotName::of(2),
+        },
+    )
+    .unwrap();
     service.pass(10, only(ONE, hangs));
     assert!(
         service
-            .slot(PodIndex(2))
+            .slot(SlotName::of(2))
             .launch
             .as_ref()
             .unwrap()
@@ -568,7 +574,7 @@ fn a_start_that_hangs_is_a_fault_although_its_status_update_was_lost() {
 #[test]
 fn a_broken_volume_on_an_unreachable_agent_does_not_hide_the_last_resort() {
     let mut service = Service::healthy(3);
-    for pod in (0..3).map(PodIndex) {
+    for pod in (0..3).map(SlotName::of) {
         service.relaunch(pod);
         let id = service.model.state.reservation_of(pod).unwrap().clone();
         service

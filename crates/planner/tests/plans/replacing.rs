@@ -16,8 +16,8 @@ use super::changes::settle;
 use super::*;
 use crate::observing::ObserveAt;
 
-const ZERO: PodIndex = PodIndex(0);
-const TWO: PodIndex = PodIndex(2);
+const ZERO: SlotName = SlotName::of(0);
+const TWO: SlotName = SlotName::of(2);
 
 const ANY: HowToReplace = HowToReplace {
     place: NewPlace::Any,
@@ -60,7 +60,7 @@ fn at(seconds: u64) -> Timestamp {
 }
 
 /// Takes a turn at this second, and gives its effects and the pod's reason to wait.
-fn turn(model: &mut Model, pod: PodIndex, second: u64) -> (Vec<String>, String) {
+fn turn(model: &mut Model, pod: SlotName, second: u64) -> (Vec<String>, String) {
     let now = at(second);
     model.clock = now;
     for probe in model.observed.probes_mut() {
@@ -78,7 +78,7 @@ fn turn(model: &mut Model, pod: PodIndex, second: u64) -> (Vec<String>, String) 
     (effects.collect(), why.unwrap_or_default())
 }
 
-fn replace(model: &mut Model, pod: PodIndex, how: HowToReplace) {
+fn replace(model: &mut Model, pod: SlotName, how: HowToReplace) {
     replacement::validate(&assess(model), pod, how, ReplaceCause::Operator).unwrap();
     model.apply(Event::ReplaceAsked { pod, how }, NOW);
 }
@@ -273,7 +273,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         ));
         fail(&mut model, 0);
         let left = model
-            .seen_mut(PodIndex(1))
+            .seen_mut(SlotName::of(1))
             .and_then(|it| it.probe_mut())
             .unwrap();
         let left = left.answer.as_mut().unwrap();
@@ -294,7 +294,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
 /// one first would cost quorum.
 #[test]
 fn the_new_one_of_two_voters_leaves_while_it_runs() {
-    let one = PodIndex(1);
+    let one = SlotName::of(1);
     let mut model = healthy(2, 2);
     model.target.members = 1;
     let mut old = model.state.slots.remove(one).unwrap();
@@ -338,7 +338,7 @@ fn a_wedged_replacement_goes_on_in_place() {
     assert_eq!(way, Some(Exchange::InPlace));
 }
 
-fn dry_run(model: &Model, pod: PodIndex, how: HowToReplace) -> Result<String, String> {
+fn dry_run(model: &Model, pod: SlotName, how: HowToReplace) -> Result<String, String> {
     let command = Command::ReplacePod {
         pod,
         how,
@@ -429,7 +429,7 @@ fn the_preview_says_that_the_agent_of_a_leaving_member_is_taken() {
 fn a_leaving_member_is_not_called_stopping_before_its_removal() {
     let mut model = healthy(4, 4);
     model.target.members = 3;
-    let mut old = model.state.slots.remove(PodIndex(3)).unwrap();
+    let mut old = model.state.slots.remove(SlotName::of(3)).unwrap();
     old.duty = Duty::handing_over(NOW);
     model.state.slots.insert(TWO, old);
     for probe in model.observed.probes_mut() {

@@ -100,11 +100,11 @@ impl Run {
         has_volume: bool,
     ) {
         self.offers += 1;
-        let pod = &self.model.state.slots[PodIndex(index)];
+        let pod = &self.model.state.slots[SlotName::of(index)];
         let placement = pod.placement.as_ref().unwrap();
         let volume = (placement.volume_id.clone(), placement.needs.volume);
         let ours = ReservedBundle {
-            pod: Some(PodIndex(index)),
+            pod: Some(SlotName::of(index)),
             framework_id: None,
             resources: reserved,
             volumes: has_volume.then_some(volume).into_iter().collect(),
@@ -135,7 +135,7 @@ impl Run {
 
     /// The pod's task ends as it was told.
     pub(super) fn ends(&mut self, index: u16) {
-        let pod = &self.model.state.slots[PodIndex(index)];
+        let pod = &self.model.state.slots[SlotName::of(index)];
         let task_id = pod.launch.as_ref().unwrap().task_id.clone();
         let status = TaskStatus {
             task_id,
@@ -149,7 +149,7 @@ impl Run {
 
     /// The pod's task runs, its etcd answers, and has for a minute.
     pub(super) fn runs(&mut self, index: u16) {
-        let pod = PodIndex(index);
+        let pod = SlotName::of(index);
         let launch = self.model.state.slots[pod].launch.as_ref().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id.clone(),
@@ -179,7 +179,7 @@ impl Run {
             identify_initial_members: |_, _| Err("nobody is to be founded here".into()),
         };
         let decision = plan(&self.model, &turn);
-        let about = PodIndex(about);
+        let about = SlotName::of(about);
         let mut found: Vec<String> = decision
             .effects
             .iter()
@@ -203,7 +203,7 @@ impl Run {
     }
 
     pub(super) fn placement(&self, index: u16) -> &Placement {
-        let pod = &self.model.state.slots[PodIndex(index)];
+        let pod = &self.model.state.slots[SlotName::of(index)];
         pod.placement.as_ref().unwrap()
     }
 }
@@ -270,7 +270,7 @@ fn growth_with_room() {
         run.turn(1, "");
         assert_eq!(run.placement(1).resize, None);
         assert_eq!(run.placement(1).over_since, None);
-        assert_eq!(run.model.state.slots[PodIndex(1)].wish.updating, None);
+        assert_eq!(run.model.state.slots[SlotName::of(1)].wish.updating, None);
     }
 }
 
@@ -502,10 +502,11 @@ fn a_reservation_that_nobody_asked_for() {
 #[test]
 fn a_member_that_was_not_asked_yet() {
     let mut run = Run::new(|target| target.needs.mem = Megabytes(512));
-    let probe = run.model.seen(PodIndex(2)).probe().cloned().unwrap();
-    run.model.see(PodIndex(2), |it| it.set_probe(None));
+    let probe = run.model.seen(SlotName::of(2)).probe().cloned().unwrap();
+    run.model.see(SlotName::of(2), |it| it.set_probe(None));
     run.turn(2, "etcd-2: waiting for the first answer of etcd-2");
-    run.model.see(PodIndex(2), |it| it.set_probe(Some(probe)));
+    run.model
+        .see(SlotName::of(2), |it| it.set_probe(Some(probe)));
     run.turn(1, "kill etcd-1\netcd-1: etcd is stopping");
 }
 
@@ -570,7 +571,7 @@ fn a_member_that_fails_with_less() {
         "accept agent-1 for etcd-1: launch as existing\n\
          etcd-1: starting: the offer is being accepted",
     );
-    let pod = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
     pod.failures.in_a_row = 3;
     pod.failures.last = Some("out of memory".into());
     let launch = pod.launch.as_mut().unwrap();
@@ -602,10 +603,10 @@ fn a_member_that_fails_with_less() {
 #[test]
 fn a_resized_place_is_given_back() {
     let mut run = Run::new(|_| {});
-    let pod = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
+    let pod = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
     let placement = pod.placement.clone().unwrap();
     run.model.state.abandoned.push(AbandonedPlacement {
-        pod: PodIndex(2),
+        pod: etcd_launch::PodIndex(2),
         placement: Placement {
             agent_id: AgentId("old".into()),
             reservation_id: ReservationId("r-old".into()),
@@ -627,7 +628,7 @@ fn a_resized_place_is_given_back() {
         let volume = (place.volume_id.clone(), place.needs.volume);
         run.offers += 1;
         let ours = ReservedBundle {
-            pod: Some(PodIndex(2)),
+            pod: Some(SlotName::of(2)),
             framework_id: None,
             resources,
             volumes: has_volume.then_some(volume).into_iter().collect(),
@@ -745,7 +746,7 @@ fn a_volume_grows_in_place() {
         let launches = "accept agent-1 for etcd-1: launch as existing\n\
                         etcd-1: starting: the offer is being accepted";
         if is_resized {
-            let placement = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+            let placement = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
             let placement = placement.placement.as_mut().unwrap();
             placement.needs.volume = Megabytes(6000);
             run.offers(1, disk(20), whole(&needs()), true);
@@ -761,7 +762,7 @@ fn a_volume_grows_in_place() {
             run.offers(1, disk(20), reserved, true);
             run.turn(1, launches);
         }
-        let pod = &run.model.state.slots[PodIndex(1)];
+        let pod = &run.model.state.slots[SlotName::of(1)];
         let size = pod.placement.as_ref().unwrap().needs.volume;
         let expected = if is_resized { 6000 } else { 5120 };
         assert_eq!(size, Megabytes(expected));
@@ -775,7 +776,7 @@ fn what_takes_another_place() {
     let check = |change: fn(&mut Target)| {
         let mut run = Run::new(change);
         run.turn(1, "");
-        let pod = &run.model.state.slots[PodIndex(1)];
+        let pod = &run.model.state.slots[SlotName::of(1)];
         assert!(pod.duty.request().is_some(), "{:?}", run.model.target);
     };
     check(|target| target.needs.peer_port = 2381);
@@ -794,8 +795,12 @@ fn what_takes_another_place() {
 #[test]
 fn an_agent_must_know_another_user_before_its_member_leaves() {
     let mut run = Run::new(|target| target.user = "etcd".into());
-    let is_replaced =
-        |run: &Run| run.model.state.slots[PodIndex(1)].duty.request().is_some();
+    let is_replaced = |run: &Run| {
+        run.model.state.slots[SlotName::of(1)]
+            .duty
+            .request()
+            .is_some()
+    };
     run.turn(
         1,
         "try options beside etcd-1\netcd-1: checking on the agent that etcd accepts the new options",
@@ -803,7 +808,7 @@ fn an_agent_must_know_another_user_before_its_member_leaves() {
     assert!(!is_replaced(&run));
     let trial = run
         .model
-        .seen_mut(PodIndex(1))
+        .seen_mut(SlotName::of(1))
         .and_then(|it| it.trial.as_mut())
         .unwrap();
     trial.verdict = Some(etcd_launch::TrialVerdict::Taken);
@@ -828,7 +833,10 @@ fn an_update_does_not_fail_before_the_member_was_asked() {
         run.wait(seconds);
         super::lost_hosts::take_turn(&mut run);
         assert_eq!(
-            run.model.state.slots[PodIndex(1)].wish.kept_back.is_some(),
+            run.model.state.slots[SlotName::of(1)]
+                .wish
+                .kept_back
+                .is_some(),
             has_failed
         );
     }

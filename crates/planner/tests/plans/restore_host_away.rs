@@ -12,10 +12,10 @@ use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
 use super::resizing::Run;
 use super::*;
 
-const AWAY: PodIndex = PodIndex(2);
+const AWAY: SlotName = SlotName::of(2);
 const MB: u64 = 1 << 20;
 
-fn restore(fenced: &[PodIndex]) -> Command {
+fn restore(fenced: &[SlotName]) -> Command {
     Command::Restore {
         backup: "1".into(),
         deletes_old: false,
@@ -117,7 +117,7 @@ fn the_request_is_refused_for_what_would_fail_it_later() {
             .unwrap_err()
             .to_string()
     };
-    let all = [0, 1, 2].map(PodIndex);
+    let all = [0, 1, 2].map(SlotName::of);
     assert!(refusal(&run, &all).contains("all members that have it are fenced"));
     for slot in run.model.state.slots.values_mut().skip(1) {
         slot.wish.paused = Some(Paused {
@@ -134,7 +134,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
     let volume = placement.reservation_id.clone();
     let mut run = Run::restoring(5000 * MB, |model| {
         model.state.abandoned.push(AbandonedPlacement::new(
-            PodIndex(3),
+            etcd_launch::PodIndex(3),
             placement,
             NOW,
             "decommissioned",
@@ -148,14 +148,14 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
 
 #[test]
 fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
-    let (mut run, former) = (Run::new(|_| {}), PodIndex(3));
-    let placement = pod(former.0).placement.unwrap();
+    let (mut run, former) = (Run::new(|_| {}), SlotName::of(3));
+    let placement = pod(former.pod().0).placement.unwrap();
     run.model
         .state
         .unread_volumes
         .insert(placement.reservation_id.clone());
     run.model.state.abandoned.push(AbandonedPlacement::new(
-        former,
+        former.pod(),
         placement,
         NOW,
         "fenced",
@@ -197,7 +197,10 @@ fn the_space_check_counts_wal_files_and_the_safety_backup() {
     ] {
         let mut run = Run::new(|_| {});
         run.report_disk(0, free_mb * MB, 160 * MB);
-        let disks = [(PodIndex(0), run.model.seen(PodIndex(0)).disk_room.unwrap())];
+        let disks = [(
+            SlotName::of(0),
+            run.model.seen(SlotName::of(0)).disk_room.unwrap(),
+        )];
         let flags = Flags {
             fenced: &[],
             deletes_old,
@@ -300,12 +303,12 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         drop(run.decides());
         (0..3).for_each(|pod| run.ends(pod));
         drop(run.decides());
-        let offers = (0..3).map(|pod| offer_of_place(PodIndex(pod), NOW));
+        let offers = (0..3).map(|pod| offer_of_place(SlotName::of(pod), NOW));
         run.model.apply(Event::Offers(offers.collect()), NOW);
         drop(run.decides());
         if was_silent {
             let sources = &mut run.model.state.restore.as_mut().unwrap().before;
-            sources.retain(|source| !matches!(source, RestoreSource::Member { pod, .. } if pod.0 == newest));
+            sources.retain(|source| !matches!(source, RestoreSource::Member { pod, .. } if pod.pod().0 == newest));
         }
         for (pod, index) in (0..).zip(ends) {
             run.keeps(pod, (2, index));
@@ -314,7 +317,7 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         stop_restore(&mut run);
         let source = run.model.state.restore.as_ref().unwrap().source();
         assert!(
-            matches!(source, Some(RestoreSource::Member { pod, .. }) if pod.0 == newest),
+            matches!(source, Some(RestoreSource::Member { pod, .. }) if pod.pod().0 == newest),
             "{ends:?}: {source:?}"
         );
     }

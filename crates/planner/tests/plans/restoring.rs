@@ -23,7 +23,7 @@ use crate::observing::ObserveAt;
 #[test]
 fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let mut model = Run::new(|_| {}).model;
-    let judge = |model: &Model| restore::judge_member(model, PodIndex(0), &[]);
+    let judge = |model: &Model| restore::judge_member(model, SlotName::of(0), &[]);
     assert_eq!(judge(&model), Err(RestoreRefusal::HasQuorum));
     model
         .observed
@@ -33,17 +33,17 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     // The scheduler has restarted, and knows no more than that their tasks run.
     assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
     let task = model
-        .seen_mut(PodIndex(0))
+        .seen_mut(SlotName::of(0))
         .and_then(|it| it.task.as_mut())
         .unwrap();
     task.report = Some(Report::new(
-        PodIndex(0),
+        SlotName::of(0),
         PodGeneration::default(),
         Phase::EtcdStarted,
     ));
     for index in [1, 2] {
         let task = model
-            .seen_mut(PodIndex(index))
+            .seen_mut(SlotName::of(index))
             .and_then(|it| it.task.as_mut())
             .unwrap();
         task.state = TaskState::Unreachable;
@@ -53,8 +53,11 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         refused.starts_with("etcd-1, etcd-2 may still run"),
         "{refused}"
     );
-    let fenced = [PodIndex(1), PodIndex(2)];
-    assert_eq!(restore::judge_member(&model, PodIndex(0), &fenced), Ok(()));
+    let fenced = [SlotName::of(1), SlotName::of(2)];
+    assert_eq!(
+        restore::judge_member(&model, SlotName::of(0), &fenced),
+        Ok(())
+    );
     // Mesos may notice only later that it does not reach them.
     let mut after = model.clone();
     for task in after
@@ -65,7 +68,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     {
         task.state = TaskState::Running;
     }
-    let (pod, by) = (PodIndex(0), "alice".into());
+    let (pod, by) = (SlotName::of(0), "alice".into());
     let fenced = fenced.to_vec();
     after.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
     let running = |model: &Model| {
@@ -90,7 +93,12 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let cluster = decision.state.cluster;
     assert!(matches!(cluster, Cluster::Abandoning { .. }), "{cluster:?}");
     for index in [1, 2] {
-        model.state.slots.get_mut(PodIndex(index)).unwrap().launch = None;
+        model
+            .state
+            .slots
+            .get_mut(SlotName::of(index))
+            .unwrap()
+            .launch = None;
     }
     assert_eq!(judge(&model), Ok(()));
     // A member that is being decommissioned may have the only data.
@@ -105,7 +113,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
     let alone = MemberAnswer {
         leader: None,
         linearizable: false,
-        ..answer(PodIndex(0))
+        ..answer(SlotName::of(0))
     };
     model
         .observed
@@ -113,14 +121,19 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
         .values_mut()
         .for_each(|it| it.set_probe(None));
     for index in [1, 2] {
-        model.state.slots.get_mut(PodIndex(index)).unwrap().launch = None;
+        model
+            .state
+            .slots
+            .get_mut(SlotName::of(index))
+            .unwrap()
+            .launch = None;
     }
-    let judge = |model: &Model| restore::judge_member(model, PodIndex(0), &[]);
-    let not_running = Err(RestoreRefusal::NotRunning(PodIndex(0)));
+    let judge = |model: &Model| restore::judge_member(model, SlotName::of(0), &[]);
+    let not_running = Err(RestoreRefusal::NotRunning(SlotName::of(0)));
     assert_eq!(judge(&model), not_running);
     let with_answer = |answer: MemberAnswer| {
         let mut model = model.clone();
-        let (pod, answer) = (PodIndex(0), Ok(answer));
+        let (pod, answer) = (SlotName::of(0), Ok(answer));
         model.observe_at(Observation::Probe(pod, answer), NOW);
         judge(&model)
     };
@@ -134,7 +147,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
         let mut model = model.clone();
         let report = RoomReport {
             format: FORMAT,
-            pod: PodIndex(0),
+            pod: SlotName::of(0),
             generation: PodGeneration::default(),
             volume_free_bytes: 1 << 30,
             snapshot_bytes: None,
@@ -185,7 +198,7 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         let asked = run.now;
         let restore = run.model.state.restore.as_mut().unwrap();
         (restore.since, restore.without_saving) = (asked, true);
-        let two = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
+        let two = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
         two.launch.as_mut().unwrap().issued = asked.plus(Duration::from_secs(launched));
         run.wait(seconds);
         for probe in run.model.observed.probes_mut() {
@@ -219,7 +232,7 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
         run.model.apply(asked("latest"), NOW);
         run.model.apply(prepared(NOW), NOW);
         run.wait(100);
-        for pod in (0..3).map(PodIndex) {
+        for pod in (0..3).map(SlotName::of) {
             let id = run.model.state.reservation_of(pod).unwrap().clone();
             let faults = &mut run.model.state.volume_faults;
             faults.insert(id, VolumeFault::Missing);
@@ -283,7 +296,7 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
 #[test]
 fn a_restore_is_taken_back_with_the_data_from_before() {
     let mut run = Run::new(|_| {});
-    let old = run.model.state.identity_of(PodIndex(2)).unwrap();
+    let old = run.model.state.identity_of(SlotName::of(2)).unwrap();
     let backup = "1";
     run.model.apply(asked(backup), NOW);
     run.model.apply(prepared(NOW), NOW);
@@ -306,7 +319,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
         panic!("{restore:?}");
     };
     // The first pod deletes its old data when it begins the new cluster.
-    assert_eq!((*pod, identity.member_id), (PodIndex(2), old.member_id));
+    assert_eq!((*pod, identity.member_id), (SlotName::of(2), old.member_id));
 }
 
 /// Whatever was restored, and however far it is: a cluster that has formed goes on.
@@ -314,9 +327,9 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
 fn to_stop_a_restore_never_stops_a_formed_cluster() {
     let model = Run::new(|_| {}).model;
     let present = model.state.cluster.incarnation().unwrap().cluster_id;
-    let identity = model.state.identity_of(PodIndex(1)).unwrap();
+    let identity = model.state.identity_of(SlotName::of(1)).unwrap();
     let member = RestoreSource::Member {
-        pod: PodIndex(1),
+        pod: SlotName::of(1),
         identity: SupersededIdentity {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
@@ -401,7 +414,7 @@ fn the_loss_of_all_data_names_the_way_back() {
     };
     for index in 0..3 {
         assert!(!told(&run.model).contains("restore BACKUP"), "{index}");
-        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
         let member_id = pod.membership.member_id().unwrap();
         let why = "its disk was empty".into();
         (pod.membership, pod.launch) = (
@@ -476,7 +489,7 @@ fn members_begin_anew_on_their_places() {
     };
     for index in 0..3 {
         run.ends(index);
-        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
         pod.launch = None;
         pod.membership = Membership::InitialMember(Enrolled {
             member_id: pod.membership.member_id().unwrap(),
@@ -514,7 +527,7 @@ fn a_volume_has_to_be_missing_for_a_minute() {
         run.wait(seconds);
         run.offers(0, Bundle::default(), Bundle::default(), false);
         let decision = plan(&run.model, &turn_at(run.now));
-        let is_kept = decision.state.slots[PodIndex(0)].placement.is_some();
+        let is_kept = decision.state.slots[SlotName::of(0)].placement.is_some();
         run.model.absorb(decision, run.now);
         is_kept
     };
@@ -529,26 +542,26 @@ fn a_volume_has_to_be_missing_for_a_minute() {
 fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     let mut run = Run::new(|target| target.reseed_after_ms = Some(600_000));
     for index in [1, 2] {
-        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
         pod.launch = None;
-        run.model.see(PodIndex(index), |it| it.set_probe(None));
+        run.model.see(SlotName::of(index), |it| it.set_probe(None));
     }
     let task = run
         .model
-        .seen_mut(PodIndex(0))
+        .seen_mut(SlotName::of(0))
         .and_then(|it| it.task.as_mut())
         .unwrap();
     task.report = Some(Report::new(
-        PodIndex(0),
+        SlotName::of(0),
         PodGeneration::default(),
         Phase::EtcdStarted,
     ));
-    let mut probe = run.model.seen(PodIndex(0)).probe().cloned().unwrap();
+    let mut probe = run.model.seen(SlotName::of(0)).probe().cloned().unwrap();
     let answer = probe.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);
     let by = |run: &mut Run, seconds: u64| {
         run.wait(seconds);
-        let observation = Observation::Probe(PodIndex(0), probe.answer.clone());
+        let observation = Observation::Probe(SlotName::of(0), probe.answer.clone());
         run.model.observe_at(observation, run.now);
         let decision = plan(&run.model, &turn_at(run.now));
         decision.state.restore.map(|restore| restore.by)
@@ -556,7 +569,7 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     assert_eq!(by(&mut run, 1), None);
     assert_eq!(by(&mut run, 9999), None, "their hosts may come back");
     for index in [1, 2] {
-        let pod = run.model.state.slots.get_mut(PodIndex(index)).unwrap();
+        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
         let member_id = pod.membership.member_id().unwrap();
         let why = "its agent is gone".into();
         pod.membership = Membership::Lost {

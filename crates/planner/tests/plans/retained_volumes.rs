@@ -1,7 +1,7 @@
 //! `backup create --retained` beside a cluster that serves.
 
 use etcd_conditions::{Action, Code, Pod};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveError};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
@@ -14,7 +14,7 @@ use super::hosts::{Host, Hosts};
 use super::resizing::Run;
 use super::{NOW, pod};
 
-const POD: PodIndex = PodIndex(1);
+const POD: SlotName = SlotName::of(1);
 const EARLIER: u64 = 7;
 
 /// A healthy service in which etcd-1 has the given retained, unread volumes, on agents 5, 6 and so on.
@@ -29,7 +29,7 @@ fn retaining(volumes: &[Host]) -> Hosts {
             .unread_volumes
             .insert(placement.reservation_id.clone());
         state.abandoned.push(AbandonedPlacement::new(
-            POD,
+            POD.pod(),
             placement,
             NOW,
             "fenced",

@@ -16,7 +16,7 @@ use crate::observing::ObserveAt;
 fn tell(run: &mut Run, pod: u16, serves: bool) {
     let report = RoomReport {
         format: FORMAT,
-        pod: PodIndex(pod),
+        pod: SlotName::of(pod),
         generation: PodGeneration::default(),
         volume_free_bytes: 1 << 30,
         snapshot_bytes: None,
@@ -35,7 +35,7 @@ fn silence(run: &mut Run, pod: u16, wants_user: bool) {
     let why = "no answer".to_owned();
     let answer = Err(NoAnswer { why, wants_user });
     run.model
-        .observe_at(Observation::Probe(PodIndex(pod), answer), run.now);
+        .observe_at(Observation::Probe(SlotName::of(pod), answer), run.now);
 }
 
 fn may_serve(refused: Result<(), RestoreRefusal>) -> Option<String> {
@@ -78,8 +78,8 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
 #[test]
 fn a_lost_learner_is_no_missing_vote() {
     let mut run = Run::new(|_| {});
-    run.model.state.slots.remove(PodIndex(2));
-    let learner = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+    run.model.state.slots.remove(SlotName::of(2));
+    let learner = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
     let member_id = learner.membership.member_id().unwrap();
     let why = "its volume is read-only".to_owned();
     learner.membership = Membership::Lost {
@@ -100,13 +100,17 @@ fn a_member_that_serves_is_not_down() {
             run.wait(10);
             silence(&mut run, 1, false);
             tell(&mut run, 1, serves);
-            for pod in [0, 2].map(PodIndex) {
+            for pod in [0, 2].map(SlotName::of) {
                 run.model
                     .observe_at(Observation::Probe(pod, Ok(answer(pod))), run.now);
             }
             let decision = plan(&run.model, &turn_at(run.now));
             run.model.absorb(decision, run.now);
-            if run.model.state.slots[PodIndex(1)].duty.request().is_some() {
+            if run.model.state.slots[SlotName::of(1)]
+                .duty
+                .request()
+                .is_some()
+            {
                 return true;
             }
         }
@@ -150,17 +154,17 @@ fn the_last_report_of_a_dead_host_is_no_evidence() {
 fn refusals_advise_nothing_that_cannot_help() {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, true));
-    let refusal = restore::judge(&run.model, &[0, 1, 2].map(PodIndex)).unwrap_err();
+    let refusal = restore::judge(&run.model, &[0, 1, 2].map(SlotName::of)).unwrap_err();
     assert!(!refusal.to_string().contains("--fenced"), "{refusal}");
     let refusal =
-        etcd_planner::changes::pause::judge(&run.model, PodIndex(0)).unwrap_err();
+        etcd_planner::changes::pause::judge(&run.model, SlotName::of(0)).unwrap_err();
     assert!(!refusal.to_string().contains("Bring back"), "{refusal}");
 }
 
 /// The WAL of etcd-0, the only member that is left, ends with term 2 and index 11.
 #[test]
 fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
-    let cluster_id = answer(PodIndex(0)).cluster_id;
+    let cluster_id = answer(SlotName::of(0)).cluster_id;
     let backup = |term, index| {
         StoredBackups::Listed(vec![StoredBackup {
             position: Some(LogPosition { term, index }),
@@ -186,7 +190,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
     ] {
         let mut run = Run::new(|_| {});
         (0..3).for_each(|pod| silence(&mut run, pod, false));
-        for pod in [1, 2].map(PodIndex) {
+        for pod in [1, 2].map(SlotName::of) {
             let slot = run.model.state.slots.get_mut(pod).unwrap();
             slot.launch = None;
             slot.placement.as_mut().unwrap().notes.host_gone = true;
@@ -227,7 +231,7 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
 fn sole_survivor_with(backups: StoredBackups) -> Run {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, false));
-    for pod in [1, 2].map(PodIndex) {
+    for pod in [1, 2].map(SlotName::of) {
         let slot = run.model.state.slots.get_mut(pod).unwrap();
         slot.launch = None;
         slot.placement.as_mut().unwrap().notes.host_gone = true;

@@ -85,8 +85,8 @@ impl Run {
     pub(super) fn report_disk(&mut self, pod: u16, free_bytes: u64, data_bytes: u64) {
         let report = etcd_launch::RoomReport {
             format: FORMAT,
-            pod: PodIndex(pod),
-            generation: self.model.state.slots[PodIndex(pod)].generation,
+            pod: SlotName::of(pod),
+            generation: self.model.state.slots[SlotName::of(pod)].generation,
             volume_free_bytes: free_bytes,
             snapshot_bytes: Some(free_bytes),
             log_end: None,
@@ -105,7 +105,9 @@ impl Run {
                 .effects
                 .into_iter()
                 .filter_map(|effect| match effect {
-                    Effect::AskVolume { pod, request, .. } => Some((pod.0, *request)),
+                    Effect::AskVolume { pod, request, .. } => {
+                        Some((pod.pod().0, *request))
+                    }
                     _ => None,
                 });
         asked.collect()
@@ -114,8 +116,8 @@ impl Run {
     fn reports(&mut self, pod: u16, change: impl FnOnce(&mut VolumeReport)) {
         let mut report = VolumeReport {
             format: FORMAT,
-            pod: PodIndex(pod),
-            generation: self.model.state.slots[PodIndex(pod)].generation,
+            pod: SlotName::of(pod),
+            generation: self.model.state.slots[SlotName::of(pod)].generation,
             snapshot_key: String::new(),
             kept: None,
             stage: None,
@@ -292,10 +294,14 @@ fn a_silent_or_ended_executor_ends_the_restore() {
 fn no_other_plan_stops_a_member_that_stages() {
     let mut run = Run::restoring(MB, |_| {});
     drop(run.decides());
-    run.model
-        .apply(Event::RestartAsked { pod: PodIndex(1) }, NOW);
+    run.model.apply(
+        Event::RestartAsked {
+            pod: SlotName::of(1),
+        },
+        NOW,
+    );
     assert_eq!(
-        run.decides().waiting[&PodIndex(1)].code(),
+        run.decides().waiting[&SlotName::of(1)].code(),
         "restore_is_staging"
     );
 }
@@ -303,7 +309,7 @@ fn no_other_plan_stops_a_member_that_stages() {
 #[test]
 fn without_space_or_a_running_member_all_stop_first() {
     fn slot(model: &mut Model, pod: u16) -> &mut Slot {
-        model.state.slots.get_mut(PodIndex(pod)).unwrap()
+        model.state.slots.get_mut(SlotName::of(pod)).unwrap()
     }
     assert!(
         Run::restoring(2400 * MB, |_| {})
@@ -418,22 +424,23 @@ fn kept_data_is_found_after_the_loss_of_the_state_store() {
 #[test]
 fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     let mut run = Run::restored();
-    let mut old = run.model.state.slots[PodIndex(0)]
+    let mut old = run.model.state.slots[SlotName::of(0)]
         .placement
         .clone()
         .unwrap();
     old.reservation_id = ReservationId("former".into());
     run.model.state.replaced[0].copies[0].reservation_id = old.reservation_id.clone();
     run.model.state.abandoned.push(AbandonedPlacement::new(
-        PodIndex(0),
+        etcd_launch::PodIndex(0),
         old,
         NOW,
         "replaced",
         Fate::Keep,
     ));
     (0..3).for_each(|pod| {
-        run.model
-            .see(PodIndex(pod), |it| it.set_healthy_since(Some(Timestamp(1))))
+        run.model.see(SlotName::of(pod), |it| {
+            it.set_healthy_since(Some(Timestamp(1)))
+        })
     });
     assert_eq!(run.decides().state.abandoned[0].fate, Fate::Keep);
     run.model.apply(Event::KeptDataDiscarded, run.now);
@@ -451,15 +458,15 @@ fn a_restore_that_release_1_0_has_prepared_stops_the_members_at_once() {
 #[test]
 fn a_learner_with_the_last_copy_is_saved() {
     let mut run = Run::restoring(MB, |model| {
-        model.state.slots.remove(PodIndex(2));
+        model.state.slots.remove(SlotName::of(2));
         model
             .observed
             .slots
             .values_mut()
             .for_each(|seen| seen.set_probe(None));
-        let voter = model.state.slots.get_mut(PodIndex(0)).unwrap();
+        let voter = model.state.slots.get_mut(SlotName::of(0)).unwrap();
         voter.note(|place| place.host_gone = true);
-        let learner = model.state.slots.get_mut(PodIndex(1)).unwrap();
+        let learner = model.state.slots.get_mut(SlotName::of(1)).unwrap();
         learner.membership =
             Membership::Learner(learner.membership.enrolled().unwrap().clone());
     });
@@ -475,7 +482,7 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
         model
             .state
             .slots
-            .get_mut(PodIndex(0))
+            .get_mut(SlotName::of(0))
             .unwrap()
             .failures
             .in_a_row = 1;
@@ -545,7 +552,7 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
         (10, true, "has 10 MB free"),
     ] {
         let mut run = Run::restoring(5000 * MB, |model| {
-            model.see(PodIndex(1), |seen| {
+            model.see(SlotName::of(1), |seen| {
                 seen.disk_room.as_mut().unwrap().at = Timestamp(NOW.0 - 1)
             });
         });
@@ -563,7 +570,7 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
 fn two_of_four_voters_do_not_prove_that_all_is_saved() {
     let mut run = Run::restoring(5000 * MB, |model| {
         model.target.members = 4;
-        model.state.slots.insert(PodIndex(3), pod(3));
+        model.state.slots.insert(SlotName::of(3), pod(3));
         fail(model, 3);
     });
     assert_eq!(run.decides().state.replaced[0].read_quorum, 3);
@@ -573,7 +580,7 @@ fn two_of_four_voters_do_not_prove_that_all_is_saved() {
 #[test]
 fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     let mut run = Run::restoring(5000 * MB, |model| {
-        model.see(PodIndex(2), |seen| {
+        model.see(SlotName::of(2), |seen| {
             seen.set_probe(None);
             seen.disk_room.as_mut().unwrap().has_no_log = true;
         });
@@ -601,7 +608,7 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
                     slot.membership.enrolled().unwrap().clone(),
                 );
             }
-            model.state.slots.get_mut(PodIndex(0)).unwrap().launch = None;
+            model.state.slots.get_mut(SlotName::of(0)).unwrap().launch = None;
             // The restore waits for the status of the other tasks.
             model.observed.slots.clear();
         });
@@ -623,7 +630,7 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
     let mut run = Run::restoring(MB, |model| {
         for index in 0..3 {
             fail(model, index);
-            let slot = model.state.slots.get_mut(PodIndex(index)).unwrap();
+            let slot = model.state.slots.get_mut(SlotName::of(index)).unwrap();
             let enrolled = slot.membership.enrolled().unwrap().clone();
             slot.membership = Membership::InitialMember(Enrolled {
                 started: false,
@@ -645,7 +652,7 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
     run.model.state.restore.as_mut().unwrap().stage = RestoreStage::Restoring {
         replaces: None,
         from: RestoreSource::Member {
-            pod: PodIndex(0),
+            pod: SlotName::of(0),
             identity,
         },
     };

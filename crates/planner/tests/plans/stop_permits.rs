@@ -5,7 +5,7 @@ use etcd_planner::model::state::StopCause;
 use super::ticking::{ONE, Service, only, refused};
 use super::*;
 
-const TWO: PodIndex = PodIndex(2);
+const TWO: SlotName = SlotName::of(2);
 
 /// Why a restart waits in the next pass.
 fn restart(service: &mut Service, is_forced: bool) -> String {

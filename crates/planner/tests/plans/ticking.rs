@@ -14,7 +14,7 @@ use etcd_planner::{Effect, Outcome};
 use super::*;
 use crate::observing::ObserveAt;
 
-pub(crate) const ONE: PodIndex = PodIndex(1);
+pub(crate) const ONE: SlotName = SlotName::of(1);
 
 /// What the sources say about one member in one second. `None` is silence.
 pub(crate) struct Sources {
@@ -52,7 +52,7 @@ impl Service {
             effects: Vec::new(),
         };
         (0..members).for_each(|index| {
-            service.report(PodIndex(index), answering(PodIndex(index)))
+            service.report(SlotName::of(index), answering(SlotName::of(index)))
         });
         assert_eq!(service.pass(1, |_, _| {}), Verdict::Healthy);
         service
@@ -73,7 +73,7 @@ impl Service {
         self.model.observe_at(observation, self.now);
     }
 
-    pub(crate) fn report(&mut self, pod: PodIndex, phase: Phase) {
+    pub(crate) fn report(&mut self, pod: SlotName, phase: Phase) {
         let launch = self.model.state.slots[pod].launch.as_ref().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),
@@ -85,7 +85,7 @@ impl Service {
     }
 
     /// As after a planned stop.
-    pub(crate) fn relaunch(&mut self, pod: PodIndex) {
+    pub(crate) fn relaunch(&mut self, pod: SlotName) {
         let slot = self.model.state.slots.get_mut(pod).unwrap();
         slot.generation = slot.generation.next();
         let launch = slot.launch.as_mut().unwrap();
@@ -98,7 +98,7 @@ impl Service {
     pub(crate) fn pass(
         &mut self,
         seconds: u64,
-        fault: impl Fn(PodIndex, &mut Sources),
+        fault: impl Fn(SlotName, &mut Sources),
     ) -> Verdict {
         for _ in 0..seconds {
             self.now = self.now.plus(Duration::from_secs(1));
@@ -135,7 +135,7 @@ impl Service {
         Verdict::of(&self.conditions)
     }
 
-    fn observe_member(&mut self, pod: PodIndex, fault: impl Fn(PodIndex, &mut Sources)) {
+    fn observe_member(&mut self, pod: SlotName, fault: impl Fn(SlotName, &mut Sources)) {
         let index = self.now.0 / 1000;
         let diagnostics = Diagnostics {
             clock_ms: Some(self.now.0),
@@ -161,7 +161,7 @@ impl Service {
             .filter(|(_, slot)| matches!(slot.membership, Membership::Learner(_)))
         {
             let answer = answer_of(&mut sources);
-            answer.members[usize::from(learner.0)].is_learner = true;
+            answer.members[usize::from(learner.pod().0)].is_learner = true;
             answer.is_learner |= learner == pod;
         }
         fault(pod, &mut sources);
@@ -202,11 +202,11 @@ impl Service {
         }
     }
 
-    pub(crate) fn slot(&mut self, pod: PodIndex) -> &mut Slot {
+    pub(crate) fn slot(&mut self, pod: SlotName) -> &mut Slot {
         self.model.state.slots.get_mut(pod).unwrap()
     }
 
-    pub(crate) fn demote(&mut self, pod: PodIndex) {
+    pub(crate) fn demote(&mut self, pod: SlotName) {
         let slot = self.slot(pod);
         slot.membership =
             Membership::Learner(slot.membership.enrolled().unwrap().clone());
@@ -237,10 +237,10 @@ impl Service {
     }
 }
 
-pub(crate) fn answering(pod: PodIndex) -> Phase {
+pub(crate) fn answering(pod: SlotName) -> Phase {
     Phase::Answering {
         cluster_id: ClusterId(1),
-        member_id: member_id(pod.0),
+        member_id: member_id(pod.pod().0),
         version: "3.5.30".into(),
     }
 }
@@ -269,9 +269,9 @@ pub(crate) fn refused(sources: &mut Sources) {
 }
 
 pub(crate) fn only(
-    victim: PodIndex,
+    victim: SlotName,
     fault: impl Fn(&mut Sources),
-) -> impl Fn(PodIndex, &mut Sources) {
+) -> impl Fn(SlotName, &mut Sources) {
     move |pod, sources| {
         if pod == victim {
             fault(sources);

@@ -52,7 +52,7 @@ fn effects(model: &Model, name: &str) -> usize {
 }
 
 /// The next member that is restarted, and its new stage.
-fn next(model: &Model) -> Option<(PodIndex, TlsStage)> {
+fn next(model: &Model) -> Option<(SlotName, TlsStage)> {
     let state = decide(model).state;
     let pods = state.slots.iter();
     let mut pods = pods.filter(|(_, pod)| pod.wish.updating.is_some());
@@ -63,7 +63,7 @@ fn next(model: &Model) -> Option<(PodIndex, TlsStage)> {
 
 #[test]
 fn members_go_from_stage_to_stage_together() {
-    let (one, two) = (PodIndex(1), PodIndex(2));
+    let (one, two) = (SlotName::of(1), SlotName::of(2));
     for (stages, goal, expected) in [
         ([Off, Off, Off], On, Some((one, Prepared))),
         ([Off, Prepared, Off], On, Some((two, Prepared))),
@@ -89,19 +89,19 @@ fn members_go_from_stage_to_stage_together() {
 /// The only voter is down. A learner could not call it two stages ahead, or with another scheme.
 #[test]
 fn no_member_is_two_stages_ahead_of_a_learner() {
-    let zero = PodIndex(0);
+    let zero = SlotName::of(0);
     for (voter, learner, expected) in [
         (Off, Off, Some((zero, Prepared))),
         (Prepared, Off, None),
         (Prepared, Prepared, None),
     ] {
         let mut model = members([voter, learner, Off], On);
-        model.state.slots.remove(PodIndex(2));
-        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+        model.state.slots.remove(SlotName::of(2));
+        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
         let enrolled = pod.membership.enrolled().unwrap().clone();
         pod.membership = Membership::Learner(enrolled);
         let answer = model
-            .seen_mut(PodIndex(1))
+            .seen_mut(SlotName::of(1))
             .and_then(|it| it.probe_mut())
             .unwrap();
         answer.answer.as_mut().unwrap().members[1].is_learner = true;
@@ -113,13 +113,13 @@ fn no_member_is_two_stages_ahead_of_a_learner() {
 /// The target wants another pod instead, whose learner could not call it.
 #[test]
 fn an_only_voter_gets_its_url_before_it_is_succeeded() {
-    let one = PodIndex(1);
+    let one = SlotName::of(1);
     let mut model = members([Prepared; 3], On);
     model.target.members = 1;
-    model.state.slots.remove(PodIndex(2));
-    let next = model.state.slots.get_mut(PodIndex(0)).unwrap();
+    model.state.slots.remove(SlotName::of(2));
+    let next = model.state.slots.get_mut(SlotName::of(0)).unwrap();
     (next.membership, next.launch) = (Membership::Absent, None);
-    model.see(PodIndex(0), |it| it.set_probe(None));
+    model.see(SlotName::of(0), |it| it.set_probe(None));
     let only = model.state.slots.get_mut(one).unwrap();
     only.wish.launch_config.as_mut().unwrap().tls = Peers;
     for probe in model.observed.probes_mut() {
@@ -137,7 +137,7 @@ fn an_only_voter_gets_its_url_before_it_is_succeeded() {
 /// The quorum was lost right after etcd had changed a peer URL, and before the scheduler knew it.
 #[test]
 fn without_a_quorum_a_member_starts_as_the_others_call_it() {
-    let zero = PodIndex(0);
+    let zero = SlotName::of(0);
     for (scheme, expected) in [("http", Prepared), ("https", Peers)] {
         let mut model = members([Prepared; 3], On);
         let pod = model.state.slots.get_mut(zero).unwrap();
@@ -145,7 +145,7 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
         fail(&mut model, 0);
         fail(&mut model, 2);
         let left = model
-            .seen_mut(PodIndex(1))
+            .seen_mut(SlotName::of(1))
             .and_then(|it| it.probe_mut())
             .unwrap();
         let left = left.answer.as_mut().unwrap();
@@ -165,7 +165,7 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
 /// An answer from before the change has the old URL in any case.
 #[test]
 fn without_a_quorum_an_old_answer_does_not_choose_the_scheme() {
-    let zero = PodIndex(0);
+    let zero = SlotName::of(0);
     let mut model = members([Prepared; 3], On);
     let slot = model.state.slots.get_mut(zero).unwrap();
     slot.wish.launch_config.as_mut().unwrap().tls = Peers;
@@ -311,7 +311,7 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
     let switches = |model: &Model| effects(model, "switch-authentication");
     assert_eq!(switches(&with_users(Peers)), 0);
     let mut restarting = with_users(On);
-    let slot = restarting.state.slots.get_mut(PodIndex(2)).unwrap();
+    let slot = restarting.state.slots.get_mut(SlotName::of(2)).unwrap();
     slot.wish.updating = Some(etcd_planner::model::state::Updating {
         since: NOW,
         generation: slot.generation,
@@ -375,7 +375,7 @@ fn old_authorities_are_forgotten_when_members_and_clients_are_ready() {
                     expires: NOW,
                 }),
             };
-            model.see(PodIndex(index), |it| it.certificates = Some(seen));
+            model.see(SlotName::of(index), |it| it.certificates = Some(seen));
         }
         model
     };
@@ -414,14 +414,14 @@ fn without_rollbacks_no_member_skips_a_stage() {
         model.target.update_rollback = rolls_back;
         fail(&mut model, 0);
         model.state = decide(&model).state;
-        assert_eq!(next(&model), Some((PodIndex(0), expected)));
+        assert_eq!(next(&model), Some((SlotName::of(0), expected)));
     }
 }
 
 /// The same, and TLS has been switched off again meanwhile.
 #[test]
 fn a_member_starts_as_the_others_call_it_although_the_target_has_turned_back() {
-    let zero = PodIndex(0);
+    let zero = SlotName::of(0);
     let mut model = members([Prepared, Peers, Peers], Off);
     model.observed.membership_asked = Some(Timestamp(NOW.0 - 1));
     fail(&mut model, 0);

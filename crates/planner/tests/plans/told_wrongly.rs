@@ -4,7 +4,7 @@ use etcd_planner::WaitingReason;
 
 use super::*;
 
-const TWO: PodIndex = PodIndex(2);
+const TWO: SlotName = SlotName::of(2);
 
 fn reason(model: &Model) -> String {
     let decision = plan(model, &turn_at(NOW));

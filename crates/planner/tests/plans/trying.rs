@@ -18,7 +18,7 @@ fn turn(model: &mut Model, now: Timestamp) -> String {
         identify_initial_members: |_, _| Err("nobody is to be founded here".into()),
     };
     let decision = plan(model, &turn);
-    let reason = decision.waiting.get(&PodIndex(1));
+    let reason = decision.waiting.get(&SlotName::of(1));
     let reason = reason.map_or("nothing", WaitingReason::code);
     let mut told: Vec<String> = Vec::new();
     for (_, effect) in model.absorb(decision.clone(), now) {
@@ -36,7 +36,7 @@ fn answer(model: &mut Model, id: &str, verdict: TrialVerdict) {
     let answer = TrialAnswer {
         format: FORMAT,
         id: id.into(),
-        pod: PodIndex(1),
+        pod: SlotName::of(1),
         generation: PodGeneration::default(),
         verdict,
     };
@@ -109,9 +109,9 @@ fn what_was_refused_is_tried_again_after_another_target() {
 fn a_move_waits_for_its_trial_also_while_the_task_is_unknown() {
     let mut model = untried(service(Parallel, 3), Serial);
     model.target.user = "nobdy".into();
-    model.see(PodIndex(1), |seen| seen.task = None);
+    model.see(SlotName::of(1), |seen| seen.task = None);
     assert!(turn(&mut model, NOW).starts_with("try etcd-1"));
-    assert!(!model.state.slots[PodIndex(1)].is_to_be_replaced());
+    assert!(!model.state.slots[SlotName::of(1)].is_to_be_replaced());
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn an_operator_can_go_on_without_an_etcd_that_only_the_fetcher_gets() {
             identify_initial_members: |_, _| Err(String::new()),
         },
     );
-    let reason = decision.waiting[&PodIndex(1)].to_string();
+    let reason = decision.waiting[&SlotName::of(1)].to_string();
     for part in [
         "example.org/etcd.tar.gz: connection refused",
         "`plan resume update`",
@@ -205,7 +205,7 @@ fn the_approval_of_a_canary_waives_no_trial() {
     model
         .state
         .slots
-        .get_mut(PodIndex(2))
+        .get_mut(SlotName::of(2))
         .unwrap()
         .wish
         .launch_config = launch_config;

@@ -45,7 +45,7 @@ fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
     assert!(restore(&lost).unwrap().unwrap().contains(FLAG));
 
     let launch_config = run.model.target.launch_config(run.model.target.tls);
-    let wish = &mut run.model.state.slots.get_mut(PodIndex(2)).unwrap().wish;
+    let wish = &mut run.model.state.slots.get_mut(SlotName::of(2)).unwrap().wish;
     (wish.launch_config, wish.updating) = (Some(launch_config), None);
     assert_eq!(restore(&run.model), Ok(None));
 }
@@ -116,11 +116,11 @@ fn offer_old_size(run: &mut Run) {
 fn only_a_lost_member_is_placed_at_the_old_size() {
     for deployed in [true, false] {
         let mut run = Run::new(|target| target.needs.cpus = MilliCpus(8000));
-        let slot = run.model.state.slots.get_mut(PodIndex(1)).unwrap();
+        let slot = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
         (slot.membership, slot.placement, slot.launch, slot.deployed) =
             (Membership::Absent, None, None, deployed);
         offer_old_size(&mut run);
-        let placement = run.decides().state.slots[PodIndex(1)].placement.clone();
+        let placement = run.decides().state.slots[SlotName::of(1)].placement.clone();
         assert_eq!(
             placement.map(|placement| placement.needs),
             deployed.then(needs)
@@ -138,10 +138,10 @@ fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
     };
     let adds = |placed_pods: &[u16]| {
         let mut model = model.clone();
-        let first = (PodIndex(0), model.state.slots[PodIndex(0)].clone());
+        let first = (SlotName::of(0), model.state.slots[SlotName::of(0)].clone());
         model.state.slots = placed_pods
             .iter()
-            .map(|index| (PodIndex(*index), placed(*index)))
+            .map(|index| (SlotName::of(*index), placed(*index)))
             .chain([first])
             .collect();
         plan(&model, &turn_at(NOW))
@@ -163,14 +163,14 @@ fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
         ..Slot::default()
     };
     state.slots = [
-        (PodIndex(0), absent(0, true)),
-        (PodIndex(1), absent(1, false)),
+        (SlotName::of(0), absent(0, true)),
+        (SlotName::of(1), absent(1, false)),
     ]
     .into_iter()
     .collect();
     let slots = run.decides().state.slots;
     assert_eq!(
-        [0, 1].map(|index| slots[PodIndex(index)].membership.enrolled().is_some()),
+        [0, 1].map(|index| slots[SlotName::of(index)].membership.enrolled().is_some()),
         [true, false]
     );
 }

@@ -102,8 +102,11 @@ fn a_member_whose_agent_is_too_small_is_replaced_if_it_may_move() {
     let (_, rollout) =
         preview(|target| (target.needs.mem.0, target.move_on_resize) = (3000, true));
     let replaced = rollout.members.iter().filter(|member| member.is_replaced);
-    let replaced: Vec<PodIndex> = replaced.map(|member| member.pod).collect();
-    assert_eq!((replaced, rollout.misfits), (vec![PodIndex(1)], Vec::new()));
+    let replaced: Vec<SlotName> = replaced.map(|member| member.pod).collect();
+    assert_eq!(
+        (replaced, rollout.misfits),
+        (vec![SlotName::of(1)], Vec::new())
+    );
 }
 
 #[test]
@@ -172,7 +175,7 @@ fn a_growth_beyond_the_constraint_advises_to_widen_it() {
         let all = conditions::all(&run.model, &waiting, None, &[]);
         let of_new_pod = all
             .iter()
-            .filter(|condition| condition.pod() == Some(PodIndex(3)));
+            .filter(|condition| condition.pod() == Some(SlotName::of(3)));
         let mut remedies = of_new_pod.flat_map(|condition| &condition.remedies);
         assert!(
             remedies.any(|remedy| remedy.text.starts_with(expected)),

@@ -60,7 +60,7 @@ fn a_missed_probe_does_not_hide_a_failed_client_check() {
 fn the_survivor_of_a_lost_quorum_gets_no_advice() {
     let mut service = Service::healthy(3);
     for pod in [0, 2] {
-        service.report(PodIndex(pod), crashed(1));
+        service.report(SlotName::of(pod), crashed(1));
     }
     let verdict = service.pass(45, |pod, sources| {
         if pod == ONE {
@@ -77,7 +77,7 @@ fn the_survivor_of_a_lost_quorum_gets_no_advice() {
         .filter(|condition| !condition.remedies.is_empty());
     let pods: Vec<_> = advised.filter_map(Condition::pod).collect();
     assert!(
-        pods.contains(&PodIndex(0)) && !pods.contains(&ONE),
+        pods.contains(&SlotName::of(0)) && !pods.contains(&ONE),
         "{:?}",
         service.conditions
     );
@@ -202,7 +202,7 @@ fn a_slow_start_has_a_next_step_only_beside_a_fault() {
     service.report(ONE, Phase::Preparing);
     assert_eq!(service.pass(31, only(ONE, refused)), Verdict::Changing);
     service.pass(7, |pod, sources| {
-        if [ONE, PodIndex(2)].contains(&pod) {
+        if [ONE, SlotName::of(2)].contains(&pod) {
             refused(sources);
         }
     });
@@ -220,7 +220,7 @@ fn the_restart_of_a_failed_member_is_no_planned_work() {
 #[test]
 fn the_planned_restart_of_the_only_voter_is_down_without_a_fault() {
     let mut service = Service::healthy(1);
-    service.relaunch(PodIndex(0));
+    service.relaunch(SlotName::of(0));
     assert_eq!(
         service.pass(3, |_, sources| refused(sources)),
         Verdict::Down
@@ -323,7 +323,7 @@ fn a_crash_at_the_installation_names_the_extra_flags() {
             .clone_from(&flags);
     }
     service.model.target.tuning.extra_flags = flags;
-    for pod in (0..3).map(PodIndex) {
+    for pod in (0..3).map(SlotName::of) {
         service.report(pod, crashed(8));
     }
     service.pass(31, |_, sources| {

@@ -65,7 +65,7 @@ fn it_is_launched_once_where_there_is_room() {
 #[test]
 fn members_come_first() {
     let mut run = Run::new(|_| {});
-    let pod = run.model.state.slots.get_mut(PodIndex(2)).unwrap();
+    let pod = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
     (pod.membership, pod.placement, pod.launch) = (Membership::Absent, None, None);
     run.model.apply(asked(), NOW);
     run.now = run.now.plus(Duration::from_secs(1));

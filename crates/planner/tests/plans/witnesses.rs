@@ -19,7 +19,7 @@ use super::ticking::{
 };
 use super::*;
 
-const LEADER: PodIndex = PodIndex(0);
+const LEADER: SlotName = SlotName::of(0);
 
 /// No other agent is free, so a replacement of a member on an unreachable agent waits.
 fn with_policy() -> Service {
@@ -41,7 +41,7 @@ fn serves_only_executor(sources: &mut Sources) {
     sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
 }
 
-fn set_task_state(service: &mut Service, pod: PodIndex, state: TaskState) {
+fn set_task_state(service: &mut Service, pod: SlotName, state: TaskState) {
     service
         .model
         .see(pod, |seen| seen.task.as_mut().unwrap().state = state);
@@ -173,7 +173,7 @@ fn led_to_other_member(sources: &mut Sources) {
 #[test]
 fn a_member_that_a_witness_sees_serve_gets_only_advice_about_the_network() {
     type Fault = fn(&mut Sources);
-    let faults: [(PodIndex, Fault); 4] = [
+    let faults: [(SlotName, Fault); 4] = [
         (ONE, serves_only_executor),
         (LEADER, silent),
         (ONE, led_to_other_cluster),
@@ -213,7 +213,7 @@ fn a_fault_of_the_member_keeps_its_remedies() {
 }
 
 /// The scheduler and Mesos miss the member, and its peers do not.
-fn lose_return_route(pod: PodIndex, sources: &mut Sources) {
+fn lose_return_route(pod: SlotName, sources: &mut Sources) {
     if pod == ONE {
         silent(sources);
     } else {
@@ -315,9 +315,9 @@ fn a_long_loss_does_not_interrupt_the_fault_of_an_agent() {
     assert_eq!(service.faults(), []);
 }
 
-fn remember_agent(service: &mut Service, pod: PodIndex) {
+fn remember_agent(service: &mut Service, pod: SlotName) {
     let now = MonotonicTime::new(service.now, Duration::ZERO);
-    let agent = super::lost_hosts::facts(pod.0).id;
+    let agent = super::lost_hosts::facts(pod.pod().0).id;
     service
         .model
         .observe(Observation::RecoveredAgents([agent].into()), now, now);

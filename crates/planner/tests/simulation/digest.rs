@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::Write as _;
 
 use etcd_conditions::{Condition, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::view::plans::{PlanView, Status};
 use etcd_planner::{Effect, Event, WaitingReason};
 
@@ -70,7 +70,7 @@ impl Digest {
 
     pub(crate) fn add_waiting(
         &mut self,
-        pods: &BTreeMap<PodIndex, WaitingReason>,
+        pods: &BTreeMap<SlotName, WaitingReason>,
         service: Option<&WaitingReason>,
     ) {
         if let Some(reason) = service {

@@ -1,6 +1,6 @@
 //! A procedure that an earlier release has begun continues to its end.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::state::{Duty, RestoreStage};
 
 use crate::world::earlier_release::{Sample, samples, world_of};
@@ -18,7 +18,7 @@ fn each_goes_on_to_its_end() {
         assert!(ending == Ending::Well, "{amid}");
         assert_eq!(world.is_uninstalled(), amid == "uninstall");
         let state = &world.stored;
-        let member = state.identity_of(PodIndex(1)).map(|it| it.member_id);
+        let member = state.identity_of(SlotName::of(1)).map(|it| it.member_id);
         let stays = ["update", "cancelled replacement"].contains(&amid);
         assert_eq!(member == Some(sample.old_member), stays, "{amid}");
         let restore = state.restore.as_ref().map(|it| &it.stage);

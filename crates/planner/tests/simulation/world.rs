@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_config::DeployStrategy;
 use etcd_launch::{
     ClusterId, ClusterStart, ClusterToken, EtcdSigns, FORMAT, Identity, InitialMember,
-    LaunchSpec, LogPosition, MemberId, Phase, PodIndex, Refusal, Report, RoomReport,
+    LaunchSpec, LogPosition, MemberId, Phase, Refusal, Report, RoomReport, SlotName,
     SupersededIdentity, TlsStage, TrialAnswer, TrialVerdict,
 };
 use etcd_planner::commands::plan_commands;
@@ -122,7 +122,7 @@ pub(crate) struct Agent {
 }
 
 struct Reserved {
-    pod: PodIndex,
+    pod: SlotName,
     /// As it was reserved.
     placement: Placement,
     /// Beside the volume.

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use etcd_admin::counters;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::offer::TaskId;
 use serde::{Deserialize, Serialize};
@@ -74,14 +74,14 @@ impl Initiator {
 )]
 pub(crate) struct Suspended {
     request: Request,
-    pod: PodIndex,
+    pod: SlotName,
     minutes: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Sent {
     request: Request,
-    pod: PodIndex,
+    pod: SlotName,
     url: String,
     /// A process that has started later is another one.
     started_ms: u64,
@@ -151,7 +151,7 @@ impl Breaker {
     pub(crate) async fn admit(
         &self,
         request: Request,
-        pod: PodIndex,
+        pod: SlotName,
         url: &str,
         bytes: u64,
         initiator: Initiator,
@@ -323,7 +323,7 @@ fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
     let mut slots = published.state.slots.iter();
     !slots.any(|(pod, slot)| {
         let stays = !pod.is_leaving()
-            && pod.0 < published.target.members
+            && pod.pod().0 < published.target.members
             && !slot.is_to_be_replaced();
         stays
             && slot.launch.as_ref().is_some_and(|launch| {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use etcd_admin::member::ClientIdentity;
 use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
-use etcd_launch::{ClusterId, MemberId, PodIndex};
+use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::MemberAnswer;
 use futures_util::FutureExt;
@@ -205,7 +205,7 @@ impl Connection {
         Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
     }
 
-    fn pod(&self, published: &Published) -> Option<PodIndex> {
+    fn pod(&self, published: &Published) -> Option<SlotName> {
         let mut members = running_members(published).into_iter();
         members
             .find(|(_, url)| url == self.url())

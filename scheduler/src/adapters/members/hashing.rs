@@ -154,7 +154,7 @@ async fn compare(published: &Published, client: &Client) -> Option<Observation> 
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
 
     use super::*;
     use crate::samples;
@@ -166,7 +166,7 @@ mod tests {
         let mut schedule = Schedule::default();
         let healthy = |model: &etcd_planner::Model| {
             let mut published = samples::published(model);
-            published.healthy = (0..3).map(PodIndex).collect();
+            published.healthy = (0..3).map(SlotName::of).collect();
             published
         };
         let mut check = |model: &etcd_planner::Model, seconds: u64, expected: bool| {
@@ -178,7 +178,7 @@ mod tests {
         check(&model, 1, false);
         check(&model, 599, false);
         check(&model, 600, true);
-        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
         pod.launch.as_mut().unwrap().task_id = TaskId("anew".into());
         check(&model, 700, false);
         check(&model, 729, false);
@@ -192,7 +192,7 @@ mod tests {
     fn clients_do_not_wait_for_a_database_to_be_read_from_the_disk() {
         let is_due = |megabytes: u64| {
             let mut published = samples::published(&samples::healthy_model());
-            published.healthy = (0..3).map(PodIndex).collect();
+            published.healthy = (0..3).map(SlotName::of).collect();
             published.target.needs.mem.0 = 1024;
             for answer in published.probes.values_mut().flat_map(|it| &mut it.answer) {
                 answer.db_size_in_use_bytes = megabytes << 20;
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn one_member_is_compared_with_nobody() {
         let mut published = samples::published(&samples::healthy_model());
-        published.healthy = [PodIndex(0)].into();
+        published.healthy = [SlotName::of(0)].into();
         assert!(!Schedule::default().is_due(&published, Instant::now()));
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::observed::Probe;
 use tokio::time::Instant;
 
@@ -21,12 +21,12 @@ const EVERY: Duration = Duration::from_secs(5);
 /// Whether members may wait for the next entry.
 #[derive(Default)]
 pub(super) struct NextEntry {
-    may_wait: BTreeMap<PodIndex, bool>,
+    may_wait: BTreeMap<SlotName, bool>,
     asked: Option<Instant>,
 }
 
 impl NextEntry {
-    pub(super) fn note(&mut self, pod: PodIndex, probe: &Probe) {
+    pub(super) fn note(&mut self, pod: SlotName, probe: &Probe) {
         let may_wait = probe.answer.as_ref().map_or(true, |answer| {
             answer.raft_index.saturating_sub(answer.raft_applied_index) > REFUSES_BEYOND
         });
@@ -34,7 +34,7 @@ impl NextEntry {
     }
 
     /// Whether one of the running members needs an entry now.
-    pub(super) fn is_due(&mut self, running: &[(PodIndex, String)]) -> bool {
+    pub(super) fn is_due(&mut self, running: &[(SlotName, String)]) -> bool {
         let is_awaited = running
             .iter()
             .any(|(pod, _)| self.may_wait.get(pod).is_some_and(|it| *it));
@@ -55,17 +55,17 @@ mod tests {
     #[test]
     fn who_may_wait() {
         let probes = samples::healthy_model().seen_of_all(|seen| seen.probe().cloned());
-        let well = &probes[&PodIndex(0)];
+        let well = &probes[&SlotName::of(0)];
         let mut silent = well.clone();
         silent.answer = Err("connection refused".into());
         let mut behind = well.clone();
         behind.answer.as_mut().unwrap().raft_index += REFUSES_BEYOND + 100;
 
-        let running = [(PodIndex(0), String::new())];
+        let running = [(SlotName::of(0), String::new())];
         let is_due = |probe: &Probe, running| {
             let mut next_entry = NextEntry::default();
-            next_entry.note(PodIndex(0), well);
-            next_entry.note(PodIndex(0), probe);
+            next_entry.note(SlotName::of(0), well);
+            next_entry.note(SlotName::of(0), probe);
             let is_due = next_entry.is_due(running);
             assert!(!next_entry.is_due(running), "an entry for every question");
             is_due

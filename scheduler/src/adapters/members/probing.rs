@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_admin::EtcdError;
-use etcd_launch::{ClusterId, MemberId, PodIndex};
+use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::Event;
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -53,11 +53,11 @@ pub(crate) async fn probe_members(
     mut published: watch::Receiver<Arc<Published>>,
     results: mpsc::Sender<Event>,
 ) {
-    let mut clients: BTreeMap<PodIndex, Connection> = BTreeMap::new();
-    let mut asked: BTreeSet<PodIndex> = BTreeSet::new();
+    let mut clients: BTreeMap<SlotName, Connection> = BTreeMap::new();
+    let mut asked: BTreeSet<SlotName> = BTreeSet::new();
     let mut rounds: JoinSet<Round> = JoinSet::new();
     let mut next_entry = NextEntry::default();
-    let mut checked: BTreeMap<PodIndex, Instant> = BTreeMap::new();
+    let mut checked: BTreeMap<SlotName, Instant> = BTreeMap::new();
     loop {
         let now = published.borrow_and_update().clone();
         let running = running_members(&now);
@@ -155,7 +155,7 @@ async fn with_others<T: 'static>(first: Option<T>, others: &mut JoinSet<T>) -> V
 }
 
 /// Pods with a live launch, and where their etcd listens for clients.
-pub(crate) fn running_members(published: &Published) -> Vec<(PodIndex, String)> {
+pub(crate) fn running_members(published: &Published) -> Vec<(SlotName, String)> {
     published
         .state
         .slots
@@ -178,7 +178,7 @@ struct Connection {
 
 /// What one round has found out about a member.
 struct Round {
-    pod: PodIndex,
+    pod: SlotName,
     at: MonotonicTime,
     connection: Option<Connection>,
     probe: Probe,
@@ -208,7 +208,7 @@ impl Round {
 
 async fn ask(
     client: Client,
-    pod: PodIndex,
+    pod: SlotName,
     url: String,
     known: Option<Connection>,
     is_check_due: bool,
@@ -359,7 +359,8 @@ mod tests {
                 tokio::spawn(async move { stream.read_to_end(&mut Vec::new()).await });
             }
         });
-        let round = Box::pin(ask(Client::default(), PodIndex(0), url, None, false)).await;
+        let round =
+            Box::pin(ask(Client::default(), SlotName::of(0), url, None, false)).await;
         proxy.abort();
         assert_eq!(
             round.probe.answer.unwrap_err().why,

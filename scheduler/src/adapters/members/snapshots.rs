@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SnapshotStream;
-use etcd_launch::{ClusterId, MemberId, PodIndex};
+use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::{Serving, Witness};
 use etcd_planner::model::state::{Cluster, Membership};
@@ -34,7 +34,7 @@ const PIECES_AHEAD: usize = 32;
 /// A member that can be asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     pub(crate) member_id: MemberId,
     pub(crate) cluster_id: ClusterId,
     pub(crate) url: String,
@@ -44,7 +44,7 @@ pub(crate) struct Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Donors {
     /// This member, if it is healthy, even if it leads.
-    Only(PodIndex),
+    Only(SlotName),
     /// Those that have all that clients have written.
     Healthy,
     /// Also those that are left after the loss of the quorum.
@@ -92,7 +92,7 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
     let voters = voters.count();
     let leader_is_alone =
         voters == 1 || voters >= 3 && serves_out_of_reach(published) + 1 == voters;
-    let applied = |pod: PodIndex| {
+    let applied = |pod: SlotName| {
         let answer = published.probes.get(&pod)?.answer.as_ref().ok()?;
         Some((answer.member_id, answer.raft_applied_index))
     };
@@ -169,7 +169,7 @@ pub(crate) fn can_be_taken(published: &Published, donors: Donors) -> bool {
 }
 
 /// Whether it is being defragmented, or about to be: it would not answer.
-fn is_maintained(published: &Published, pod: PodIndex) -> bool {
+fn is_maintained(published: &Published, pod: SlotName) -> bool {
     let reason = published.waiting.get(&pod);
     matches!(reason, Some(WaitingReason::Maintenance { .. }))
 }
@@ -317,7 +317,7 @@ async fn begin(
 }
 
 /// `etcd-1-revision-4711.db`, with the service's name before it.
-pub(crate) fn file_name(service: &str, pod: PodIndex, revision: i64) -> String {
+pub(crate) fn file_name(service: &str, pod: SlotName, revision: i64) -> String {
     let plain = |letter: char| match letter {
         'a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '_' => letter,
         _ => '-',
@@ -341,11 +341,11 @@ mod tests {
     fn published() -> Published {
         let mut published = samples::published(&samples::healthy_model());
         for (index, applied) in [(0, 90), (1, 70), (2, 80)] {
-            let probe = published.probes.get_mut(&PodIndex(index)).unwrap();
+            let probe = published.probes.get_mut(&SlotName::of(index)).unwrap();
             probe.answer.as_mut().unwrap().raft_applied_index = applied;
         }
         published.leader = Some(samples::member_id(0));
-        published.healthy = (0..3).map(PodIndex).collect();
+        published.healthy = (0..3).map(SlotName::of).collect();
         published
     }
 
@@ -355,20 +355,20 @@ mod tests {
         check(&published, &["etcd-2", "etcd-1"]);
         published.leader = Some(samples::member_id(2));
         check(&published, &["etcd-0", "etcd-1"]);
-        published.healthy.remove(&PodIndex(0));
+        published.healthy.remove(&SlotName::of(0));
         check(&published, &["etcd-1"]);
         // The leader of three is spared, unless both others are known to serve.
-        published.healthy.remove(&PodIndex(1));
-        for follower in [PodIndex(0), PodIndex(1)] {
+        published.healthy.remove(&SlotName::of(1));
+        for follower in [SlotName::of(0), SlotName::of(1)] {
             check(&published, &[]);
             published
                 .serving
                 .insert(follower, Serving::Seen(Witness::Executor));
         }
         check(&published, &["etcd-2"]);
-        published.state.slots.remove(PodIndex(0));
+        published.state.slots.remove(SlotName::of(0));
         check(&published, &[]);
-        published.state.slots.remove(PodIndex(1));
+        published.state.slots.remove(SlotName::of(1));
         check(&published, &["etcd-2"]);
         published.probes.clear();
         check(&published, &[]);
@@ -385,13 +385,13 @@ mod tests {
         assert_eq!(names(&published), "etcd-2 etcd-1");
         published.healthy.clear();
         assert_eq!(names(&published), "etcd-0 etcd-2 etcd-1");
-        published.probes.remove(&PodIndex(0));
+        published.probes.remove(&SlotName::of(0));
         assert_eq!(names(&published), "etcd-2 etcd-1");
     }
 
     #[test]
     fn file_names_are_plain() {
-        let name = file_name("/dept/etcd \"x\"", PodIndex(1), 4711);
+        let name = file_name("/dept/etcd \"x\"", SlotName::of(1), 4711);
         assert_eq!(name, "dept-etcd--x--etcd-1-revision-4711.db");
     }
 }

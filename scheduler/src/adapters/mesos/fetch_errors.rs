@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use etcd_config::{HIDDEN, hide_url_secrets};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Target;
 use etcd_planner::model::offer::TaskId;
 use etcd_planner::model::state::TargetId;
@@ -24,7 +24,7 @@ pub(crate) const FETCH_FAILED: &str = "Failed to fetch";
 const LAST_LINES: usize = 10;
 
 /// For each pod, what its last failed fetch was about, and under which options.
-pub(crate) type FetchErrors = BTreeMap<PodIndex, (TargetId, String)>;
+pub(crate) type FetchErrors = BTreeMap<SlotName, (TargetId, String)>;
 
 /// Runs until the event loop ends.
 pub(crate) async fn watch_fetches(
@@ -32,7 +32,7 @@ pub(crate) async fn watch_fetches(
     mut published: PublishedReceiver,
     errors: &watch::Sender<FetchErrors>,
 ) {
-    let mut examined: BTreeMap<PodIndex, TaskId> = BTreeMap::new();
+    let mut examined: BTreeMap<SlotName, TaskId> = BTreeMap::new();
     while published.changed().await.is_ok() {
         let published = published.borrow_and_update().clone();
         for (pod, slot) in published.state.slots.iter() {

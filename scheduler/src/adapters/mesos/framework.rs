@@ -160,7 +160,7 @@ pub(crate) fn launch_frame(
 }
 
 /// A pod's name in a Mesos-DNS with the default domain.
-pub(crate) fn mesos_dns_name(service: &str, pod: etcd_launch::PodIndex) -> String {
+pub(crate) fn mesos_dns_name(service: &str, pod: etcd_launch::SlotName) -> String {
     format!(
         "{}.{}.mesos",
         pod.task_name(),

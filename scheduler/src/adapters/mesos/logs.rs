@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::offer::{AgentFacts, AgentId, ExecutorId, Hostname};
 use etcd_planner::model::state::Launch;
 use mesos_v1::{FILE_PIECE, OperatorClient, OperatorError};
@@ -37,12 +37,12 @@ pub(crate) enum NoLog {
     #[error(
         "{0} is not launched yet, so it has no log. `status` says what it waits for."
     )]
-    NotLaunched(PodIndex),
+    NotLaunched(SlotName),
     /// The sandbox, or the file in it, does not exist.
     #[error(
         "Agent {1} has no log of {0}. Mesos deletes logs some time after the end of a task."
     )]
-    Deleted(PodIndex, Hostname),
+    Deleted(SlotName, Hostname),
     /// The master has not listed its agents.
     #[error(
         "The scheduler does not know the address of any agent yet. Try again in a minute."
@@ -171,7 +171,7 @@ pub(crate) struct Reader<'a> {
     /// Says where the pod is and was.
     pub(crate) published: &'a Published,
     /// The pod.
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     /// Whose lines are wanted.
     pub(crate) writer: Writer,
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use etcd_config::GivenOptions;
-use etcd_launch::{ClusterId, ClusterToken, MemberId, PodIndex};
+use etcd_launch::{ClusterId, ClusterToken, MemberId, SlotName};
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{
     Cluster, Duty, Enrolled, Exchange, Incarnation, Membership, Slot,
@@ -354,7 +354,7 @@ fn format_1_stays_readable() {
             since: Timestamp(1_763_690_000_000),
         })
     );
-    let pod: &Slot = &state.slots[PodIndex(0)];
+    let pod: &Slot = &state.slots[SlotName::of(0)];
     assert_eq!(
         pod.membership,
         Membership::InitialMember(Enrolled {

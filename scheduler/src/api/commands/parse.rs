@@ -5,7 +5,7 @@
 use etcd_api::asks::Given;
 use etcd_api::asks::arg::{self, MissingArgument};
 use etcd_api::backup_id::{self, UNLEASED, UserChoice};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -166,7 +166,7 @@ fn plan_command(given: &Given, verb: PlanVerb) -> Result<Command, ArgumentError>
     Ok(Command::TellPlan { verb, part })
 }
 
-fn pod(given: &Given) -> Result<PodIndex, ArgumentError> {
+fn pod(given: &Given) -> Result<SlotName, ArgumentError> {
     pod_index(given.try_required(arg::POD)?)
 }
 
@@ -174,14 +174,14 @@ fn host(given: &Given) -> Result<Hostname, ArgumentError> {
     Ok(Hostname(given.try_required(arg::HOST)?.to_owned()))
 }
 
-fn fenced_pods(given: &Given) -> Result<Vec<PodIndex>, ArgumentError> {
+fn fenced_pods(given: &Given) -> Result<Vec<SlotName>, ArgumentError> {
     match given.optional(arg::FENCED) {
         Some(names) => names.split(',').map(pod_index).collect(),
         None => Ok(Vec::new()),
     }
 }
 
-fn pod_index(name: &str) -> Result<PodIndex, ArgumentError> {
+fn pod_index(name: &str) -> Result<SlotName, ArgumentError> {
     let pod = etcd_conditions::Pod::try_from(name.to_owned());
     pod.map(|pod| pod.0).map_err(ArgumentError::InvalidPod)
 }

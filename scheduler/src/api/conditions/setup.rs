@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod};
 use etcd_config::Signer;
-use etcd_launch::{PodIndex, TlsStage};
+use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::health::alarms::megabytes;
 use etcd_planner::model::overrides::PlanName;
 
@@ -137,7 +137,7 @@ fn self_signed(facts: &Facts<'_>) -> Condition {
 
 pub(super) fn availability(facts: &Facts<'_>) -> Vec<Condition> {
     let Published { target, state, .. } = facts.published;
-    let mut zones: BTreeMap<Option<&str>, Vec<PodIndex>> = BTreeMap::new();
+    let mut zones: BTreeMap<Option<&str>, Vec<SlotName>> = BTreeMap::new();
     for (pod, slot) in state.slots.iter().filter(|(pod, _)| !pod.is_leaving()) {
         if let Some(place) = &slot.placement {
             zones

@@ -8,7 +8,7 @@ use etcd_api::doctor::{DoctorReport, Finding, Severity};
 use etcd_api::status::StandbyStatus;
 use etcd_config::load::Origin;
 use etcd_config::{Asked, GivenOptions, Options, judge_change};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 use serde_json::json;
@@ -198,7 +198,7 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
             expires,
         });
         published.certificates.insert(
-            PodIndex(1),
+            SlotName::of(1),
             CertificatesSeen {
                 clients: None,
                 peers,
@@ -273,7 +273,7 @@ fn stalled_disks_explain_an_outage_if_they_cost_the_quorum() {
         ([6000, 6000], "Stop other work on the disk"),
         ([6000, 200], "Check the network"),
     ] {
-        let slow_disks = (0..).map(PodIndex).zip(fsyncs_ms).collect();
+        let slow_disks = (0..).map(SlotName::of).zip(fsyncs_ms).collect();
         let scheduler = SchedulerFacts {
             slow_disks,
             ..SchedulerFacts::default()

@@ -2,7 +2,7 @@
 
 use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
 use etcd_config::{Change, ChangeClass, Options};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, MemberChange, Prerequisite, Rollout,
 };
@@ -61,7 +61,7 @@ pub(super) async fn build(
     preview.restarts_scheduler = is_on_dcos && !changes.is_empty();
     preview.replaced = pods(|member| member.is_replaced);
     preview.restart_rounds = rollout.restart_rounds();
-    let names = |pods: &[PodIndex]| pods.iter().map(ToString::to_string).collect();
+    let names = |pods: &[SlotName]| pods.iter().map(ToString::to_string).collect();
     preview.added = names(&rollout.added);
     preview.removed = names(&rollout.removed);
     preview.undecided = names(&rollout.undecided);
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn a_rollout_waits_for_an_unhealthy_member() {
         let mut model = samples::healthy_model();
-        model.see(etcd_launch::PodIndex(1), |seen| seen.set_probe(None));
+        model.see(etcd_launch::SlotName::of(1), |seen| seen.set_probe(None));
         let published = samples::published(&model);
         assert!(waits(&published, &Rollout::default()).is_empty());
         model.target.tuning.heartbeat_interval_ms += 1;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use etcd_conditions::{Code, Condition, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::state::Authority;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::parse_x509_certificate;
@@ -44,7 +44,7 @@ impl Certificates {
         Some(Condition::of_service(Code::SharedClientCa, cause).with([remedy]))
     }
 
-    pub(crate) fn note_server_name(&self, pod: PodIndex, der: &CertificateDer<'_>) {
+    pub(crate) fn note_server_name(&self, pod: SlotName, der: &CertificateDer<'_>) {
         let name = parse_x509_certificate(der)
             .ok()
             .and_then(|(_, certificate)| {

@@ -51,7 +51,7 @@ use etcd_api::tls::ClientRequest;
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_config::{Options, Signer};
 use etcd_launch::certificates::Certificates as ForMember;
-use etcd_launch::{FORMAT, PodIndex, write_private};
+use etcd_launch::{FORMAT, SlotName, write_private};
 use etcd_planner::model::state::Authority as Numbers;
 use etcd_planner::{PersistedState, Target};
 use rcgen::KeyPair;
@@ -145,7 +145,7 @@ pub(crate) enum CertificateError {
         "{0} has not presented its self-signed certificate. Check that the scheduler can reach its \
          client port, and try again"
     )]
-    NotPresented(PodIndex),
+    NotPresented(SlotName),
     /// No self-signed certificate is known.
     #[error(
         "no member has presented its self-signed certificate yet. Try again when `status` shows a \
@@ -189,7 +189,7 @@ pub(crate) struct Certificates {
 struct Opened {
     pairs: BTreeMap<u32, Arc<Pair>>,
     /// The certificates that members signed themselves, with the executors that run them.
-    self_signed: BTreeMap<PodIndex, (String, String)>,
+    self_signed: BTreeMap<SlotName, (String, String)>,
     /// To look at the certificates of peers' and clients' ports.
     handshakes: Option<[Arc<ClientConfig>; 2]>,
     /// Why the authorities cannot be used.
@@ -199,7 +199,7 @@ struct Opened {
     /// With how many keys the state store has the CAs encrypted.
     ciphertexts: usize,
     /// The common names in the certificates of client ports.
-    server_names: BTreeMap<PodIndex, String>,
+    server_names: BTreeMap<SlotName, String>,
     /// Those of them that are users of etcd.
     server_users: BTreeSet<String>,
 }

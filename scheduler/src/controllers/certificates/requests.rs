@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 
 use etcd_api::summary::duration;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
 use etcd_launch::spec::bare_host;
 use etcd_planner::PersistedState;
@@ -61,7 +61,7 @@ impl Certificates {
         (agent, executor): (&str, &str),
         request: CertificateRequest,
     ) -> Result<Wanted, NoCertificates> {
-        let runs_it = |index: &PodIndex| {
+        let runs_it = |index: &SlotName| {
             let launch = state.slots.get(*index).and_then(Slot::running);
             launch.is_some_and(|launch| {
                 state.is_present(*index, request.generation)
@@ -140,7 +140,7 @@ const REMEMBERED: usize = 100;
 
 impl Refusals {
     /// Logs a refusal, unless it is known.
-    pub(crate) fn note(&mut self, executor: &str, pod: PodIndex, why: &NoCertificates) {
+    pub(crate) fn note(&mut self, executor: &str, pod: SlotName, why: &NoCertificates) {
         let why = why.to_string();
         if self.0.get(executor) == Some(&why) {
             return;

@@ -6,7 +6,7 @@
 use std::sync::{Arc, PoisonError};
 
 use etcd_config::Signer;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::state::Authority;
 use pem::Pem;
 use tokio::task::JoinSet;
@@ -34,7 +34,7 @@ impl Certificates {
         if self.signer != Signer::Members {
             return Ok(());
         }
-        let mut missing = Vec::<PodIndex>::new();
+        let mut missing = Vec::<SlotName>::new();
         for _ in 0..ATTEMPTS {
             self.trust_members(now).await;
             missing = self.untrusted(now).map(|ports| ports.pod).collect();

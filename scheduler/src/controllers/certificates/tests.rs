@@ -9,7 +9,7 @@ use axum::routing::post;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_launch::certificates::CertificateRequest;
-use etcd_launch::{PodGeneration, PodIndex};
+use etcd_launch::{PodGeneration, SlotName};
 use etcd_planner::Timestamp;
 use etcd_planner::model::state::{Duty, Rotation, RotationStage};
 use rcgen::{CertificateSigningRequestParams, DnType, DnValue};
@@ -256,7 +256,7 @@ fn members_trust_what_the_others_have_in_each_stage() {
 fn request() -> CertificateRequest {
     CertificateRequest {
         format: FORMAT,
-        pod: PodIndex(1),
+        pod: SlotName::of(1),
         generation: PodGeneration(2),
         now_ms: clock::now().0,
         signing_request: key_request(),
@@ -293,7 +293,7 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
     assert!(has(&signed.server, &[127, 0, 0, 3]));
 
     let of = |pod: u16, generation: u64| CertificateRequest {
-        pod: PodIndex(pod),
+        pod: SlotName::of(pod),
         generation: PodGeneration(generation),
         ..request()
     };
@@ -330,8 +330,8 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
 #[test]
 fn a_member_that_is_being_replaced_gets_new_certificates() {
     let (mut state, frame) = (samples::formed_state(), samples::frame());
-    state.slots.get_mut(PodIndex(1)).unwrap().duty = Duty::handing_over(samples::NOW);
-    state.slots.insert(PodIndex(1), Default::default());
+    state.slots.get_mut(SlotName::of(1)).unwrap().duty = Duty::handing_over(samples::NOW);
+    state.slots.insert(SlotName::of(1), Default::default());
     let executor = ("agent-1", "etcd__etcd__1");
     let wanted = Certificates::judge(&state, &frame, executor, request()).unwrap();
     assert!(wanted.reached_at.contains(&"127.0.0.3".to_owned()));
@@ -664,7 +664,7 @@ async fn only_the_peer_certificate_of_a_member_has_a_common_name() {
         executor: String::new(),
         request: CertificateRequest {
             format: FORMAT,
-            pod: PodIndex(0),
+            pod: SlotName::of(0),
             generation: PodGeneration(0),
             now_ms: 0,
             signing_request: key_request(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use etcd_config::Signer;
 use etcd_launch::certificates::{CertificateRequest, Certificates as ForMember};
-use etcd_launch::{FORMAT, PodGeneration, PodIndex};
+use etcd_launch::{FORMAT, PodGeneration, SlotName};
 use etcd_planner::PersistedState;
 use etcd_planner::model::state::Authority;
 use rcgen::KeyPair;
@@ -66,7 +66,7 @@ impl Certificates {
         }
         let request = CertificateRequest {
             format: FORMAT,
-            pod: PodIndex(0),
+            pod: SlotName::of(0),
             generation: PodGeneration(0),
             now_ms: 0,
             signing_request: authorities::request(&KeyPair::generate()?)?,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_config::Signer;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::spec::bare_host;
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 use etcd_planner::model::state::Authority;
@@ -43,7 +43,7 @@ const CLOCK_STEPS_MS: u64 = 60_000;
 
 /// The ports of one member.
 pub(super) struct Ports {
-    pub(super) pod: PodIndex,
+    pub(super) pod: SlotName,
     pub(super) executor: String,
     pub(super) clients: (String, u16),
     peers: Option<(String, u16)>,
@@ -148,7 +148,7 @@ async fn look(
     certificates: &Arc<Certificates>,
     now: &Published,
     results: &mpsc::Sender<Event>,
-) -> BTreeSet<PodIndex> {
+) -> BTreeSet<SlotName> {
     let asked: JoinSet<_> = members(now)
         .map(|ports| ask(Arc::clone(certificates), ports))
         .collect();
@@ -183,7 +183,7 @@ pub(super) fn members(published: &Published) -> impl Iterator<Item = Ports> {
 async fn ask(
     certificates: Arc<Certificates>,
     ports: Ports,
-) -> (PodIndex, CertificatesSeen) {
+) -> (SlotName, CertificatesSeen) {
     let handshakes = certificates.opened().handshakes.clone();
     let Some([as_peer, as_client]) = handshakes else {
         let (clients, peers) = (None, None);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_keys::Wanted;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::HashSeen;
 use tokio::sync::watch;
@@ -34,7 +34,7 @@ pub(crate) struct MemberComparison {
 #[derive(Debug)]
 pub(crate) struct Comparison {
     revision: i64,
-    hashes: BTreeMap<PodIndex, HashSeen>,
+    hashes: BTreeMap<SlotName, HashSeen>,
 }
 
 impl MemberComparison {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Scratch, Wanted};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
@@ -90,7 +90,7 @@ impl KeyReader {
     /// The same from one member, or from the best one.
     pub(crate) async fn keys_from(
         &self,
-        pod: Option<PodIndex>,
+        pod: Option<SlotName>,
         wanted: &Wanted,
         job: &Job,
     ) -> Result<(Database, Source), NoKeys> {

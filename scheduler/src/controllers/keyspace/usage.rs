@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use etcd_api::keys::{Usage, size};
 use etcd_keys::Wanted;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::health::alarms::{COMPACT_FROM_PERCENT, megabytes, quota};
 use tokio::time::{sleep, timeout};
 
@@ -67,7 +67,7 @@ pub(crate) struct Usages {
 /// How full the database of a member is, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fill {
-    pod: PodIndex,
+    pod: SlotName,
     file: u64,
     pub(crate) in_use: u64,
     pub(crate) quota: u64,
@@ -252,7 +252,7 @@ mod tests {
     fn filled(percent: u64) -> Option<Fill> {
         let mut published = samples::published(&samples::healthy_model());
         let quota = Fill::all(&published).next().unwrap().quota;
-        let probe = published.probes.get_mut(&PodIndex(1)).unwrap();
+        let probe = published.probes.get_mut(&SlotName::of(1)).unwrap();
         let answer = probe.answer.as_mut().unwrap();
         answer.db_size_bytes = (quota * percent).div_ceil(100);
         answer.db_size_in_use_bytes = answer.db_size_bytes;
@@ -289,7 +289,7 @@ mod tests {
     fn a_large_file_with_free_space_is_no_risk_while_history_is_reclaimed() {
         let mut published = samples::published(&samples::healthy_model());
         let quota = Fill::all(&published).next().unwrap().quota;
-        let probe = published.probes.get_mut(&PodIndex(1)).unwrap();
+        let probe = published.probes.get_mut(&SlotName::of(1)).unwrap();
         let answer = probe.answer.as_mut().unwrap();
         (answer.db_size_bytes, answer.db_size_in_use_bytes) = (quota / 10 * 9, quota / 2);
         assert!(Fill::near_quota(&published).is_some());

@@ -1,7 +1,7 @@
 //! What clients notice when options change, and what they need first.
 
 use etcd_config::{Change, Value};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::rollout::{Outage, Rollout};
 
 use crate::adapters::members::client::Client;
@@ -69,12 +69,12 @@ fn of_stops(rollout: &Rollout) -> Option<String> {
 }
 
 /// The client addresses of some pods.
-fn addresses(published: &Published, is_listed: impl Fn(PodIndex) -> bool) -> String {
+fn addresses(published: &Published, is_listed: impl Fn(SlotName) -> bool) -> String {
     let slots = published
         .state
         .slots
         .values()
-        .filter(|slot| is_listed(slot.pod));
+        .filter(|slot| is_listed(slot.pod.slot()));
     slots
         .filter_map(|slot| slot.placement.as_ref())
         .map(|placement| format!("{}:{}", placement.address, placement.needs.client_port))
@@ -84,8 +84,11 @@ fn addresses(published: &Published, is_listed: impl Fn(PodIndex) -> bool) -> Str
 
 fn of_change(change: &Change, published: &Published) -> Option<String> {
     use Value::{Switch, Whole};
-    let addresses_from =
-        |first: u64| addresses(published, |pod| u64::from(pod.0) >= first);
+    let addresses_from = |first: u64| {
+        addresses(published, |pod| {
+            pod.is_leaving() || u64::from(pod.pod().0) >= first
+        })
+    };
     Some(match (change.option, &change.from, &change.to) {
         ("etcd.tls_enabled", _, Switch(true)) => "Clients need https and the output of `tls authority`; most need a restart for it. http works \
             until you run `plan resume switch-tls`.".to_owned(),
@@ -112,7 +115,8 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
 fn shrink_obstacle(published: &Published, count: u64) -> String {
     let pods = published.state.slots.names();
     let missing: Vec<String> = pods
-        .filter(|pod| u64::from(pod.0) < count && !published.healthy.contains(pod))
+        .filter(|pod| !pod.is_leaving())
+        .filter(|pod| u64::from(pod.pod().0) < count && !published.healthy.contains(pod))
         .map(|pod| pod.to_string())
         .collect();
     if missing.is_empty() {

@@ -120,7 +120,7 @@ fn unsafe_authentication(setup: Setup<'_>) -> Option<Refusal> {
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::{PodIndex, TlsStage};
+    use etcd_launch::{SlotName, TlsStage};
 
     use super::*;
     use crate::samples;
@@ -166,7 +166,12 @@ mod tests {
             Setup::new(&options, &old.program),
         );
         assert_eq!(introduced(&current.with_members(&state), wanted).len(), 1);
-        state.slots.get_mut(PodIndex(1)).unwrap().wish.launch_config = Some(old);
+        state
+            .slots
+            .get_mut(SlotName::of(1))
+            .unwrap()
+            .wish
+            .launch_config = Some(old);
         assert_eq!(introduced(&current.with_members(&state), wanted), []);
     }
 }

@@ -151,7 +151,7 @@ fn network(options: &Options) -> Network {
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
 
     use super::*;
 
@@ -207,7 +207,7 @@ mod tests {
                 service.virtual_network_name = name.unwrap_or("dcos").into();
             });
             assert_eq!(target.reserves_ports(), reserves_ports);
-            assert_eq!(target.address_of(PodIndex(1), "10.0.0.2"), expected);
+            assert_eq!(target.address_of(SlotName::of(1), "10.0.0.2"), expected);
         };
         let name = "etcd-1-node.team-aetcd.autoip.dcos.thisdcos.directory";
         check(None, true, "10.0.0.2");

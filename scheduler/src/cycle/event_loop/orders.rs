@@ -1,7 +1,7 @@
 //! Commands of operators. Each is judged with all that came before it, is stored with the next
 //! decision, and is answered then.
 
-use etcd_launch::{PodIndex, TlsStage};
+use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::changes::restore::retained::{self, SaveError};
 use etcd_planner::commands::plan_commands;
@@ -19,7 +19,7 @@ use crate::state::commands::{
 pub(super) struct Answer {
     by: Actor,
     request: String,
-    about: Option<PodIndex>,
+    about: Option<SlotName>,
     is_dry_run: bool,
     said: Taken,
     reply: Reply,
@@ -129,11 +129,11 @@ impl EventLoop {
         if !is_dry_run {
             match &event {
                 Event::ReplaceAsked { pod, .. } => {
-                    self.cancelled_replacements.remove(&pod.successor());
+                    self.cancelled_replacements.remove(&pod.current());
                 }
                 Event::ReplaceCanceled { pod } => {
                     self.cancelled_replacements
-                        .insert(pod.successor(), by.clone());
+                        .insert(pod.current(), by.clone());
                 }
                 _ => {}
             }

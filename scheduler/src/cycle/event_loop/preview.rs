@@ -1,6 +1,6 @@
 //! What would come of a command. Nothing is changed or stored.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::{Event, Model, WaitingReason, plan};
 
 use super::{EventLoop, turn_at};
@@ -34,7 +34,7 @@ impl EventLoop {
 }
 
 /// What a pod waits for in the turn after an event.
-fn first_reason(model: &Model, event: Event, pod: PodIndex) -> Option<WaitingReason> {
+fn first_reason(model: &Model, event: Event, pod: SlotName) -> Option<WaitingReason> {
     let turn = turn_at(clock::monotonic().max(model.clock));
     let mut model = model.clone();
     model.apply(event, turn.now);
@@ -54,13 +54,13 @@ mod tests {
         let now = clock::monotonic();
         model.observed.probes_mut().for_each(|it| it.at = now);
         model.clock = now;
-        let pod = PodIndex(1);
+        let pod = SlotName::of(1);
         let first = |model: &Model| {
             let reason = first_reason(model, Event::RestartAsked { pod }, pod);
             reason.map(|reason| reason.code())
         };
         assert_eq!(first(&model), Some("stopping"));
-        let other = model.state.slots.get_mut(PodIndex(2)).unwrap();
+        let other = model.state.slots.get_mut(SlotName::of(2)).unwrap();
         other.launch.as_mut().unwrap().stop_asked = Some(StopCause::Restart);
         // A member that was told to stop counts as down.
         assert_eq!(first(&model), Some("stop_would_cost_quorum"));

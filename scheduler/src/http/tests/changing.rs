@@ -241,7 +241,7 @@ async fn a_change_and_what_is_told_of_it() {
         .leader
         .unwrap();
     let last = order[2].as_str().unwrap();
-    let last: PodIndex = last.parse().unwrap();
+    let last: SlotName = last.parse().unwrap();
     let model = service.model.lock().unwrap().clone();
     let member = model.state.slots[last]
         .membership
@@ -418,7 +418,7 @@ async fn one_step_back() {
     for pod in service.model.lock().unwrap().state.slots.values_mut() {
         let index = pod.name();
         let mut options = samples::options();
-        options.etcd.heartbeat_interval.0 = if index.0 == 1 { 200 } else { 100 };
+        options.etcd.heartbeat_interval.0 = if index.pod().0 == 1 { 200 } else { 100 };
         pod.wish.launch_config =
             Some(target(&options, programs.clone()).launch_config(TlsStage::Off));
     }

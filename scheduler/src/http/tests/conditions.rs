@@ -3,7 +3,7 @@
 use etcd_api::doctor::DoctorReport;
 use etcd_api::{ServiceStatus, What};
 use etcd_conditions::{Code, Condition, Severity, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::Service;
 use crate::samples;
@@ -14,7 +14,7 @@ async fn every_interface_gives_each_code_the_same_severity() {
     let mut published = samples::published(&samples::healthy_model());
     // Each has its own subject, so that none counts as the symptom of another.
     let conditions = Code::ALL.iter().zip(10..).map(|(code, pod)| {
-        Condition::new(*code, PodIndex(pod), format!("cause of {code}."))
+        Condition::new(*code, SlotName::of(pod), format!("cause of {code}."))
     });
     published.conditions = conditions.collect();
     let events = Faults::default().update(&published);

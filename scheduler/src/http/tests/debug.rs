@@ -126,10 +126,10 @@ async fn task_statuses() {
 #[tokio::test]
 async fn reservations() {
     let mut model = samples::healthy_model();
-    let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
     let placement = pod.placement.take().unwrap();
     model.state.abandoned.push(AbandonedPlacement {
-        pod: PodIndex(1),
+        pod: etcd_launch::PodIndex(1),
         placement,
         since: samples::NOW,
         why: "its agent is gone".into(),
@@ -158,7 +158,7 @@ async fn offers() {
         reasons: BTreeMap::from([(OfferRefusal::Port { port: 2379 }, 2)]),
         refused_agents: BTreeMap::from([(AgentId("agent-7".into()), 2)]),
         outcomes: vec![OfferOutcome {
-            pod: PodIndex(2),
+            pod: SlotName::of(2),
             agent_id: AgentId("agent-7".into()),
             hostname: Hostname("agent-7.example".into()),
             taken: false,

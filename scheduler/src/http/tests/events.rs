@@ -11,7 +11,7 @@ const FIRST: u64 = samples::NOW.0 * 1000;
 fn restarts(service: &Service, pod: u16, times: usize) {
     let mut journal = Journal::new(Arc::clone(&service.state.events));
     for _ in 0..times {
-        let (alice, pod) = (Actor::named("alice"), PodIndex(pod));
+        let (alice, pod) = (Actor::named("alice"), SlotName::of(pod));
         journal.note_request(&alice, "restart it", Some(pod), &Ok(None), samples::NOW);
     }
 }

@@ -148,7 +148,7 @@ async fn a_log_goes_on_after_a_restart() {
     assert_eq!((before.lines, before.more), (vec!["a".to_owned()], false));
 
     let mut published = (*service.state.published()).clone();
-    let pod = published.state.slots.get_mut(PodIndex(1)).unwrap();
+    let pod = published.state.slots.get_mut(SlotName::of(1)).unwrap();
     pod.launch.as_mut().unwrap().executor_id = ExecutorId("etcd__etcd__9".into());
     service.state.published = watch::channel(Arc::new(published)).1;
     let rest = log(&service, &format!("after={}", before.next)).await;
@@ -164,7 +164,12 @@ async fn a_log_goes_on_after_a_restart() {
 
     // While it waits for another place, there is nothing new.
     let mut published = (*service.state.published()).clone();
-    published.state.slots.get_mut(PodIndex(1)).unwrap().launch = None;
+    published
+        .state
+        .slots
+        .get_mut(SlotName::of(1))
+        .unwrap()
+        .launch = None;
     service.state.published = watch::channel(Arc::new(published)).1;
     let waits = log(&service, &format!("after={}", rest.next)).await;
     assert_eq!(
@@ -196,7 +201,12 @@ async fn why_there_is_no_log() {
     }
     let mut published = (*service.state.published()).clone();
     published.agents.as_mut().unwrap().clear();
-    published.state.slots.get_mut(PodIndex(2)).unwrap().launch = None;
+    published
+        .state
+        .slots
+        .get_mut(SlotName::of(2))
+        .unwrap()
+        .launch = None;
     service.state.published = watch::channel(Arc::new(published)).1;
     check(
         &service,

@@ -133,10 +133,10 @@ async fn the_browser_is_told_to_run_nothing_else() {
 #[tokio::test]
 async fn names_and_reasons_are_text() {
     let mut model = samples::healthy_model();
-    let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
     pod.placement.as_mut().unwrap().hostname.0 = HTML.to_owned();
     let why = Cause::Silent(HTML.to_owned()).into();
-    let waiting = BTreeMap::from([(PodIndex(1), WaitingReason::NotHealthy { why })]);
+    let waiting = BTreeMap::from([(SlotName::of(1), WaitingReason::NotHealthy { why })]);
     let published = Published::of(&model, waiting, None, samples::NOW);
     let service = Service::showing(published);
     let event = NewEvent::of_service(What::OperatorRequest {

@@ -37,7 +37,7 @@ async fn endpoints() {
     options.service.virtual_network_domain = "example.org".to_owned();
     let mut model = samples::healthy_model();
     // This member is still on the network of before.
-    let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+    let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
     pod.placement.as_mut().unwrap().network = Some(Network::Virtual(VirtualNetwork {
         name: "dcos".into(),
         labels: Vec::new(),
@@ -121,7 +121,7 @@ async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
 
     let mut model = recovering();
     assert_eq!(Service::of(&model).get("/v1/quorum").await.status, 200);
-    model.see(PodIndex(2), |observed| observed.set_probe(None));
+    model.see(SlotName::of(2), |observed| observed.set_probe(None));
     let answer = Service::of(&model).get("/v1/quorum").await;
     assert_eq!(answer.status, 503, "{}", answer.body);
 }
@@ -130,7 +130,7 @@ async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
 async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     let mut failed_update = samples::healthy_model();
     let target = failed_update.target_id.clone();
-    let slot = failed_update.state.slots.get_mut(PodIndex(1)).unwrap();
+    let slot = failed_update.state.slots.get_mut(SlotName::of(1)).unwrap();
     slot.wish.kept_back = Some(etcd_planner::model::state::KeptBack {
         target,
         why: "etcd exited 3 times in a row".into(),
@@ -140,18 +140,18 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     let incarnation = forming.state.cluster.incarnation().unwrap().clone();
     forming.state.cluster = Cluster::Forming(incarnation);
     let mut without_quorum = recovering();
-    let end = without_quorum.state.slots[PodIndex(1)]
+    let end = without_quorum.state.slots[SlotName::of(1)]
         .launch
         .clone()
         .unwrap()
         .end;
-    let slot = without_quorum.state.slots.get_mut(PodIndex(2)).unwrap();
+    let slot = without_quorum.state.slots.get_mut(SlotName::of(2)).unwrap();
     slot.launch.as_mut().unwrap().end = end;
-    without_quorum.see(PodIndex(2), |seen| {
+    without_quorum.see(SlotName::of(2), |seen| {
         seen.task = None;
         seen.set_probe(None);
     });
-    without_quorum.see(PodIndex(0), |seen| {
+    without_quorum.see(SlotName::of(0), |seen| {
         let answer = seen.probe_mut().unwrap().answer.as_mut().unwrap();
         (answer.leader, answer.linearizable) = (None, false);
     });
@@ -275,7 +275,7 @@ async fn the_status_page_of_trouble() {
     model.observed.mesos = MesosLink::Disconnected {
         why: "connection refused".into(),
     };
-    model.see(PodIndex(0), |it| {
+    model.see(SlotName::of(0), |it| {
         it.set_probe(Some(Probe {
             at: Timestamp(1),
             answer: Err("deadline exceeded".into()),
@@ -361,7 +361,7 @@ async fn a_slow_disk_is_named_while_it_is_slow() {
         [(5.0, 20.0, true), (5.0, 900.0, false), (0.25, 1.0, false)]
     {
         let written = [(
-            PodIndex(1),
+            SlotName::of(1),
             crate::adapters::members::metrics_page::Total { sum, count },
         )];
         service.state.history.note_writes(

@@ -62,7 +62,7 @@ async fn task_states() {
     ] {
         let mut model = samples::healthy_model();
         model
-            .seen_mut(PodIndex(0))
+            .seen_mut(SlotName::of(0))
             .and_then(|it| it.task.as_mut())
             .unwrap()
             .state = state;
@@ -143,7 +143,7 @@ async fn asked_of_the_loop(
 async fn restarting_a_pod() {
     let mut service = healthy();
     let path = "/v1/pod/etcd-1/restart";
-    let pod = PodIndex(1);
+    let pod = SlotName::of(1);
     let refused = CommandRefusal::CancelReplace(pod, CancelRefusal::TooLate);
     let replies = [
         (Ok(None), 200, "etcd-1-node"),
@@ -183,7 +183,7 @@ async fn restarting_a_pod() {
 #[tokio::test]
 async fn replacing_a_pod() {
     let mut service = healthy();
-    let pod = PodIndex(1);
+    let pod = SlotName::of(1);
     for (query, place, force, dry_run) in [
         ("replace", NewPlace::Any, false, false),
         ("replace?force=true", NewPlace::Any, true, false),
@@ -220,7 +220,7 @@ async fn replacing_a_pod() {
 #[tokio::test]
 async fn pausing_a_pod_and_letting_it_go_on() {
     let mut service = healthy();
-    let pod = PodIndex(1);
+    let pod = SlotName::of(1);
     for (path, expected) in [
         ("/v1/pod/etcd-1/pause", Command::PausePod { pod }),
         ("/v1/pod/etcd-1/resume", Command::ResumePod { pod }),
@@ -232,7 +232,7 @@ async fn pausing_a_pod_and_letting_it_go_on() {
         unheard: Vec::new(),
         left: 1,
         voters: 3,
-        paused: vec![PodIndex(0)],
+        paused: vec![SlotName::of(0)],
         down: Vec::new(),
     });
     let refusal = Err(CommandRefusal::Pause(pod, cost));
@@ -251,7 +251,7 @@ async fn states_around_a_pause() {
         (false, true, "STARTING"),
     ] {
         let mut model = samples::healthy_model();
-        let pod = model.state.slots.get_mut(PodIndex(1)).unwrap();
+        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
         pod.wish.paused = wanted.then(|| Paused {
             by: "alice".into(),
             since: Timestamp(1),
@@ -265,7 +265,7 @@ async fn states_around_a_pause() {
 #[tokio::test]
 async fn a_member_that_leaves_is_found_by_its_name() {
     let mut model = samples::healthy_model();
-    model.state.slots.get_mut(PodIndex(0)).unwrap().duty =
+    model.state.slots.get_mut(SlotName::of(0)).unwrap().duty =
         Duty::handing_over(samples::NOW);
     let service = Service::of(&model);
     let names = service.get("/v1/pod").await.json();

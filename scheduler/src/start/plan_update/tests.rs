@@ -4,7 +4,7 @@ use std::fs;
 
 use clap::Parser;
 use etcd_api::configurations::TargetChange;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::state::{EndKind, LaunchEnd};
 use tempfile::TempDir;
@@ -144,7 +144,7 @@ async fn another_executor_restarts_members_though_no_option_differs() {
     assert!(!told.contains("etcd: "), "{told}");
     // Whom the state knows to be without a task is first.
     service.change_state(|state| {
-        let pod = state.slots.get_mut(PodIndex(2)).unwrap();
+        let pod = state.slots.get_mut(SlotName::of(2)).unwrap();
         pod.launch.as_mut().unwrap().end = Some(LaunchEnd {
             at: Timestamp(1),
             kind: EndKind::Failed,
@@ -219,7 +219,7 @@ async fn members_that_have_it_already_are_not_named() {
     let programs = Artifacts::preview(&executor, &etcd).unwrap();
     let served = Served::preview(&loaded.options, programs).await;
     service.change_state(|state| {
-        let pod = state.slots.get_mut(PodIndex(1)).unwrap();
+        let pod = state.slots.get_mut(SlotName::of(1)).unwrap();
         pod.wish.launch_config.as_mut().unwrap().program = served.programs;
     });
     let told = service.preview(&[]).await;

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use etcd_api::events::What;
 use etcd_conditions::{Code, Condition};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::NewEvent;
 use crate::state::published::Published;
 
 /// The faults whose beginning has had an event, and whose end has not.
 #[derive(Debug, Default)]
-pub(crate) struct Faults(BTreeSet<(Option<PodIndex>, Code)>);
+pub(crate) struct Faults(BTreeSet<(Option<SlotName>, Code)>);
 
 impl Faults {
     pub(crate) fn update(&mut self, now: &Published) -> Vec<NewEvent> {
@@ -57,7 +57,7 @@ impl Faults {
 }
 
 /// A condition also leaves the list when a cause hides it, or while its pod is launched again.
-fn has_recovered(pod: Option<PodIndex>, now: &Published) -> bool {
+fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
     match pod {
         Some(pod) => now.healthy.contains(&pod) || !now.state.slots.has(pod),
         None => !now.healthy.is_empty() || !now.state.cluster.is_formed(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_api::events::What;
 use etcd_api::tls::LATE_DAYS;
 use etcd_conditions::Code;
-use etcd_launch::{MemberId, Phase, PodIndex};
+use etcd_launch::{MemberId, Phase, SlotName};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::quorum;
 use etcd_planner::model::observed::TaskState;
@@ -36,16 +36,16 @@ const TOLD_OTHERWISE: [Code; 4] = [
 pub(super) struct Narrator {
     last_leader: Option<MemberId>,
     /// Who requested the current change of a pod.
-    askers: BTreeMap<PodIndex, Actor>,
+    askers: BTreeMap<SlotName, Actor>,
     /// Reasons that were reported since the last other event of the pod or the service.
     /// Offers come and go while a pod waits, and would push all else out of the list.
-    known_waits: BTreeMap<Option<PodIndex>, BTreeSet<&'static str>>,
+    known_waits: BTreeMap<Option<SlotName>, BTreeSet<&'static str>>,
     faults: Faults,
 }
 
 impl Narrator {
     /// Remembers who requested the next change of a pod.
-    pub(super) fn note_asker(&mut self, pod: PodIndex, by: Actor) {
+    pub(super) fn note_asker(&mut self, pod: SlotName, by: Actor) {
         self.askers.insert(pod, by);
     }
 
@@ -65,7 +65,7 @@ impl Narrator {
         events.extend(cluster(&before.state.cluster, &after.state.cluster));
         let nobody = Slot::default();
         let pods = before.state.slots.names().chain(after.state.slots.names());
-        for index in pods.collect::<BTreeSet<PodIndex>>() {
+        for index in pods.collect::<BTreeSet<SlotName>>() {
             let was = name_before(index, &before.state, &after.state);
             let old = was.and_then(|was| before.state.slots.get(was));
             let pod = PodChange {
@@ -73,7 +73,7 @@ impl Narrator {
                 was,
                 before: old.unwrap_or(&nobody),
                 after: after.state.slots.get(index).unwrap_or(&nobody),
-                asker: self.askers.get(&index.successor()),
+                asker: self.askers.get(&index.current()),
             };
             events.extend(pod.name());
             events.extend(pod.place(&after.state));
@@ -112,7 +112,7 @@ impl Narrator {
     fn waits(&mut self, before: &Published, after: &Published) -> Vec<NewEvent> {
         let mut events = Vec::new();
         let pods = before.waiting.keys().chain(after.waiting.keys());
-        let pods: BTreeSet<PodIndex> = pods.copied().collect();
+        let pods: BTreeSet<SlotName> = pods.copied().collect();
         for waiter in [None].into_iter().chain(pods.into_iter().map(Some)) {
             let reason = |view: &Published| match waiter {
                 None => view.service_waiting.clone(),
@@ -173,7 +173,7 @@ impl Narrator {
 }
 
 /// What a pod does, if the code of its waiting reason stands for several things.
-fn detail_of_wait(pod: PodIndex, published: &Published) -> Option<Detail> {
+fn detail_of_wait(pod: SlotName, published: &Published) -> Option<Detail> {
     let state = &published.state;
     let reason = published.waiting.get(&pod)?;
     let step = state
@@ -348,14 +348,14 @@ fn cluster(before: &Cluster, after: &Cluster) -> Option<NewEvent> {
 /// The earlier name of a pod; none for a new one. While a member is replaced, the old one
 /// is called `-leaving`, and gets its name back if the replacement is cancelled.
 fn name_before(
-    index: PodIndex,
+    index: SlotName,
     before: &PersistedState,
     after: &PersistedState,
-) -> Option<PodIndex> {
-    let successor = index.successor();
+) -> Option<SlotName> {
+    let successor = index.current();
     let goes_on = |state: &PersistedState| state.slots.has(successor.leaving());
     let is_renamed = goes_on(after) && !goes_on(before);
-    let member = |state: &PersistedState, index: PodIndex| {
+    let member = |state: &PersistedState, index: SlotName| {
         state
             .slots
             .get(index)
@@ -377,9 +377,9 @@ fn name_before(
 
 /// One pod in both published states.
 struct PodChange<'a> {
-    index: PodIndex,
+    index: SlotName,
     /// Its name in the first state, if it existed then.
-    was: Option<PodIndex>,
+    was: Option<SlotName>,
     before: &'a Slot,
     after: &'a Slot,
     asker: Option<&'a Actor>,

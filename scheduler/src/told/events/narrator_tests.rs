@@ -13,7 +13,7 @@ use super::sentences::sentence;
 use super::*;
 use crate::samples;
 
-const ONE: PodIndex = PodIndex(1);
+const ONE: SlotName = SlotName::of(1);
 
 fn line(told: NewEvent) -> String {
     let mut line = sentence(told.pod, &told.what, told.detail);
@@ -135,7 +135,7 @@ fn places() {
             place.reservation_id = ReservationId("another".into());
             place.hostname.0 = "agent-9.example".into();
             model.state.abandoned.push(AbandonedPlacement {
-                pod: ONE,
+                pod: ONE.pod(),
                 placement: old,
                 since: samples::NOW,
                 why: "its agent is gone".into(),
@@ -289,10 +289,16 @@ fn a_restart_and_who_asked_for_it() {
     };
     let alice = Actor::named("alice");
     let refused = Err(crate::state::commands::CommandRefusal::UnknownPod(
-        PodIndex(7),
+        SlotName::of(7),
     ));
     let request = "restart etcd-7 in place";
-    journal.note_request(&alice, request, Some(PodIndex(7)), &refused, samples::NOW);
+    journal.note_request(
+        &alice,
+        request,
+        Some(SlotName::of(7)),
+        &refused,
+        samples::NOW,
+    );
     let request = "restart etcd-1 in place";
     journal.note_request(&alice, request, Some(ONE), &Ok(None), samples::NOW);
     pod(&mut model).wish.restart_asked = true;
@@ -521,7 +527,7 @@ fn the_volume_of_a_removed_pod_is_retained() {
     let before = samples::published(&model);
     let placement = pod(&mut model).placement.take().unwrap();
     model.state.abandoned.push(AbandonedPlacement {
-        pod: ONE,
+        pod: ONE.pod(),
         placement,
         since: samples::NOW,
         why: "it was removed".into(),

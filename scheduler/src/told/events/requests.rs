@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_api::events::What;
 use etcd_conditions::Code;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::state::{Slot, Stage};
 
@@ -23,13 +23,13 @@ pub(super) struct Requests {
     /// The newest one that is about no single pod, until its work is done.
     of_service: Option<u64>,
     /// For which one a pod is at work, until the pod is at rest.
-    of_pods: BTreeMap<PodIndex, u64>,
+    of_pods: BTreeMap<SlotName, u64>,
 }
 
 impl Requests {
-    pub(super) fn begin(&mut self, request: u64, pod: Option<PodIndex>) {
+    pub(super) fn begin(&mut self, request: u64, pod: Option<SlotName>) {
         match pod {
-            Some(pod) => drop(self.of_pods.insert(pod.successor(), request)),
+            Some(pod) => drop(self.of_pods.insert(pod.current(), request)),
             None => self.of_service = Some(request),
         }
     }
@@ -89,8 +89,8 @@ impl Requests {
         }
     }
 
-    fn at_work(&self, pod: PodIndex) -> Option<u64> {
-        self.of_pods.get(&pod.successor()).copied()
+    fn at_work(&self, pod: SlotName) -> Option<u64> {
+        self.of_pods.get(&pod.current()).copied()
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn has_work(now: &Published) -> bool {
         || now.pods().iter().any(|pod| is_defragmented(*pod, now))
 }
 
-fn is_at_rest(pod: PodIndex, now: &Published) -> bool {
+fn is_at_rest(pod: SlotName, now: &Published) -> bool {
     let slots = &now.state.slots;
     let is_done = slots.get(pod).is_none_or(|slot| {
         let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
@@ -117,7 +117,7 @@ fn is_at_rest(pod: PodIndex, now: &Published) -> bool {
 }
 
 /// Whether the pod's database waits for its defragmentation, or for its new size.
-fn is_defragmented(pod: PodIndex, now: &Published) -> bool {
+fn is_defragmented(pod: SlotName, now: &Published) -> bool {
     let maintenance = &now.state.maintenance;
     let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
     steps.any(|(index, step)| {
@@ -143,7 +143,7 @@ mod tests {
     fn without(pods: &[u16]) -> Model {
         let mut model = samples::healthy_model();
         for pod in pods {
-            model.see(PodIndex(*pod), |it| {
+            model.see(SlotName::of(*pod), |it| {
                 it.task = None;
                 it.set_probe(None);
             });
@@ -160,11 +160,11 @@ mod tests {
 
     fn stops(pod: u16) -> NewEvent {
         let task_id = "t".to_owned();
-        NewEvent::of_pod(PodIndex(pod), What::StopAsked { task_id })
+        NewEvent::of_pod(SlotName::of(pod), What::StopAsked { task_id })
     }
 
     fn waits(pod: u16) -> NewEvent {
-        NewEvent::of_pod(PodIndex(pod), What::WaitingChanged { code: None })
+        NewEvent::of_pod(SlotName::of(pod), What::WaitingChanged { code: None })
     }
 
     fn leads_no_more(pod: &str) -> NewEvent {
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_request_for_a_pod_lasts_until_the_pod_is_at_rest() {
         let mut requests = Requests::default();
-        requests.begin(REQUEST, Some(PodIndex(1)));
+        requests.begin(REQUEST, Some(SlotName::of(1)));
         for (event, down, expected) in [
             (stops(1), &[1][..], Some(REQUEST)),
             (leads_no_more("etcd-1"), &[1], Some(REQUEST)),

@@ -7,7 +7,7 @@ mod tests;
 use etcd_api::backups::name_some;
 use etcd_api::events::What;
 use etcd_conditions::{Code, Severity};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::health::alarms::megabytes;
 
 use predicates::Predicate;
@@ -23,7 +23,7 @@ pub(crate) enum Detail {
 
 /// The event as one sentence for operators.
 pub(crate) fn sentence(
-    pod: Option<PodIndex>,
+    pod: Option<SlotName>,
     what: &What,
     detail: Option<Detail>,
 ) -> String {

@@ -1,7 +1,7 @@
 //! Whether a host may be deleted. Silence is no proof: what could be on the host has to be seen to
 //! be gone, and all members have to be seen to be healthy without it.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::{is_on, is_on_its_way, leaves_agent, pods_on};
 use crate::health::assess;
@@ -18,18 +18,18 @@ use crate::words::Cause;
 pub enum HostNeeded {
     /// Nobody has emptied it.
     #[error("{0} has its member there, so the host needs `agent drain` first")]
-    HasMember(PodIndex),
+    HasMember(SlotName),
     /// No other agent can hold the member.
     #[error(
         "{0} stays there with its data, and its etcd is stopped. Add an agent, run \
          `debug pod resume {0}`, and drain the host again"
     )]
-    HasStopped(PodIndex),
+    HasStopped(SlotName),
     /// Its replacement was given up.
     #[error("{pod} is still there: {why}")]
     NotMoved {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Why.
         why: String,
     },
@@ -37,7 +37,7 @@ pub enum HostNeeded {
     #[error(
         "the volume of {0} is kept there. Unless `status` warns about it, delete it: `plan resume decommission {0}`"
     )]
-    HasKeptVolume(PodIndex),
+    HasKeptVolume(SlotName),
     /// Perhaps the name is mistyped.
     #[error("Mesos lists no agent {0}, so nothing is known of that host")]
     NotListed(Hostname),
@@ -50,13 +50,13 @@ pub enum HostNeeded {
     #[error("waiting until {pod} has moved to another agent{}", because(why))]
     Moves {
         /// The pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// What it waits for, if that is known.
         why: Option<String>,
     },
     /// The data there may still be the newest.
     #[error("waiting until the old volume of {0} there is deleted")]
-    HasOldVolume(PodIndex),
+    HasOldVolume(SlotName),
     /// The master may not know yet what became of it.
     #[error(
         "waiting until Mesos lists reservation {0} there no more. If it stays, see \
@@ -108,8 +108,8 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
     let mut old = state.abandoned.iter();
     if let Some(old) = old.find(|old| is_on(&old.placement, host)) {
         return Err(match state.kept_for_operator().any(|it| it == old) {
-            true => HostNeeded::HasKeptVolume(old.pod),
-            false => HostNeeded::HasOldVolume(old.pod),
+            true => HostNeeded::HasKeptVolume(old.pod.slot()),
+            false => HostNeeded::HasOldVolume(old.pod.slot()),
         });
     }
     see_nothing_reserved(model, host)?;
@@ -124,8 +124,8 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
     }
 }
 
-fn why_there(index: PodIndex, slot: &Slot) -> HostNeeded {
-    let name = index.successor();
+fn why_there(index: SlotName, slot: &Slot) -> HostNeeded {
+    let name = index.current();
     if leaves_agent(index, slot) || slot.notes().host_gone {
         HostNeeded::Moves {
             pod: name,
@@ -176,10 +176,10 @@ fn not_healthy(draft: &Draft<'_>) -> Option<Cause> {
     if !state.cluster.is_formed() {
         return Some(Cause::ClusterIsForming);
     }
-    let votes = |pod: &PodIndex| state.slots.get(*pod).is_some_and(Slot::votes);
+    let votes = |pod: &SlotName| state.slots.get(*pod).is_some_and(Slot::votes);
     let mut slots = state.slots.iter();
     let busy = slots.find(|(index, pod)| is_on_its_way(*index, pod));
-    let busy = busy.map(|(index, _)| Cause::JoiningOrLeaving(index.successor()));
+    let busy = busy.map(|(index, _)| Cause::JoiningOrLeaving(index.current()));
     busy.or_else(|| {
         draft
             .wanted_pods()

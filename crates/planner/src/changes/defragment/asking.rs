@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::is_formed;
 use crate::health::quorum;
@@ -68,7 +68,7 @@ pub enum MaintenanceRefusal {
     NotFormed,
     /// The pod has no member, or its member does not vote.
     #[error("{0} is not a voter")]
-    NoVoter(PodIndex),
+    NoVoter(SlotName),
     /// The alarm can be cleared only when every database has room.
     #[error("space is freed in all members at once. Leave out the pod")]
     SpaceIsOfAll,
@@ -108,7 +108,7 @@ pub(crate) fn ask(
     let asked = voters
         .into_iter()
         .filter(|voter| request.pod.is_none_or(|pod| pod == *voter));
-    let mut steps: BTreeMap<PodIndex, Step> =
+    let mut steps: BTreeMap<SlotName, Step> =
         asked.map(|index| (index, Step::default())).collect();
     let mut space = request.keep_revisions.map(|keep_revisions| FreeSpace {
         keep_revisions,
@@ -151,7 +151,7 @@ fn begin_anew(state: &mut PersistedState, part: &PlanPart, by: &str, now: Timest
         .map(|space| space.keep_revisions)
         .filter(|_| part.step.is_none());
     let whole_round = last.filter(|_| part.step.is_none());
-    let only: Option<Vec<PodIndex>> =
+    let only: Option<Vec<SlotName>> =
         whole_round.map(|round| round.steps.keys().copied().collect());
     let request = MaintenanceRequest {
         pod: part.step,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{LogPosition, PodIndex, RoomReport};
+use etcd_launch::{LogPosition, RoomReport, SlotName};
 
 use crate::health::alarms;
 use crate::model::Model;
@@ -26,7 +26,7 @@ const LOG_SEGMENT_BYTES: u64 = 64 * 1000 * 1000;
 const COUNTS_FOR: Duration = Duration::from_secs(150);
 
 /// How much room the member's disk lacks, if that is known.
-pub(super) fn lacking(draft: &Draft<'_>, index: PodIndex) -> Option<Cause> {
+pub(super) fn lacking(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
     let room = draft.model.seen(index).disk_room?;
     let is_known = draft.now().since(room.at) <= COUNTS_FOR;
     let free = room.free_bytes;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::obstacles::retry_reason;
 use super::reclaim::is_compacting;
@@ -31,7 +31,7 @@ pub(super) fn is_compacted(draft: &Draft<'_>) -> bool {
 }
 
 /// Asks etcd to compact old revisions.
-pub(super) fn compact(draft: &mut Draft<'_>, first: PodIndex) {
+pub(super) fn compact(draft: &mut Draft<'_>, first: SlotName) {
     wait_for(draft, first);
     let Some(round) = draft.state.maintenance.open() else {
         return;
@@ -82,7 +82,7 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
 
 /// Ends the round when all members are done. If space was to be freed, clears the alarm
 /// first, once every database has room. The round stays open for `absent` members, but the alarm does not.
-pub(super) fn finish(draft: &mut Draft<'_>, absent: &[PodIndex]) {
+pub(super) fn finish(draft: &mut Draft<'_>, absent: &[SlotName]) {
     let wants_space = draft
         .state
         .maintenance
@@ -134,7 +134,7 @@ pub(super) fn finish(draft: &mut Draft<'_>, absent: &[PodIndex]) {
     }
 }
 
-fn say_alarms_wait(draft: &mut Draft<'_>, index: PodIndex) {
+fn say_alarms_wait(draft: &mut Draft<'_>, index: SlotName) {
     say(
         draft,
         index,

@@ -2,7 +2,7 @@
 //! the member before.
 
 use etcd_conditions::Action;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::reclaim::is_compacting;
 use super::{ATTEMPTS, step};
@@ -19,7 +19,7 @@ use crate::words::{Cause, WaitingReason};
 /// Whether the member has to wait. Reports the reason.
 pub(super) fn has_to_wait(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     retry_at: Option<Timestamp>,
 ) -> bool {
     if let Some(until) = retry_at.filter(|at| draft.now() < *at) {
@@ -38,7 +38,7 @@ pub(super) fn has_to_wait(
 /// The waiting reason between two attempts of a request. The member still runs, so a restart would not help.
 pub(super) fn retry_reason(
     request: &str,
-    pod: PodIndex,
+    pod: SlotName,
     failures: &Failures,
 ) -> WaitingReason {
     let attempt = failures.in_a_row;
@@ -53,7 +53,7 @@ pub(super) fn retry_reason(
 }
 
 /// Why a member may not be defragmented yet.
-fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // Its snapshot would block the defragmentation, and with it the member.
     let mut issued = draft.effects.iter();
     if is_compacting(draft.model) || issued.any(|it| matches!(it, Effect::Compact { .. }))
@@ -107,7 +107,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
 }
 
 /// A member that was defragmented, or may have been, and has not served since.
-fn not_back(draft: &Draft<'_>, next: PodIndex, absent: &[PodIndex]) -> Option<Cause> {
+fn not_back(draft: &Draft<'_>, next: SlotName, absent: &[SlotName]) -> Option<Cause> {
     let round = draft.state.maintenance.open()?;
     for (index, step) in &round.steps {
         // One that has failed under its own defragmentation still keeps the others from theirs.

@@ -13,7 +13,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::{MemberId, PodGeneration, PodIndex, SupersededIdentity, TlsStage};
+use etcd_launch::{MemberId, PodGeneration, SlotName, SupersededIdentity, TlsStage};
 
 use super::comparison;
 use super::transition::{self, Input};
@@ -53,8 +53,9 @@ pub fn adopt(
 }
 
 fn validate_volumes(found: &Found, target: &Target) -> Result<(), NotAdopted> {
-    let has_volume = |pod: &PodIndex| found.places.iter().any(|place| place.pod == *pod);
-    let pods = (0..target.members).map(PodIndex);
+    let has_volume =
+        |pod: &SlotName| found.places.iter().any(|place| place.pod.slot() == *pod);
+    let pods = (0..target.members).map(SlotName::of);
     let missing = pods.filter(|pod| !has_volume(pod));
     let missing: Vec<String> = missing.map(|pod| pod.to_string()).collect();
     let wanted = usize::from(target.members);
@@ -84,7 +85,7 @@ pub fn adopt_remaining(
         Some(newest) => take_over(found, newest, (target_id, target), now)?,
         None => without_quorum(found, (target_id, target), now),
     };
-    let last = state.slots.names().map(|index| index.successor().0).max();
+    let last = state.slots.names().map(|index| index.pod().0).max();
     let count = last.map_or(0, |last| last + 1);
     match count > target.members && !target.allow_scale_in {
         // The number of members is odd.
@@ -138,12 +139,12 @@ fn assign_slots(
     now: Timestamp,
     slot_of: impl Fn(&MemberSeen, Option<PlaceFound>) -> Slot,
 ) {
-    let mut members: BTreeMap<PodIndex, Vec<Slot>> = BTreeMap::new();
+    let mut members: BTreeMap<SlotName, Vec<Slot>> = BTreeMap::new();
     for member in &answer.members {
-        let named = PodIndex::of_task_name(&member.name);
+        let named = SlotName::of_task_name(&member.name);
         let place = take_place(&mut places, member, named);
         // A member without either was added by hand.
-        if let Some(pod) = place.as_ref().map(|place| place.pod).or(named) {
+        if let Some(pod) = place.as_ref().map(|place| place.pod.slot()).or(named) {
             members.entry(pod).or_default().push(slot_of(member, place));
         }
     }
@@ -209,15 +210,17 @@ fn without_quorum(
         }
         // A member that was being replaced runs beside its successor.
         let runs_too = task.is_some() && is_reachable(place);
-        if !state.slots.has(place.pod) {
-            state.slots.insert(place.pod, slot);
-        } else if runs_too && !state.slots.has(place.pod.leaving()) {
-            state.slots.insert(place.pod, slot.into_predecessor(now));
+        if !state.slots.has(place.pod.slot()) {
+            state.slots.insert(place.pod.slot(), slot);
+        } else if runs_too && !state.slots.has(place.pod.slot().leaving()) {
+            state
+                .slots
+                .insert(place.pod.slot(), slot.into_predecessor(now));
         } else {
             retain(&mut state, place.clone(), now);
         }
     }
-    for pod in (0..target.members).map(PodIndex) {
+    for pod in (0..target.members).map(SlotName::of) {
         if !state.slots.has(pod) {
             state.slots.insert(pod, slot_without_volume());
         }
@@ -460,7 +463,7 @@ fn judge_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdo
 fn take_place(
     places: &mut Vec<PlaceFound>,
     member: &MemberSeen,
-    named: Option<PodIndex>,
+    named: Option<SlotName>,
 ) -> Option<PlaceFound> {
     let is_at_url = |place: &PlaceFound| {
         let (address, port) = (&place.placement.address, place.placement.needs.peer_port);
@@ -471,7 +474,7 @@ fn take_place(
             .any(|url| is_same_address(url, &own))
     };
     let is_lost = |place: &PlaceFound| {
-        place.placement.address.is_empty() && Some(place.pod) == named
+        place.placement.address.is_empty() && Some(place.pod.slot()) == named
     };
     let at = places.iter().position(is_at_url);
     let mut place = places.remove(at.or_else(|| places.iter().position(is_lost))?);
@@ -545,7 +548,7 @@ fn slot(
 /// Of two members of a pod, the newer one is replacing the older one.
 fn enter(
     state: &mut PersistedState,
-    index: PodIndex,
+    index: SlotName,
     mut members: Vec<Slot>,
     now: Timestamp,
 ) {

@@ -2,7 +2,7 @@
 //! the [ranking](crate::copies), or what has to happen before that is known.
 
 use etcd_conditions::{Action, Pod, Precondition, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::backup_comparison::{self, Uncertainty};
 use super::reseed;
@@ -347,7 +347,7 @@ fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
 /// An etcd whose files were deleted under it is the only holder of its data.
 fn save_deleted_files(model: &Model) -> Option<Remedy> {
     let is_only_in_memory =
-        |pod: &PodIndex| links::is_data_deleted(model, *pod) && model.responds(*pod);
+        |pod: &SlotName| links::is_data_deleted(model, *pod) && model.responds(*pod);
     let pod = model.pods().find(is_only_in_memory)?;
     let backup = Action::CreateBackup;
     let text = format!("Run {backup} first, since {pod} runs on deleted files");
@@ -357,7 +357,7 @@ fn save_deleted_files(model: &Model) -> Option<Remedy> {
 /// A damaged WAL leaves the database readable, but only the next executor on that volume reads it.
 fn damaged_volume(model: &Model) -> Option<Remedy> {
     let is_damaged =
-        |pod: &PodIndex| model.state.volume_fault(*pod) == Some(VolumeFault::Damaged);
+        |pod: &SlotName| model.state.volume_fault(*pod) == Some(VolumeFault::Damaged);
     let pod = model.pods().find(is_damaged)?;
     Some(Remedy::manual(format!(
         "The damaged volume of {pod} may have newer data. What is readable becomes a safety backup, which `status` then names"

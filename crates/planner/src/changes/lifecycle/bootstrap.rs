@@ -5,7 +5,7 @@
 
 use etcd_config::DeployStrategy;
 use etcd_launch::{
-    ClusterId, ClusterToken, InitialMember, Phase, PodIndex, SupersededIdentity,
+    ClusterId, ClusterToken, InitialMember, Phase, SlotName, SupersededIdentity,
 };
 
 use super::rebuild;
@@ -110,9 +110,9 @@ pub(crate) fn new_token(draft: &mut Draft<'_>) -> ClusterToken {
 
 pub(crate) fn as_initial_members(
     draft: &Draft<'_>,
-    pods: &[PodIndex],
+    pods: &[SlotName],
 ) -> Vec<InitialMember> {
-    let initial_member = |pod: &PodIndex| {
+    let initial_member = |pod: &SlotName| {
         Some(InitialMember {
             name: pod.task_name(),
             peer_url: draft.peer_url(*pod)?,
@@ -131,7 +131,7 @@ pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
 }
 
 /// The pods that form the cluster. The others join later as learners.
-fn initial_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
+fn initial_pods(draft: &Draft<'_>) -> Vec<SlotName> {
     match draft.state.restore_source() {
         Some(RestoreSource::Member { pod, .. }) if draft.state.slots.has(*pod) => {
             vec![*pod]
@@ -151,7 +151,7 @@ fn initial_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
 
 /// All pods at once or only the first, as the deployment's strategy says. Nobody waits for a pod without a
 /// reservation whose step was forced to complete.
-fn deployed_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
+fn deployed_pods(draft: &Draft<'_>) -> Vec<SlotName> {
     let target = &draft.model.target;
     // Each agent would fetch this snapshot by itself, and it may change between.
     let fetches_snapshot = target.snapshot_to_fetch().is_some();
@@ -162,7 +162,7 @@ fn deployed_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
         | DeployStrategy::SerialCanary
         | DeployStrategy::ParallelCanary => 1,
     };
-    let takes_part = |pod: &PodIndex| {
+    let takes_part = |pod: &SlotName| {
         let slot = draft.slot(*pod);
         let cannot_restore = fetches_snapshot && slot.wish.paused.is_some();
         let is_skipped = slot.placement.is_none()
@@ -175,15 +175,15 @@ fn deployed_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
 
 /// All members that can start now begin with the same backup. So from the first write on, a majority has what
 /// clients write.
-fn restoring_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
+fn restoring_pods(draft: &Draft<'_>) -> Vec<SlotName> {
     let target = &draft.model.target;
-    let can_begin = |pod: &PodIndex| {
+    let can_begin = |pod: &SlotName| {
         let slot = draft.slot(*pod);
         slot.placement.is_some()
             && slot.wish.paused.is_none()
             && plan_order::obstacle(&draft.state, target, *pod).is_none()
     };
-    let mut pods: Vec<PodIndex> = draft.wanted_pods().filter(can_begin).collect();
+    let mut pods: Vec<SlotName> = draft.wanted_pods().filter(can_begin).collect();
     // As in growth, a sole voter gets a second only together with a third.
     if let [first, second] = pods[..]
         && draft.slot(first).deployed
@@ -195,7 +195,7 @@ fn restoring_pods(draft: &Draft<'_>) -> Vec<PodIndex> {
 }
 
 /// Whether a plan holds back one of the initial members, and with it all of them.
-fn is_held(draft: &mut Draft<'_>, pods: &[PodIndex]) -> bool {
+fn is_held(draft: &mut Draft<'_>, pods: &[SlotName]) -> bool {
     // The member whose data is left comes first, whatever the order of the plan is.
     let is_reseed = matches!(
         draft.state.restore_source(),
@@ -216,14 +216,14 @@ fn is_held(draft: &mut Draft<'_>, pods: &[PodIndex]) -> bool {
     wait_for(draft, pods, &held)
 }
 
-fn lacks_reservations(draft: &mut Draft<'_>, pods: &[PodIndex]) -> bool {
+fn lacks_reservations(draft: &mut Draft<'_>, pods: &[SlotName]) -> bool {
     let mut unplaced = pods.to_vec();
     unplaced.retain(|pod| draft.slot(*pod).placement.is_none());
     wait_for(draft, pods, &unplaced)
 }
 
 /// Lets all `pods` wait for the `late` ones, and returns whether there is any.
-fn wait_for(draft: &mut Draft<'_>, pods: &[PodIndex], late: &[PodIndex]) -> bool {
+fn wait_for(draft: &mut Draft<'_>, pods: &[SlotName], late: &[SlotName]) -> bool {
     if late.is_empty() {
         return false;
     }
@@ -247,7 +247,7 @@ pub(crate) fn observe_quorum(draft: &mut Draft<'_>) {
 
 /// An initial member opens its client port only after a majority has agreed to its first entry, so its executor's
 /// report that it answers is proof too.
-fn proven_cluster(draft: &Draft<'_>, pod: PodIndex) -> Option<ClusterId> {
+fn proven_cluster(draft: &Draft<'_>, pod: SlotName) -> Option<ClusterId> {
     if draft.model.finding(pod).reason == Reason::ServesScheduler {
         return Some(draft.model.readings(pod)?.cluster_id());
     }
@@ -288,7 +288,7 @@ fn review_lost_members(draft: &mut Draft<'_>) {
         .filter(|slot| slot.membership.enrolled().is_some())
         .collect();
     let lost = members.iter().filter(|slot| is_lost(slot));
-    let lost: Vec<PodIndex> = lost.map(|slot| slot.name()).collect();
+    let lost: Vec<SlotName> = lost.map(|slot| slot.name()).collect();
     let Some(&first_lost) = lost.first() else {
         return;
     };
@@ -333,9 +333,9 @@ fn is_lost(slot: &Slot) -> bool {
     matches!(slot.membership, Membership::InitialMember(_)) && slot.placement.is_none()
 }
 
-fn why_lost(draft: &Draft<'_>, pod: PodIndex) -> String {
+fn why_lost(draft: &Draft<'_>, pod: SlotName) -> String {
     let mut former = draft.state.abandoned.iter();
-    match former.rfind(|former| former.pod == pod) {
+    match former.rfind(|former| former.pod.slot() == pod) {
         Some(former) => former.why.clone(),
         None => Cause::PlaceGone.into(),
     }

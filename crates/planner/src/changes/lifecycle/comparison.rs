@@ -2,7 +2,7 @@
 //!
 //! A volume in a slot is read by a paused launch of its pod, and any other by a [reader](super::readers).
 
-use etcd_launch::{ClusterId, Phase, PodIndex};
+use etcd_launch::{ClusterId, Phase, SlotName};
 
 use super::selection::{self, Selection};
 use super::transition::{self, Input};
@@ -99,9 +99,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             transition::apply(&mut draft.state, Input::Select(cluster));
             let pods = draft.slot_names().into_iter();
             for pod in pods.filter(|pod| !pod.is_leaving()) {
-                let own = volumes
-                    .iter()
-                    .filter(|volume| volume.pod.successor() == pod);
+                let own = volumes.iter().filter(|volume| volume.pod.current() == pod);
                 start_pod(draft, pod, cluster, own.collect());
             }
         }
@@ -109,7 +107,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 }
 
 /// Whether a member that was found running has to be read after all.
-fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: PodIndex) -> bool {
+fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let is_as_found = slot.launch.as_ref().is_some_and(|launch| {
         !launch.paused && Some(launch.issued) <= draft.state.adopted
@@ -134,7 +132,7 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: PodIndex) -> bool {
 
 /// Stops a task that will not report its volume. Mesos repeats statuses to a new scheduler without the executors'
 /// reports, and new options may name an executor that can tell more. Nothing else of them counts yet.
-fn restart_for_report(draft: &mut Draft<'_>, pod: PodIndex) {
+fn restart_for_report(draft: &mut Draft<'_>, pod: SlotName) {
     let executor = &draft.model.target.program.executor;
     let mut has_other_executor = false;
     if let Some(launch_config) = &mut draft.slot_mut(pod).wish.launch_config {
@@ -155,7 +153,7 @@ fn restart_for_report(draft: &mut Draft<'_>, pod: PodIndex) {
 /// Starts the selected volumes of one pod. During a replacement it has two members, and both may be needed.
 fn start_pod(
     draft: &mut Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     cluster: ClusterId,
     selected: Vec<&Volume>,
 ) {
@@ -216,7 +214,7 @@ fn is_being_read(draft: &Draft<'_>, slot: &Slot) -> bool {
 }
 
 /// Retains the volume in a slot, which then counts as no voter's. A task on an unreachable agent is killed if it returns.
-fn vacate(draft: &mut Draft<'_>, slot: PodIndex) {
+fn vacate(draft: &mut Draft<'_>, slot: SlotName) {
     if draft.has_task_to_stop(slot) || draft.accept_in_flight(slot) {
         stopping::stop_at_once(draft, slot, StopCause::Pause);
     } else {

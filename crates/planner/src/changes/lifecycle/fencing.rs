@@ -2,7 +2,7 @@
 //!
 //! A fence takes effect only when all other members have stopped. A restore that ends earlier leaves none behind.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::rollback;
 use crate::health::{links, quorum, quorum_loss};
@@ -11,7 +11,7 @@ use crate::model::state::{Lifecycle, Slot, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Whether an operator has declared the pod's host to be off, with `--fenced` or `agent gone`.
-pub(crate) fn is_fenced(fenced: &[PodIndex], slot: &Slot) -> bool {
+pub(crate) fn is_fenced(fenced: &[SlotName], slot: &Slot) -> bool {
     slot.notes().host_gone || fenced.contains(&slot.name())
 }
 
@@ -25,11 +25,11 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
     let Some(restore) = draft.state.restore.as_ref().filter(|_| is_stopping) else {
         return;
     };
-    let (fenced, others): (Vec<PodIndex>, Vec<PodIndex>) =
+    let (fenced, others): (Vec<SlotName>, Vec<SlotName>) =
         draft.state.slots.names().partition(|pod| {
             is_fenced(&restore.fenced, draft.slot(*pod)) && is_silent(draft, *pod)
         });
-    let running: Vec<PodIndex> = others
+    let running: Vec<SlotName> = others
         .into_iter()
         .filter(|pod| draft.slot(*pod).runs())
         .collect();
@@ -53,7 +53,7 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
 }
 
 /// Mesos needs minutes to notice a lost host. A fenced pod that is still heard of stops like any other.
-fn is_silent(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn is_silent(draft: &Draft<'_>, pod: SlotName) -> bool {
     let (model, slot) = (draft.model, draft.slot(pod));
     let is_unheard = slot.runs()
         && slot.is_told_to_stop()

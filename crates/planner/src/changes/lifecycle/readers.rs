@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
 use etcd_launch::{
     ClusterId, ClusterStart, ClusterToken, DataHistory, FORMAT, Identity, LaunchSpec,
-    LogPosition, MemberId, Phase, PodGeneration, PodIndex, TlsStage,
+    LogPosition, MemberId, Phase, PodGeneration, SlotName, TlsStage,
 };
 
 use crate::changes::restore::{jobs, retained};
@@ -127,7 +127,7 @@ fn has_all(offer: &Offer, placement: &Placement) -> bool {
 /// A paused launch without an identity. Even an executor that knows no readers starts no etcd with it.
 fn launch_order(
     draft: &mut Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     placement: &Placement,
 ) -> LaunchOrder {
     let target = &draft.model.target;

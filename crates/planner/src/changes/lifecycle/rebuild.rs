@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use etcd_config::LATEST_BACKUP;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::transition::{self, Input, Request};
 use crate::model::Model;
@@ -26,7 +26,7 @@ pub fn awaits_backup(state: &PersistedState, target: &Target) -> bool {
 }
 
 /// Has the scheduler look for the newest backup and check it, and says why these initial members wait.
-pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[PodIndex]) {
+pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[SlotName]) {
     let model = draft.model;
     let failure = model.observed.rebuild_failure.as_ref();
     let retry_at = failure.map(|(at, _)| at.plus(CHECK_AGAIN_AFTER));

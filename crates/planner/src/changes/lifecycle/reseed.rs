@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_launch::health::REPORT_INTERVAL;
-use etcd_launch::{PodIndex, SupersededIdentity};
+use etcd_launch::{SlotName, SupersededIdentity};
 
 use super::selection::{self, Selection};
 use super::slots;
@@ -26,7 +26,7 @@ const LOADED_WITHIN: Duration = REPORT_INTERVAL.saturating_mul(3);
 pub(crate) fn source<'r>(
     model: &Model,
     ranking: &'r Ranking,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Option<&'r KnownCopy> {
     if !idle::are_candidates(model) || !model.state.slots.has(pod) {
         return None;
@@ -49,7 +49,7 @@ pub(crate) fn is_choice_open(model: &Model) -> bool {
 }
 
 /// Takes in an operator's request to begin a new cluster with the data of a pod.
-pub(crate) fn request(model: &mut Model, pod: PodIndex, request: Request) {
+pub(crate) fn request(model: &mut Model, pod: SlotName, request: Request) {
     let ranking = copies::rank(model);
     let copy = source(model, &ranking, pod);
     let Some(identity) = record_request(&mut model.state, pod, copy, request) else {
@@ -70,7 +70,7 @@ pub(crate) fn request(model: &mut Model, pod: PodIndex, request: Request) {
 /// Records a reseed from this copy, or else from the pod's member. Returns whose data that is.
 pub(super) fn record_request(
     state: &mut PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
     copy: Option<&KnownCopy>,
     request: Request,
 ) -> Option<SupersededIdentity> {
@@ -80,7 +80,7 @@ pub(super) fn record_request(
         return None;
     }
     if pod.is_leaving() {
-        replacement::cancel(state, pod.successor());
+        replacement::cancel(state, pod.current());
     }
     Some(identity)
 }

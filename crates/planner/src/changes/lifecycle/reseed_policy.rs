@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::selection::{self, Doubt, Selection};
 use super::transition::Request;
@@ -120,7 +120,7 @@ fn quorum_may_return(state: &PersistedState) -> bool {
 }
 
 /// An etcd that was started without a quorum never answers, but its WAL shows that it stands still.
-fn standing_since(model: &Model, pod: PodIndex) -> Option<Timestamp> {
+fn standing_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
     let seen = model.seen(pod);
     let with_wal = seen.disk_room.filter(|report| report.log_end.is_some());
     seen.answering_since()

@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 
 use etcd_conditions::{Action, PlanCommand, Remedy};
-use etcd_launch::{ClusterId, PodIndex};
+use etcd_launch::{ClusterId, SlotName};
 
 use super::fencing;
 use super::transition::{self, Input};
@@ -185,7 +185,7 @@ fn cluster_of(source: &RestoreSource) -> Option<ClusterId> {
     }
 }
 
-fn pod_of(source: &RestoreSource) -> Option<PodIndex> {
+fn pod_of(source: &RestoreSource) -> Option<SlotName> {
     match source {
         RestoreSource::Member { pod, .. } => Some(*pod),
         RestoreSource::Backup { .. } => None,
@@ -199,7 +199,7 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
     }
     // The next volume of a pod that has lost its own will be empty.
     let slots = draft.state.slots.values();
-    let placed: Vec<PodIndex> = slots
+    let placed: Vec<SlotName> = slots
         .filter(|slot| slot.placement.is_some())
         .map(Slot::name)
         .collect();

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_launch::{ClusterId, PodIndex};
+use etcd_launch::{ClusterId, SlotName};
 
 use super::transition;
 use crate::copies::{self, Access, KnownCopy, Ranking, Volume};
@@ -46,7 +46,7 @@ pub(super) enum Doubt {
     /// The majority needs a volume of this pod, whose last task ran on another one.
     TaskElsewhere {
         found: ClusterId,
-        pod: PodIndex,
+        pod: SlotName,
     },
     /// So few volumes could be what an earlier cluster has left.
     Minority {
@@ -99,7 +99,7 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
 
     let held_back = contested.first().map(|volume| Doubt::TaskElsewhere {
         found,
-        pod: volume.pod.successor(),
+        pod: volume.pod.current(),
     });
     // The selection is final. A minority cannot serve, and selecting it would shut out a majority that returns later.
     if selected.is_none() && !is_majority(model, ranking, &volumes, size) {
@@ -187,7 +187,7 @@ fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool
     ranking.iter().any(|copy| {
         let may_be_later = copy.cluster.is_none() && copy.access != Access::Gone;
         copy.in_place().is_some_and(|other| {
-            other.pod.successor() == volume.pod.successor()
+            other.pod.current() == volume.pod.current()
                 && other != volume
                 && may_be_later
                 && has_had_task(other)
@@ -212,8 +212,8 @@ fn is_majority(
     let empty = model
         .pods()
         .filter(|pod| model.state.volume_fault(*pod) == Some(VolumeFault::Missing));
-    let accounted: BTreeSet<PodIndex> =
-        read.chain(empty).map(PodIndex::successor).collect();
+    let accounted: BTreeSet<SlotName> =
+        read.chain(empty).map(SlotName::current).collect();
 
     // The guard file has the size at the last start. One of an even number was leaving.
     let size = size.map_or(wanted, |size| size.min(wanted).saturating_sub(1) | 1);

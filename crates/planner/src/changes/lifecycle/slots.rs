@@ -1,6 +1,6 @@
 //! Moves volumes between member slots and the retained ones, when an adoption or a reseed has chosen another one.
 
-use etcd_launch::{MemberId, PodIndex, SupersededIdentity, TlsStage};
+use etcd_launch::{MemberId, SlotName, SupersededIdentity, TlsStage};
 
 use super::adoption;
 use crate::model::Model;
@@ -28,7 +28,7 @@ fn take_retained(
 /// Gives a retained volume a free slot of its pod, if there is one, and lets its member start there.
 pub(super) fn assign_adopted(
     draft: &mut Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     volume: &ReservationId,
 ) {
     let is_free = draft.slot(pod).placement.is_none();
@@ -40,7 +40,7 @@ pub(super) fn assign_adopted(
     };
     let (model, now) = (draft.model, draft.now());
     let place = PlaceFound {
-        pod,
+        pod: pod.pod(),
         placement: former.placement,
     };
     let mut slot =
@@ -71,7 +71,7 @@ pub(super) fn assign_adopted(
 }
 
 /// Takes the volume out of a slot that has no task to stop. The pod's own slot stays, as that of a lost member.
-pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: PodIndex) {
+pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: SlotName) {
     let now = draft.now();
     empty_slot(&mut draft.state, slot, now);
     draft.wants_declined_offers = true;
@@ -79,7 +79,7 @@ pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: PodIndex) {
 
 /// Retains a volume on which a paused executor has found only data that is set aside. It is no member's, and a reader
 /// reports the rest.
-pub(super) fn retain_memberless(model: &mut Model, slot: PodIndex) {
+pub(super) fn retain_memberless(model: &mut Model, slot: SlotName) {
     if let Some(launch) = model.running(slot).cloned() {
         model
             .observed
@@ -89,7 +89,7 @@ pub(super) fn retain_memberless(model: &mut Model, slot: PodIndex) {
     empty_slot(&mut model.state, slot, model.clock);
 }
 
-fn empty_slot(state: &mut PersistedState, name: PodIndex, now: Timestamp) {
+fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
     let Some(slot) = state.slots.remove(name) else {
         return;
     };
@@ -110,7 +110,7 @@ fn empty_slot(state: &mut PersistedState, name: PodIndex, now: Timestamp) {
 }
 
 /// A member that was found on an unreachable agent gets its peer URL once the agent's address is known.
-pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: PodIndex) {
+pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: SlotName) {
     let url = draft.peer_url(slot);
     if let Some((member, url)) = draft.slot_mut(slot).membership.enrolled_mut().zip(url)
         && member.member_id == MemberId(0)
@@ -120,7 +120,7 @@ pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: PodIndex) {
 }
 
 /// Gives a pod the retained volume that a reseed begins with. The volume that it had is retained instead.
-pub(super) fn assign_source(model: &mut Model, pod: PodIndex, volume: &ReservationId) {
+pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &ReservationId) {
     let (state, now) = (&mut model.state, model.clock);
     let ids = state.ids_of(pod);
     if !state.slots.has(pod) {
@@ -155,7 +155,7 @@ pub(super) fn assign_source(model: &mut Model, pod: PodIndex, volume: &Reservati
         let fate = release_guard::fate_on_leaving(has_had_member);
         state.abandoned.push(AbandonedPlacement {
             superseded,
-            ..AbandonedPlacement::new(pod, placement, now, &why, fate)
+            ..AbandonedPlacement::new(pod.pod(), placement, now, &why, fate)
         });
     }
 }
@@ -163,7 +163,7 @@ pub(super) fn assign_source(model: &mut Model, pod: PodIndex, volume: &Reservati
 /// Lets the executor in a slot set aside the data of this member, which is how it finds a reseed's source.
 pub(super) fn supersede(
     state: &mut PersistedState,
-    name: PodIndex,
+    name: SlotName,
     member: SupersededIdentity,
 ) {
     if let Some(slot) = state.slots.get_mut(name) {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::transition::{self, Input, Request};
 use super::{fencing, reseed, rollback};
@@ -167,7 +167,7 @@ fn awaited_member(
     draft: &Draft<'_>,
     restore: &Restore,
     data: CurrentData,
-) -> Option<PodIndex> {
+) -> Option<SlotName> {
     if let Some(pod) = judging::may_bring_quorum_back(draft, restore) {
         return Some(pod);
     }

@@ -2,7 +2,7 @@
 //!
 //! The diagram is in `docs/development/design/cluster-lifecycle.md`, and a test compares it with [`transition`].
 
-use etcd_launch::{ClusterId, ClusterToken, PodIndex};
+use etcd_launch::{ClusterId, ClusterToken, SlotName};
 
 use crate::model::state::{
     Cluster, Current, Incarnation, Lifecycle, PersistedState, Restore, RestoreSource,
@@ -67,7 +67,7 @@ pub(crate) enum Input {
 pub(crate) struct Request {
     pub(crate) by: String,
     pub(crate) since: Timestamp,
-    pub(crate) fenced: Vec<PodIndex>,
+    pub(crate) fenced: Vec<SlotName>,
     pub(crate) deletes_old: bool,
     pub(crate) without_saving: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::strategy::{Facts, Health, OtherAgent, OwnAgent, Request};
 use crate::health::{quorum, quorum_loss};
@@ -19,7 +19,7 @@ use crate::turn::draft::Draft;
 /// The facts before any offer has been looked at. The pod must have a slot.
 pub(super) fn of_new_request(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     how: HowToReplace,
     cause: ReplaceCause,
 ) -> Facts {
@@ -31,7 +31,7 @@ pub(super) fn of_new_request(
 /// The facts with the offers of this pass, and why each agent was refused when it last made an offer.
 pub(super) fn of_search(
     draft: &Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     request: Replace,
 ) -> (Facts, BTreeMap<AgentId, OfferRefusal>) {
     let mut facts = without_offers(
@@ -69,7 +69,7 @@ pub(super) fn of_search(
 fn without_offers(
     model: &Assessment<'_>,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
     how: HowToReplace,
     cause: ReplaceCause,
     volume: Option<VolumeSeen>,
@@ -104,7 +104,7 @@ fn without_offers(
     }
 }
 
-fn health(model: &Assessment<'_>, pod: PodIndex) -> Health {
+fn health(model: &Assessment<'_>, pod: SlotName) -> Health {
     if model.health(pod).is_down {
         Health::Down
     } else if model.status(pod).is_serving() {
@@ -117,11 +117,11 @@ fn health(model: &Assessment<'_>, pod: PodIndex) -> Health {
 fn other_agent(
     model: &Model,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
     leaves_first: bool,
 ) -> OtherAgent {
     let addresses_collide = !leaves_first && keeps_address(model, pod, &state.slots[pod]);
-    let is_leaving = |other: PodIndex| other.is_leaving() || !model.target.wants(other);
+    let is_leaving = |other: SlotName| other.is_leaving() || !model.target.wants(other);
     if !addresses_collide && placing::may_be_elsewhere(model, state, pod, leaves_first) {
         OtherAgent::Allowed
     } else if state.slots.names().any(is_leaving) {
@@ -133,7 +133,7 @@ fn other_agent(
 
 /// Whether the new member would have the old member's address also on another agent, as
 /// on a virtual network. etcd accepts no two members with one address.
-fn keeps_address(model: &Model, pod: PodIndex, slot: &Slot) -> bool {
+fn keeps_address(model: &Model, pod: SlotName, slot: &Slot) -> bool {
     let Some(placement) = &slot.placement else {
         return false;
     };

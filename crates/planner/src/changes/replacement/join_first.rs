@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::{self, Input};
 use super::{SEARCH_TIMEOUT, leave_first, repair};
@@ -28,25 +28,26 @@ const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn update_slots(model: &mut Model) {
     let slots = || model.state.slots.values();
     if let Some(old) = slots().find(|slot| may_add_slot(model, slot)) {
-        add_slot(model, old.pod);
+        add_slot(model, old.pod.slot());
     } else if let Some(old) = slots().find(|slot| may_remove_slot(model, slot)) {
-        remove_slot(model, old.pod);
+        remove_slot(model, old.pod.slot());
     }
 }
 
 fn may_add_slot(model: &Model, old: &Slot) -> bool {
     let mut slots = model.state.slots.iter();
     matches!(old.duty, Duty::Leave(Exchange::JoinFirst, Some(_)))
-        && slots.all(|(pod, slot)| pod == old.pod || !pod.is_leaving() && slot.votes())
+        && slots
+            .all(|(pod, slot)| pod == old.pod.slot() || !pod.is_leaving() && slot.votes())
         && !retains_volume(&model.state)
-        && !has_effect_in_flight(model, old.pod)
+        && !has_effect_in_flight(model, old.pod.slot())
         && old.runs()
         && !old.is_told_to_stop()
         && model.state.cluster.is_formed()
-        && assess(model).status(old.pod).is_serving()
+        && assess(model).status(old.pod.slot()).is_serving()
 }
 
-fn add_slot(model: &mut Model, pod: PodIndex) {
+fn add_slot(model: &mut Model, pod: SlotName) {
     if let Some(old) = model.state.slots.get_mut(pod) {
         state::apply(old, Input::SlotAdded(model.clock));
         let new = Slot {
@@ -70,14 +71,18 @@ fn may_remove_slot(model: &Model, old: &Slot) -> bool {
         }
         _ => old.duty.stays(),
     };
-    let new = model.state.slots.get(old.pod).filter(|new| is_over(new));
+    let new = model
+        .state
+        .slots
+        .get(old.pod.slot())
+        .filter(|new| is_over(new));
     new.is_some_and(|new| new.membership == Membership::Absent && !new.runs())
         && old.votes()
-        && !has_effect_in_flight(model, old.pod)
-        && !model.state.is_reseed_source(old.pod)
+        && !has_effect_in_flight(model, old.pod.slot())
+        && !model.state.is_reseed_source(old.pod.slot())
 }
 
-fn remove_slot(model: &mut Model, pod: PodIndex) {
+fn remove_slot(model: &mut Model, pod: SlotName) {
     let slots = &mut model.state.slots;
     let Some((mut old, new)) = slots.remove(pod.leaving()).zip(slots.remove(pod)) else {
         return;
@@ -87,7 +92,7 @@ fn remove_slot(model: &mut Model, pod: PodIndex) {
         let why = Cause::OldMemberStays.to_string();
         model.state.abandoned.push(AbandonedPlacement {
             superseded: new.superseded.clone(),
-            ..AbandonedPlacement::new(pod, placement, model.clock, &why, fate)
+            ..AbandonedPlacement::new(pod.pod(), placement, model.clock, &why, fate)
         });
     }
     state::apply(&mut old, Input::SlotRemoved);
@@ -109,7 +114,7 @@ pub(super) fn retains_volume(state: &PersistedState) -> bool {
     state.abandoned.iter().any(|old| old.fate == Fate::Keep)
 }
 
-fn has_effect_in_flight(model: &Model, name: PodIndex) -> bool {
+fn has_effect_in_flight(model: &Model, name: SlotName) -> bool {
     model.is_in_flight(|effect| match effect {
         Effect::Accept { pod, .. }
         | Effect::AddLearner { pod, .. }
@@ -126,11 +131,15 @@ fn has_effect_in_flight(model: &Model, name: PodIndex) -> bool {
 pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
     let mut due = DueRemovals::new();
     for (old, slot) in draft.state.slots.iter() {
-        if slot.duty.stays() && draft.status(slot.pod).is_serving() {
-            due.insert(slot.pod, Cause::OldMemberStays.into());
+        if slot.duty.stays() && draft.status(slot.pod.slot()).is_serving() {
+            due.insert(slot.pod.slot(), Cause::OldMemberStays.into());
         } else if matches!(slot.duty, Duty::HandOver(..))
-            && draft.state.slots.get(slot.pod).is_some_and(Slot::votes)
-            && giving_back::has_proved_itself(draft, slot.pod)
+            && draft
+                .state
+                .slots
+                .get(slot.pod.slot())
+                .is_some_and(Slot::votes)
+            && giving_back::has_proved_itself(draft, slot.pod.slot())
             && member_list::lagging(draft.model).is_none()
         {
             due.insert(old, "its successor has joined".to_owned());
@@ -140,8 +149,8 @@ pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
 }
 
 /// Ends the old member's slot after its removal. Until then, deals with a cancellation and with either's failure.
-pub(super) fn advance(draft: &mut Draft<'_>, old: PodIndex) {
-    let (slot, new, now) = (draft.slot(old), old.successor(), draft.now());
+pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
+    let (slot, new, now) = (draft.slot(old), old.current(), draft.now());
     if giving_up::has_left(draft, old) {
         giving_up::abandon_placement(draft, old, leave_first::reason(slot));
         draft.state.slots.remove(old);
@@ -188,7 +197,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: PodIndex) {
 }
 
 /// After a cancellation. A successor that serves is among the [`due_removals`].
-fn dismiss_successor(draft: &mut Draft<'_>, pod: PodIndex) {
+fn dismiss_successor(draft: &mut Draft<'_>, pod: SlotName) {
     let Some(slot) = draft.state.slots.get(pod) else {
         return;
     };

@@ -1,6 +1,6 @@
 //! The old member stops and is given up. `members/joining.rs` then removes it, and adds its successor.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::{self, Input};
 use super::{give_up, is_up, obstacle};
@@ -13,7 +13,7 @@ use crate::model::state::{
 use crate::turn::draft::Draft;
 use crate::words::{StopWouldCostQuorum, WaitingReason};
 
-pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) {
+pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: Exchange) {
     let (slot, is_up, obstacle) =
         (draft.slot(pod), is_up(draft, pod), obstacle(draft, pod));
     // The successor's resources may be gone after a wait, and a member that is down may go first.
@@ -49,7 +49,7 @@ pub(crate) fn has_begun(slot: &Slot) -> bool {
 }
 
 /// Stops the task, and then gives the member up. One that cannot be stopped is ignored by etcd once it is removed.
-pub(super) fn retire(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) {
+pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: Exchange) {
     let (slot, is_hung) = (draft.slot(pod), stopping::does_not_stop(draft, pod));
     let cost = draft.count_without(pod).allows_stop().err();
     let cost = cost.filter(|_| slot.membership.has_vote());
@@ -84,7 +84,7 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: PodIndex, strategy: Exchange) {
     }
 }
 
-fn abandon(draft: &mut Draft<'_>, pod: PodIndex, is_in_place: bool, is_hung: bool) {
+fn abandon(draft: &mut Draft<'_>, pod: SlotName, is_in_place: bool, is_hung: bool) {
     let (now, why) = (draft.now(), reason(draft.slot(pod)));
     if !is_in_place {
         giving_up::abandon_placement(draft, pod, why);

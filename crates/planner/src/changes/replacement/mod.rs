@@ -28,7 +28,7 @@ mod validation;
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 pub(crate) use self::join_first::{due_removals, update_slots};
 pub(crate) use self::leave_first::{has_begun, roll_back_without_quorum};
@@ -62,7 +62,7 @@ pub(crate) fn request(
 /// The same during a pass. Its offers are kept for the new member, which is placed in the next one.
 pub(crate) fn request_now(
     draft: &mut Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     how: HowToReplace,
     cause: ReplaceCause,
 ) {
@@ -78,8 +78,12 @@ pub(crate) fn repair(slot: &mut Slot, strategy: Exchange) {
 }
 
 /// Keeps the old member. If it has stopped, it is launched again.
-pub(crate) fn cancel(state: &mut PersistedState, pod: PodIndex) {
-    for slot in state.slots.values_mut().filter(|slot| slot.pod == pod) {
+pub(crate) fn cancel(state: &mut PersistedState, pod: SlotName) {
+    for slot in state
+        .slots
+        .values_mut()
+        .filter(|slot| slot.pod.slot() == pod)
+    {
         state::apply(slot, Input::Cancel);
     }
 }
@@ -90,7 +94,7 @@ pub(crate) fn pause_instead(slot: &mut Slot, by: &str, now: Timestamp) {
     agents::stop(slot, by, now);
 }
 
-fn give_up(draft: &mut Draft<'_>, pod: PodIndex, why: &str) {
+fn give_up(draft: &mut Draft<'_>, pod: SlotName, why: &str) {
     let (model, now) = (draft.model, draft.now());
     let slot = draft.slot_mut(pod);
     if slot.duty.cause() == Some(ReplaceCause::Drain) && pause::judge(model, pod).is_ok()
@@ -157,12 +161,12 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     }
 }
 
-fn is_up(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn is_up(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.status(pod).is_serving() && !draft.model.health(pod).is_down
 }
 
 /// Why it is not this member's turn. One that is down waits for no joining member, which needs its removal.
-fn obstacle(draft: &Draft<'_>, pod: PodIndex) -> Option<WaitingReason> {
+fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
     let (status, is_down) = (draft.status(pod), draft.model.health(pod).is_down);
     if !is_down && !status.is_serving() {
         if draft.model.task(pod).is_none() {

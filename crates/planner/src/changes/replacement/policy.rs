@@ -1,6 +1,6 @@
 //! `service.replace_after`.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::turn::draft::Draft;
 pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
     keep_returned_members(draft);
     // The replacement of a serving member waits for all voters, so a repair must not wait for it.
-    let is_repair = |(pod, slot): (PodIndex, &Slot)| {
+    let is_repair = |(pod, slot): (SlotName, &Slot)| {
         slot.is_to_be_replaced() && Priority::of(draft, pod) == Priority::Repair
     };
     if draft.state.slots.iter().any(is_repair) {

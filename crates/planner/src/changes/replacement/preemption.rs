@@ -1,6 +1,6 @@
 //! A repair that has no agent gets one that another change has reserved and not used yet.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::floor::priority::Priority;
 use crate::members::giving_up;
@@ -29,7 +29,7 @@ pub(crate) fn free_agent_for_repair(draft: &mut Draft<'_>) {
     }
 }
 
-fn has_unused_reservation(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn has_unused_reservation(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let is_vacant =
         slot.membership == Membership::Absent && !slot.runs() && !slot.notes().was_used;
@@ -40,7 +40,7 @@ fn has_unused_reservation(draft: &Draft<'_>, pod: PodIndex) -> bool {
 }
 
 /// Whether the placement constraints allow the repair an agent once `pod` has left its own.
-fn would_help(draft: &Draft<'_>, pod: PodIndex, repair: PodIndex) -> bool {
+fn would_help(draft: &Draft<'_>, pod: SlotName, repair: SlotName) -> bool {
     let mut state = draft.state.clone();
     state.slots.remove(pod);
     placing::may_be_elsewhere(draft.model, &state, repair, true)

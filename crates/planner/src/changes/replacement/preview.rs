@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::strategy::{
     Choice, Facts, Health, OtherAgent, OwnAgent, Refusal, Strategy, Wait, choose,
@@ -25,7 +25,7 @@ pub(crate) struct Preview {
 /// For an operator's request that the validation has accepted.
 pub(crate) fn preview(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     how: HowToReplace,
 ) -> Preview {
     let facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
@@ -61,7 +61,7 @@ pub(crate) fn preview(
 pub(super) fn excluded_host(
     model: &Model,
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> String {
     let exclusion = exclusion(model, state, pod).unwrap_or_default();
     format!(
@@ -69,7 +69,7 @@ pub(super) fn excluded_host(
     )
 }
 
-fn exclusion(model: &Model, state: &PersistedState, pod: PodIndex) -> Option<String> {
+fn exclusion(model: &Model, state: &PersistedState, pod: SlotName) -> Option<String> {
     let constraint = exclusion::excluding_constraint(model, state, pod)?;
     let host = state.slots.get(pod)?.hostname()?;
     Some(format!("{constraint} excludes the member's host {host}"))

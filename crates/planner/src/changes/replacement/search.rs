@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::{self, Input};
 use super::strategy::{self, Choice, Refusal, Strategy, Wait};
@@ -13,7 +13,7 @@ use crate::places::offers_refused;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
-pub(super) fn advance(draft: &mut Draft<'_>, pod: PodIndex, request: Replace) {
+pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: Replace) {
     let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);
     let searched = now.since(request.since);
     // The last replacement may need the successor of a member that is down.

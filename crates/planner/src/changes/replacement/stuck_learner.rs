@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{Phase, SlotName};
 
 use crate::health::links;
 use crate::health::readings::Readings;
@@ -60,7 +60,7 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
 }
 
 /// Whether a learner has made no progress for so long that it is given up, although Mesos reaches its agent.
-pub(crate) fn is_stuck(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(crate) fn is_stuck(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let Some(progress) = draft.model.seen(pod).learner else {
         return false;
@@ -121,7 +121,7 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
 }
 
 /// A learner's etcd exits unless it is started with exactly the cluster's member list.
-fn has_outdated_member_list(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn has_outdated_member_list(draft: &Draft<'_>, index: SlotName) -> bool {
     let changed_at = draft.model.observed.members_changed_at;
     matches!(draft.model.phase(index), Some(Phase::Crashed { .. }))
         && draft

@@ -1,6 +1,6 @@
 //! Validates requests to replace a member, and to cancel a replacement.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::strategy::{self, Choice, Refusal};
 use super::{facts, preview};
@@ -29,12 +29,12 @@ pub enum ReplaceRefusal {
     NotFormed,
     /// An operator works in the pod's container.
     #[error("the pod is paused. Resume it first: `debug pod resume {0}`")]
-    Paused(PodIndex),
+    Paused(SlotName),
     /// A replacement of this pod has already begun.
     #[error(
         "the pod is being replaced already. To keep the old member: `pod replace {0} --cancel`"
     )]
-    BeingReplaced(PodIndex),
+    BeingReplaced(SlotName),
     /// The same, and it is too late to cancel it.
     #[error("the pod is being replaced already, and the old member is being removed")]
     AlmostReplaced,
@@ -83,7 +83,7 @@ pub enum CancelRefusal {
 /// Why the member cannot be replaced.
 pub fn validate(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     how: HowToReplace,
     cause: ReplaceCause,
 ) -> Result<NewPlace, ReplaceRefusal> {
@@ -92,8 +92,8 @@ pub fn validate(
         return Ok(how.place);
     };
     if slot.is_to_be_replaced() || state.slots.has(pod.leaving()) {
-        return Err(match validate_cancel(model, pod.successor()) {
-            Ok(()) => ReplaceRefusal::BeingReplaced(pod.successor()),
+        return Err(match validate_cancel(model, pod.current()) {
+            Ok(()) => ReplaceRefusal::BeingReplaced(pod.current()),
             Err(_) => ReplaceRefusal::AlmostReplaced,
         });
     }
@@ -144,7 +144,7 @@ pub fn validate(
 }
 
 /// Whether the old member itself keeps its successor from every other agent, by its zone or its address.
-pub(crate) fn can_move_only_by_force(model: &Assessment<'_>, pod: PodIndex) -> bool {
+pub(crate) fn can_move_only_by_force(model: &Assessment<'_>, pod: SlotName) -> bool {
     let may_move = |force| {
         let how = HowToReplace {
             place: NewPlace::Any,
@@ -162,7 +162,7 @@ pub(crate) fn can_move_only_by_force(model: &Assessment<'_>, pod: PodIndex) -> b
 /// Why the replacement cannot be cancelled.
 pub fn validate_cancel(
     model: &Assessment<'_>,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Result<(), CancelRefusal> {
     let slots = &model.state.slots;
     let is_in_time = match (slots.get(pod.leaving()), slots.get(pod)) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
 
 use super::staging::{self, Verdict};
@@ -21,7 +21,7 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(70);
 ///
 /// What is missing, and what to do.
 pub fn validate(
-    pod: PodIndex,
+    pod: SlotName,
     disk: &DiskRoom,
     bytes: u64,
     deletes_old: bool,
@@ -35,7 +35,7 @@ pub fn validate(
 ///
 /// What is missing, and what to do.
 pub fn validate_all(
-    disks: impl IntoIterator<Item = (PodIndex, DiskRoom)>,
+    disks: impl IntoIterator<Item = (SlotName, DiskRoom)>,
     bytes: u64,
     flags: Flags<'_>,
     is_served: bool,
@@ -56,7 +56,7 @@ pub fn validate_all(
 #[derive(Clone, Copy, Debug)]
 pub struct Flags<'a> {
     /// `--fenced`.
-    pub fenced: &'a [PodIndex],
+    pub fenced: &'a [SlotName],
     /// `--delete-old-data`.
     pub deletes_old: bool,
     /// `--without-saving-present-data`.
@@ -64,7 +64,7 @@ pub struct Flags<'a> {
 }
 
 fn validate_disk(
-    pod: PodIndex,
+    pod: SlotName,
     disk: &DiskRoom,
     bytes: u64,
     deletes_old: bool,
@@ -146,7 +146,7 @@ pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
 fn obstacle(
     draft: &Draft<'_>,
     restore: &Restore,
-    pod: PodIndex,
+    pod: SlotName,
     disk: &DiskRoom,
 ) -> Option<String> {
     let is_served = draft.model.has_quorum();

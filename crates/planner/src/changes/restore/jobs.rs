@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
 
 use super::{saving, staging};
@@ -85,12 +85,12 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
 }
 
 /// What a volume has set aside is evidence of which cluster has replaced which.
-fn awaits_comparison(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn awaits_comparison(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.slot(pod).is_being_compared() && report(draft.model, pod).is_none()
 }
 
 /// Whether staging or an upload has begun since the last request, or the member has started and set former data aside.
-fn is_outdated(draft: &Draft<'_>, pod: PodIndex, asked: Timestamp) -> bool {
+fn is_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
     let uploads = draft
         .state
         .replaced
@@ -120,7 +120,7 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
 
 /// The newest report of the pod's current executor.
 #[must_use]
-pub fn report(model: &Model, pod: PodIndex) -> Option<&VolumeReport> {
+pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
     let (_, report) = model.seen(pod).volume.as_ref()?;
     model
         .state
@@ -129,7 +129,7 @@ pub fn report(model: &Model, pod: PodIndex) -> Option<&VolumeReport> {
 }
 
 /// How long an executor that was first asked at `since` has not answered this scheduler.
-pub(super) fn silence(draft: &Draft<'_>, pod: PodIndex, since: Timestamp) -> Duration {
+pub(super) fn silence(draft: &Draft<'_>, pod: SlotName, since: Timestamp) -> Duration {
     let heard = draft.model.seen(pod).volume.as_ref().map(|(at, _)| *at);
     let connected = draft.model.session().map(|it| it.since);
     draft

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::{Phase, PodIndex};
+use etcd_launch::{Phase, SlotName};
 
 use super::preview::{self, SafetyBackup};
 use super::saving;
@@ -56,13 +56,13 @@ pub enum RestoreRefusal {
     Serves(String),
     /// The request contradicts itself.
     #[error("{0} cannot be both fenced and the source of the data")]
-    SourceFenced(PodIndex),
+    SourceFenced(SlotName),
     /// The member has no data to begin with.
     #[error("{0} does not run, so its newest data is not known. Bring it back first")]
-    NotRunning(PodIndex),
+    NotRunning(SlotName),
     /// The member could not start again.
     #[error("the volume of {0} has no usable data. See `status`")]
-    DataUnusable(PodIndex),
+    DataUnusable(SlotName),
     /// Others may still serve clients, or the restored members may not.
     #[error("{0}")]
     Unreachable(String),
@@ -74,7 +74,7 @@ pub enum RestoreRefusal {
 /// # Errors
 ///
 /// Why not. Nothing changes then.
-pub fn judge(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
+pub fn judge(model: &Model, fenced: &[SlotName]) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Saved)
@@ -96,7 +96,7 @@ pub(crate) enum CurrentData {
 /// Whether the members may stop. The dry run, the request and each pass before the stop all ask this.
 pub(crate) fn validate_stop(
     model: &Assessment<'_>,
-    fenced: &[PodIndex],
+    fenced: &[SlotName],
     data: CurrentData,
 ) -> Result<(), RestoreRefusal> {
     let is_formed = model.state.cluster.is_formed();
@@ -161,7 +161,7 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
 /// # Errors
 ///
 /// The members that may serve.
-pub fn judge_unsaved(model: &Model, fenced: &[PodIndex]) -> Result<(), RestoreRefusal> {
+pub fn judge_unsaved(model: &Model, fenced: &[SlotName]) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Expendable)
@@ -174,9 +174,9 @@ fn may_serve(model: &Assessment<'_>, members: String) -> RestoreRefusal {
 /// The members that may serve clients, and what is known of each.
 pub(crate) fn nobody_is_served(
     model: &Assessment<'_>,
-    fenced: &[PodIndex],
+    fenced: &[SlotName],
 ) -> Result<(), String> {
-    let named = |pod: PodIndex| match model.finding(pod) {
+    let named = |pod: SlotName| match model.finding(pod) {
         finding if finding.is_unknown() => {
             format!("{pod} ({})", serving::describe(model, pod, finding))
         }
@@ -202,7 +202,7 @@ pub(crate) fn who_serves(model: &Assessment<'_>) -> Option<String> {
 pub(crate) fn may_bring_quorum_back(
     draft: &Draft<'_>,
     restore: &Restore,
-) -> Option<PodIndex> {
+) -> Option<SlotName> {
     let (state, now) = (&draft.state, draft.now());
     // Launches that keep failing must not hold up a restore for ever.
     let is_late = now.since(restore.since) >= 3 * ELECTS_WITHIN;
@@ -216,7 +216,7 @@ pub(crate) fn may_bring_quorum_back(
         !restore.fenced.contains(voter)
             && !stopping::runs_no_etcd(draft.model, state, *voter)
     });
-    let is_new = |voter: &&PodIndex| {
+    let is_new = |voter: &&SlotName| {
         let launch = state.slots[**voter].running();
         launch.is_some_and(|it| now.since(it.issued) < ELECTS_WITHIN)
     };
@@ -226,7 +226,7 @@ pub(crate) fn may_bring_quorum_back(
 
 /// Voters without usable data that were just launched to check their volumes again. Their
 /// executors will soon report whether they can serve.
-pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<PodIndex> {
+pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
     let mut voters = quorum::voters(&model.state);
     voters.retain(|voter| {
         let launch = model.running(*voter);
@@ -249,7 +249,7 @@ fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
 fn is_stuck(model: &Model) -> bool {
     let mut slots = model.state.slots.iter();
     if let Cluster::Forming(new) = &model.state.cluster {
-        let has_crashed = |index: &PodIndex| {
+        let has_crashed = |index: &SlotName| {
             let report = model.task(*index).and_then(|seen| seen.report.as_ref());
             report.is_some_and(|it| matches!(it.phase, Phase::Crashed { .. }))
         };
@@ -269,8 +269,8 @@ fn is_stuck(model: &Model) -> bool {
 /// Why not. Nothing changes then.
 pub fn judge_member(
     model: &Model,
-    index: PodIndex,
-    fenced: &[PodIndex],
+    index: SlotName,
+    fenced: &[SlotName],
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     if !model.state.cluster.is_formed() {
@@ -291,8 +291,8 @@ pub fn judge_member(
     if let Some(members) = why_shut_out(model) {
         return Err(RestoreRefusal::Serves(members));
     }
-    let may_vote = |voter: &&PodIndex| !fenced.contains(voter) && may_run(model, **voter);
-    let running: Vec<&PodIndex> = voters.iter().filter(may_vote).collect();
+    let may_vote = |voter: &&SlotName| !fenced.contains(voter) && may_run(model, **voter);
+    let running: Vec<&SlotName> = voters.iter().filter(may_vote).collect();
     let count = quorum::voter_count(&model.state);
     if count > 1 && running.len() >= quorum::majority(count) {
         if !quorum_loss::are_scattered(&model.state, &running)
@@ -312,8 +312,8 @@ pub fn judge_member(
 /// Whether a pod has data that a reseed can begin with.
 fn validate_source(
     model: &Model,
-    index: PodIndex,
-    fenced: &[PodIndex],
+    index: SlotName,
+    fenced: &[SlotName],
 ) -> Result<(), RestoreRefusal> {
     let slot = model.state.slots.get(index);
     let votes = slot.is_some_and(|slot| slot.votes() && slot.runs());
@@ -334,7 +334,7 @@ fn validate_source(
 
 /// Whether a pod's etcd runs, as far as its executor has reported. `None` if Mesos says that the
 /// task runs, and no more: it repeats no reports to a scheduler that has restarted.
-fn has_started(model: &Model, index: PodIndex) -> Option<bool> {
+fn has_started(model: &Model, index: SlotName) -> Option<bool> {
     let slot = model
         .state
         .slots
@@ -357,12 +357,12 @@ fn has_started(model: &Model, index: PodIndex) -> Option<bool> {
 }
 
 /// Whether a member may serve clients.
-fn may_run(model: &Model, index: PodIndex) -> bool {
+fn may_run(model: &Model, index: SlotName) -> bool {
     model.state.volume_fault(index).is_none() && has_started(model, index).unwrap_or(true)
 }
 
 /// Whether a member is there with its data: its executor or its etcd has said so.
-fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
+fn is_known_to_run(model: &Model, index: SlotName) -> bool {
     let member_id = model.state.identity_of(index).map(|it| it.member_id);
     let answers = || {
         let answer = model.readings(index);
@@ -376,7 +376,7 @@ fn is_known_to_run(model: &Model, index: PodIndex) -> bool {
 }
 
 /// Members that may run where Mesos cannot stop them.
-fn why_unreachable(model: &Model, fenced: &[PodIndex]) -> Option<String> {
+fn why_unreachable(model: &Model, fenced: &[SlotName]) -> Option<String> {
     let slots = model.state.slots.iter().filter(|(_, slot)| slot.runs());
     let slots =
         slots.filter(|(index, slot)| !slot.notes().host_gone && !fenced.contains(index));

@@ -1,6 +1,6 @@
 //! What a restore can promise now: a safety backup, and options with which members serve.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::saving;
 use crate::health::{assess, quorum};
@@ -22,7 +22,7 @@ pub enum SafetyBackup {
 
 /// What a restore of a backup would save of the current data.
 #[must_use]
-pub fn safety_backup(model: &Model, fenced: &[PodIndex]) -> SafetyBackup {
+pub fn safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
     let model = &assess(model);
     let copies = saving::copies(model, &model.state, fenced, true);
     let intact = copies
@@ -86,7 +86,7 @@ pub(super) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
 /// What an operator has to know before the restore of a backup. `None` if it is routine.
 pub(crate) fn remarks(
     model: &Model,
-    fenced: &[PodIndex],
+    fenced: &[SlotName],
     without_saving: bool,
 ) -> Option<String> {
     if !model.state.cluster.is_formed() {

@@ -9,7 +9,7 @@ mod exports;
 pub(crate) mod release;
 mod results;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::KeptData;
 
 pub(crate) use self::exports::{job, record_issued, record_pass, record_upload};
@@ -31,10 +31,10 @@ use crate::places::release_guard;
 pub enum SaveError {
     /// The pod has left no volume behind.
     #[error("{0} has no retained volume. `status` lists those that exist")]
-    NoVolume(PodIndex),
+    NoVolume(SlotName),
     /// All its retained volumes are in backups.
     #[error("the retained data of {0} is saved already. See `backup list`")]
-    AlreadySaved(PodIndex),
+    AlreadySaved(SlotName),
     /// No task can be launched on the volume.
     #[error(
         "Mesos does not list agent {0}, which has the volume. Bring the agent back first"
@@ -59,7 +59,7 @@ pub enum SaveError {
 /// # Errors
 ///
 /// Why none of them is. Nothing changes then.
-pub fn save(model: &mut Model, pod: PodIndex) -> Result<Vec<Hostname>, SaveError> {
+pub fn save(model: &mut Model, pod: SlotName) -> Result<Vec<Hostname>, SaveError> {
     let volumes = validate(model, pod)?;
     for (volume, _) in &volumes {
         begin_save(model, volume);
@@ -79,7 +79,7 @@ fn begin_save(model: &mut Model, volume: &ReservationId) {
 /// The volumes of a pod that can be saved now.
 pub(crate) fn validate(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Result<Vec<(ReservationId, Hostname)>, SaveError> {
     let persisted = &model.state;
     if persisted.uninstall.is_some() {
@@ -88,7 +88,7 @@ pub(crate) fn validate(
     let former = persisted.abandoned.iter();
     let mut volumes: Vec<&AbandonedPlacement> = former
         .filter(|former| {
-            former.pod == pod && state(model, former) != &VolumeState::Released
+            former.pod.slot() == pod && state(model, former) != &VolumeState::Released
         })
         .collect();
     if volumes.is_empty() {
@@ -158,7 +158,7 @@ pub(crate) fn may_have_only_copy(model: &Model, former: &AbandonedPlacement) -> 
 /// Whether `backup create --retained` would save this volume, which is not known to be saved or empty.
 pub(crate) fn can_be_saved(model: &Model, volume: &ReservationId) -> bool {
     find(model, volume).is_some_and(|former| {
-        let accepted = validate(model, former.pod).unwrap_or_default();
+        let accepted = validate(model, former.pod.slot()).unwrap_or_default();
         state(model, former).is_unsaved() && accepted.iter().any(|(id, _)| id == volume)
     })
 }

@@ -9,7 +9,7 @@ mod upload;
 pub(crate) use upload::job;
 
 use etcd_launch::volume_jobs::{JobState, KeptData, Release};
-use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
+use etcd_launch::{ClusterId, SlotName, SupersededIdentity};
 
 use self::upload::{
     begin_upload, follow_upload, may_upload, set_former_volumes_apart, state,
@@ -65,10 +65,10 @@ pub(crate) fn of_current_cluster(
 pub(super) fn copies(
     model: &Assessment<'_>,
     state: &PersistedState,
-    fenced: &[PodIndex],
+    fenced: &[SlotName],
     is_for_backup: bool,
 ) -> Vec<DataCopy> {
-    let has_data = |(pod, slot): &(PodIndex, &Slot)| {
+    let has_data = |(pod, slot): &(SlotName, &Slot)| {
         let serves = model.is_seen_serving(*pod);
         let is_gone = slot.notes().host_gone || fenced.contains(pod);
         let is_empty = is_for_backup
@@ -156,7 +156,7 @@ pub(crate) fn record_stop(
 }
 
 /// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
-pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[PodIndex]) -> Option<String> {
+pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<String> {
     let state = &model.state;
     let data = ReplacedData::new(
         state.cluster.incarnation()?.cluster_id,
@@ -167,7 +167,7 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[PodIndex]) -> Option<St
         .copies
         .iter()
         .filter_map(|it| pod_with(state, &it.reservation_id));
-    let (read, unread): (Vec<PodIndex>, Vec<PodIndex>) = pods.partition(|pod| {
+    let (read, unread): (Vec<SlotName>, Vec<SlotName>) = pods.partition(|pod| {
         !pod.is_leaving()
             && model.target.wants(*pod)
             && !state.slots[*pod].is_held_paused()
@@ -186,13 +186,13 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[PodIndex]) -> Option<St
 /// Fencing says that hosts are off, and not that all data may be given up.
 pub(super) fn why_all_is_fenced(
     state: &PersistedState,
-    fenced: &[PodIndex],
+    fenced: &[SlotName],
 ) -> Option<String> {
     let with_data = state
         .slots
         .iter()
         .filter(|(_, it)| it.votes() && !it.notes().host_gone);
-    let pods: Vec<PodIndex> = with_data.map(|(pod, _)| pod).collect();
+    let pods: Vec<SlotName> = with_data.map(|(pod, _)| pod).collect();
     (!pods.is_empty() && pods.iter().all(|it| fenced.contains(it))).then(|| {
         "the current data cannot be saved: all members that have it are fenced. Nothing has changed. To \
          restore without a copy of it, add --without-saving-present-data"
@@ -200,7 +200,7 @@ pub(super) fn why_all_is_fenced(
     })
 }
 
-fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<PodIndex> {
+fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<SlotName> {
     state
         .slots
         .names()
@@ -208,7 +208,7 @@ fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<PodIndex> {
 }
 
 /// Takes in which data a volume keeps.
-pub(super) fn note_kept(model: &mut Model, pod: PodIndex, kept: &[KeptData]) {
+pub(super) fn note_kept(model: &mut Model, pod: SlotName, kept: &[KeptData]) {
     let state = &mut model.state;
     // A member that is being stopped has not set its own data aside.
     let is_stopping = matches!(state.cluster, Cluster::Abandoning { .. });
@@ -414,7 +414,7 @@ pub(crate) fn why_no_space(state: &PersistedState) -> Option<String> {
 /// The released data that a pod's volume still keeps.
 pub(super) fn released(
     state: &PersistedState,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> impl Iterator<Item = &ReplacedData> {
     let volume = state.reservation_of(pod);
     state
@@ -424,7 +424,7 @@ pub(super) fn released(
 }
 
 /// Whether a pod's executor has yet to say which unsaved data its volume has.
-pub(super) fn awaits_report(state: &PersistedState, pod: PodIndex) -> bool {
+pub(super) fn awaits_report(state: &PersistedState, pod: SlotName) -> bool {
     let mut copies = state.replaced.iter().flat_map(|it| &it.copies);
     state
         .reservation_of(pod)
@@ -436,7 +436,7 @@ pub(super) fn awaits_report(state: &PersistedState, pod: PodIndex) -> bool {
 
 /// The pod whose step of the plan stands for the first attempt to save the data, and how far that is.
 /// After a failure the data counts as kept, and the plan does not wait for further attempts.
-pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> {
+pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> {
     let persisted = &model.state;
     let data = to_be_saved(persisted)
         .filter(|it| it.failures.in_a_row == 0)
@@ -452,13 +452,13 @@ pub(super) fn first_attempt(model: &Model) -> Option<(PodIndex, WaitingReason)> 
         Some((pod, _)) => format!("{pod} applies the WAL"),
     };
     let pod = uploader
-        .map(|(pod, _)| pod.successor())
+        .map(|(pod, _)| pod.current())
         .filter(|pod| model.target.wants(*pod));
     let reason = waits!(
         SavingReplacedData,
         "saving the data from before the restore: {progress}"
     );
-    Some((pod.unwrap_or(PodIndex(0)), reason))
+    Some((pod.unwrap_or(SlotName::of(0)), reason))
 }
 
 /// Unsaved data, but for that from which a reseed is just starting.

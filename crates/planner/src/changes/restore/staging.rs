@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::{JobState, Stage, largest_staged};
-use etcd_launch::{Identity, PodIndex};
+use etcd_launch::{Identity, SlotName};
 
 use super::jobs;
 use crate::changes::lifecycle::bootstrap;
@@ -48,7 +48,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         return Err(format!("{pod} is leaving the cluster"));
     }
     let mut largest = u64::MAX;
-    for pod in (0..target.members).map(PodIndex) {
+    for pod in (0..target.members).map(SlotName::of) {
         let runs =
             state.cluster.is_formed() && !stopping::runs_no_etcd(model, state, pod);
         let slot = state
@@ -133,7 +133,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
         && let Some(RestoreSource::Backup { bytes, .. }) = restore.source()
         && capacity(draft.model).is_ok_and(|largest| *bytes <= largest)
     {
-        let pods: Vec<PodIndex> = draft.wanted_pods().collect();
+        let pods: Vec<SlotName> = draft.wanted_pods().collect();
         draft.state.staging = Some(Staging {
             restore: restore.number,
             since: draft.now(),
@@ -145,7 +145,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
 }
 
 /// Begins or follows the staging of a backup that has passed its check.
-pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
+pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
     let Some(staging) = &draft.state.staging else {
         begin(draft);
         return if draft.state.staging.is_some() {
@@ -176,13 +176,13 @@ pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[PodIndex]) -> Verdict {
     verdict
 }
 
-pub(super) fn is_staged(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(super) fn is_staged(draft: &Draft<'_>, pod: SlotName) -> bool {
     let staging = draft.state.staging.as_ref();
     staging.and_then(|staging| state(draft.model, staging, pod)) == Some(&JobState::Done)
 }
 
-fn pods(staging: &Staging) -> impl Iterator<Item = PodIndex> + use<> {
-    (0..).map(PodIndex).take(staging.initial_members.len())
+fn pods(staging: &Staging) -> impl Iterator<Item = SlotName> + use<> {
+    (0..).map(SlotName::of).take(staging.initial_members.len())
 }
 
 /// A restarted scheduler serves the snapshot with another key, so its attempts have other ids.
@@ -190,13 +190,13 @@ fn attempt(model: &Model, staging: &Staging) -> Option<String> {
     Some(format!("{}-{}", staging.token, model.session()?.since.0))
 }
 
-fn state<'m>(model: &'m Model, staging: &Staging, pod: PodIndex) -> Option<&'m JobState> {
+fn state<'m>(model: &'m Model, staging: &Staging, pod: SlotName) -> Option<&'m JobState> {
     let job = jobs::report(model, pod)?.stage.as_ref()?;
     (Some(&job.id) == attempt(model, staging).as_ref()).then_some(&job.state)
 }
 
 /// The job that a pod's executor has to do.
-pub(super) fn job(draft: &Draft<'_>, pod: PodIndex) -> Option<Stage> {
+pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
     let staging = draft.state.staging.as_ref()?;
     let restore = expected_restore(draft.model, &draft.state)?;
     let RestoreSource::Backup { path, bytes, .. } = restore.source()? else {

@@ -1,6 +1,6 @@
 //! Which options an update changes for a member, so that its failure can name them.
 
-use etcd_launch::{PodIndex, Tuning};
+use etcd_launch::{SlotName, Tuning};
 
 use crate::members::launch_config;
 use crate::model::state::{PersistedState, Placement};
@@ -11,7 +11,7 @@ pub(crate) fn append_to(
     cause: &str,
     state: &PersistedState,
     target: &Target,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> String {
     let Some(slot) = state.slots.get(pod) else {
         return cause.to_owned();
@@ -35,7 +35,7 @@ pub(crate) fn append_to(
     format!("{cause} (changed: {})", options.join(", "))
 }
 
-fn previous_placement(state: &PersistedState, pod: PodIndex) -> Option<&Placement> {
+fn previous_placement(state: &PersistedState, pod: SlotName) -> Option<&Placement> {
     let slot = state.slots.get(pod.leaving()).or(state.slots.get(pod))?;
     if slot.votes() {
         return slot.placement.as_ref();
@@ -43,7 +43,7 @@ fn previous_placement(state: &PersistedState, pod: PodIndex) -> Option<&Placemen
     let former = state
         .abandoned
         .iter()
-        .rfind(|old| old.pod == pod && !old.fate.is_due())?;
+        .rfind(|old| old.pod.slot() == pod && !old.fate.is_due())?;
     Some(&former.placement)
 }
 

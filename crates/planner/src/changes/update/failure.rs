@@ -1,6 +1,6 @@
 //! How an update fails. A failure is persisted with its cause, and keeps every other member from being changed.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::Input;
 use super::{apply, changed_options, moving};
@@ -10,7 +10,7 @@ use crate::model::target::LaunchConfig;
 use crate::turn::draft::Draft;
 
 /// Ends the update of a member that does not work with its new configuration.
-pub(super) fn fail(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
+pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     let is_targets_fault = has_target_launch_config(draft, pod);
     // Keeping an old member that still serves undoes nothing, so `service.update_rollback` does not apply.
@@ -26,7 +26,7 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
 }
 
 /// Ends the update of a pod whose old member has left, and whose new one has found no agent.
-pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
+pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     let input = if can_roll_back(draft, pod) {
         Input::RollBack(why)
@@ -37,7 +37,7 @@ pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) 
 }
 
 /// Stops the update at a member that has nothing to undo.
-pub(super) fn reject(draft: &mut Draft<'_>, pod: PodIndex, cause: &str) {
+pub(super) fn reject(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     apply(
         draft,
         pod,
@@ -72,7 +72,7 @@ pub(crate) fn clear_outdated(draft: &mut Draft<'_>) {
     }
 }
 
-fn can_roll_back(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn can_roll_back(draft: &Draft<'_>, pod: SlotName) -> bool {
     let Some(previous) = launch_config::proven(draft.slot(pod)) else {
         return false;
     };
@@ -86,7 +86,7 @@ fn can_roll_back(draft: &Draft<'_>, pod: PodIndex) -> bool {
 }
 
 /// Whether the member's configuration is that of the current target, and not left from an earlier one.
-fn has_target_launch_config(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn has_target_launch_config(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let Some(current) = &slot.wish.launch_config else {
         return false;

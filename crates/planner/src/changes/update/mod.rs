@@ -34,7 +34,7 @@ pub(crate) mod rolling;
 mod state;
 pub(crate) mod trial;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 pub(crate) use self::plan::{Plan, why_stopped};
 use self::state::{Input, State};
@@ -90,8 +90,9 @@ fn is_misplaced(model: &Model, slot: &Slot) -> bool {
 }
 
 /// Whether a member needs no restart because it is healthy and is to leave the service.
-pub(crate) fn is_spared(model: &Assessment<'_>, index: PodIndex) -> bool {
-    index.0 >= model.target.members && model.status(index).is_serving()
+pub(crate) fn is_spared(model: &Assessment<'_>, index: SlotName) -> bool {
+    let leaves = index.is_leaving() || !model.target.wants(index);
+    leaves && model.status(index).is_serving()
 }
 
 /// Advances the updates that have begun.
@@ -118,7 +119,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>) {
 }
 
 /// A stop is taken back if the other members lose their quorum before it arrives. The member is then updated later.
-fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: PodIndex) {
+fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
     if slot.runs() && !slot.is_told_to_stop() && slot.duty.request().is_none() {
         amounts::set_resize(draft, pod, None);
@@ -126,7 +127,7 @@ fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: PodIndex) {
     }
 }
 
-fn apply(draft: &mut Draft<'_>, pod: PodIndex, input: Input) {
+fn apply(draft: &mut Draft<'_>, pod: SlotName, input: Input) {
     let target = &draft.model.target_id;
     state::apply(draft.slot_mut(pod), target, input);
 }

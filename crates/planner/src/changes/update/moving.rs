@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::Input;
 use super::trial::{self, TrialPermit};
@@ -18,7 +18,7 @@ use crate::words::Cause;
 /// A pod whose old member has left looks for this long for an agent that fits the new options.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(super) fn begin(draft: &mut Draft<'_>, pod: PodIndex, permit: TrialPermit) {
+pub(super) fn begin(draft: &mut Draft<'_>, pod: SlotName, permit: TrialPermit) {
     apply(draft, pod, Input::Move(permit, draft.now()));
     replacement::request_now(draft, pod, HowToReplace::default(), ReplaceCause::Update);
 }
@@ -36,7 +36,7 @@ pub(super) fn cancel_unneeded(draft: &mut Draft<'_>) {
 }
 
 /// Cancels the update's replacement of the member in this slot. Returns false if there is none, or if it is too late.
-pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: PodIndex) -> bool {
+pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: SlotName) -> bool {
     let Some(slot) = draft.state.slots.get(old) else {
         return false;
     };
@@ -44,14 +44,14 @@ pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: PodIndex) -> bool {
     let has_left = old.is_leaving() && !slot.votes();
     let can_cancel = slot.duty.cause() == Some(ReplaceCause::Update)
         && !has_left
-        && replacement::validate_cancel(draft.model, old.successor()).is_ok();
+        && replacement::validate_cancel(draft.model, old.current()).is_ok();
     if can_cancel {
-        replacement::cancel(&mut draft.state, old.successor());
+        replacement::cancel(&mut draft.state, old.current());
     }
     can_cancel
 }
 
-pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
+pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
     if draft.slot(pod).votes() {
         observe_old_member(draft, pod);
     } else {
@@ -59,7 +59,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
     }
 }
 
-fn observe_old_member(draft: &mut Draft<'_>, pod: PodIndex) {
+fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
     if let Some(why) = slot.duty.given_up() {
         let cause = format!("{}: {why}", KeptBack::NO_AGENT);
@@ -83,7 +83,7 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: PodIndex) {
 }
 
 /// The successor is the trial of what no executor can try, such as a network or a disk.
-fn observe_successor(draft: &mut Draft<'_>, pod: PodIndex) {
+fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
     // Without a quorum no learner gets data, whatever its options.
     if !draft.model.has_quorum() {
@@ -118,7 +118,7 @@ fn observe_successor(draft: &mut Draft<'_>, pod: PodIndex) {
     }
 }
 
-fn successor_failure(draft: &Draft<'_>, pod: PodIndex) -> Option<Cause> {
+fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
     let slot = draft.slot(pod);
     let is_of_earlier_target = slot
         .placement
@@ -141,7 +141,7 @@ fn successor_failure(draft: &Draft<'_>, pod: PodIndex) -> Option<Cause> {
 }
 
 /// Continues an update that has found no agent, once one offers what the target needs.
-pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: PodIndex) {
+pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
     if !slot
         .wish
@@ -171,7 +171,7 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: PodIndex) {
 }
 
 /// Whether the scheduler has lost sight of a member that nobody else misses. Its move would begin with its removal.
-pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: SlotName) -> bool {
     let is_unseen = draft
         .status(pod)
         .gap()
@@ -180,7 +180,7 @@ pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: PodIndex) -> bool {
 }
 
 /// Finding an agent and copying the database do not count towards `service.update_timeout`.
-fn reset_timeout(draft: &mut Draft<'_>, pod: PodIndex) {
+fn reset_timeout(draft: &mut Draft<'_>, pod: SlotName) {
     // Coarse steps spare the state store.
     let step = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
     let step = step.min(PLACEMENT_TIMEOUT / 4);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::Input;
 use super::{apply, failure};
@@ -19,7 +19,7 @@ const RECONCILIATION_TIME: Duration = Duration::from_secs(30);
 /// A member has failed if its peers cannot connect to it after it has answered for this long.
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
+pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
     if member_list::is_settled(draft, pod) {
         return finish_once_peers_connect(draft, pod);
     }
@@ -38,7 +38,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: PodIndex) {
 
 /// A member whose peer port accepts nobody still serves, through the connections that it opens itself. If all members
 /// got that configuration, none could reach another.
-fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: PodIndex) {
+fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
     if may_affect_peers(draft.slot(pod))
         && let Some(why) = links::unconfirmed(draft.model, pod)
     {
@@ -62,7 +62,7 @@ fn may_affect_peers(slot: &Slot) -> bool {
 }
 
 /// The cause of the failure, once `service.update_timeout` has passed.
-fn timeout(draft: &mut Draft<'_>, pod: PodIndex) -> Option<Cause> {
+fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
     let limit = Duration::from_millis(model.target.update_timeout_ms);
     let since = draft.slot(pod).wish.updating.as_ref()?.since;

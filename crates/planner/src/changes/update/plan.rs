@@ -1,7 +1,7 @@
 //! The plan `update`: which members are due, what holds them back, and what operators see.
 
 use etcd_config::DeployStrategy;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::{self, Input};
 use super::{Method, differs, is_spared, method, moving, resize, trial};
@@ -31,7 +31,7 @@ impl Procedure for Plan {
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
-        index: PodIndex,
+        index: SlotName,
     ) -> Option<bool> {
         let slot = state.slots.get(index)?;
         let is_updating =
@@ -48,7 +48,7 @@ impl Procedure for Plan {
         Some(model.target.launch_config_for(slot))
     }
 
-    fn prepare(&self, draft: &mut Draft<'_>, pod: PodIndex) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, pod: SlotName) -> Next {
         if let Some(reason) = upgrade::obstacle(draft, pod) {
             if let Some(rest) = upgrade::all_but_etcd(draft, pod) {
                 return Next::Restart(Some(Box::new(rest)));
@@ -73,7 +73,7 @@ impl Procedure for Plan {
         }
     }
 
-    fn held_back(&self, draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
+    fn held_back(&self, draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
         let stays = method(draft.model, draft.slot(index)) != Some(Method::Move);
         why_stopped(draft)
             .or_else(|| self.awaits(draft.model, &draft.state))
@@ -95,8 +95,8 @@ impl Procedure for Plan {
             let has_launch_config = target.is_launch_config_of(slot);
             slot.launch.is_some() && has_launch_config && !differs(model, slot)
         };
-        let is_next = |(index, slot): (PodIndex, &Slot)| {
-            let is_forced = state.overrides.is_forced(PlanName::Update, slot.pod);
+        let is_next = |(index, slot): (SlotName, &Slot)| {
+            let is_forced = state.overrides.is_forced(PlanName::Update, slot.pod.slot());
             differs(model, slot) && !is_forced && !is_spared(model, index)
         };
         let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
@@ -129,8 +129,8 @@ impl Procedure for Plan {
 
     /// Tries the update again with the present target. Members that have it already are not
     /// restarted.
-    fn repeat(&self, slots: &mut Slots, step: PodIndex) {
-        for slot in slots.values_mut().filter(|slot| slot.pod == step) {
+    fn repeat(&self, slots: &mut Slots, step: SlotName) {
+        for slot in slots.values_mut().filter(|slot| slot.pod.slot() == step) {
             slot.failures = Failures::default();
             let Some(failure) = slot.wish.kept_back.clone() else {
                 continue;
@@ -190,7 +190,7 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
 /// A member that cannot move first gets the changes that are possible in place.
 fn prepare_move(
     draft: &mut Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     launch_config: Box<LaunchConfig>,
 ) -> Next {
     let reason = match replacement::validate(

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 
 use super::state::{self, Input};
 use super::{Method, method};
@@ -25,8 +25,8 @@ const MAX_STEPS_PER_MEMBER: usize = 8;
 struct DryRun<'a> {
     model: Model,
     circumstances: &'a Circumstances,
-    members: BTreeMap<PodIndex, MemberChange>,
-    added: Vec<PodIndex>,
+    members: BTreeMap<SlotName, MemberChange>,
+    added: Vec<SlotName>,
     prerequisites: Vec<Prerequisite>,
     misfits: Vec<Misfit>,
     /// How many pods were due at the first step.
@@ -45,7 +45,7 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
 }
 
 /// A successor that the target does not accept gives way to its old member, unless that has left.
-fn staying_slot(model: &Model, pod: PodIndex) -> Option<&Slot> {
+fn staying_slot(model: &Model, pod: SlotName) -> Option<&Slot> {
     let slot = model.state.slots.get(pod)?;
     match model.state.slots.get(pod.leaving()) {
         Some(old) if old.votes() && !has_suitable_placement(model, slot) => Some(old),
@@ -60,7 +60,7 @@ fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
 }
 
 /// The wanted pods whose voter may be removed at any moment, for a replacement or for the scale-in of the last target.
-fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<PodIndex> {
+fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<SlotName> {
     let mut pods = BTreeSet::new();
     let voters = || model.state.slots.values().filter(|slot| slot.votes());
     let replaced =
@@ -70,6 +70,7 @@ fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<PodIndex>
     let highest = voters().map(|slot| slot.pod).max();
     pods.extend(highest.filter(|pod| pod.0 >= circumstances.previous_members));
     pods.into_iter()
+        .map(SlotName::Current)
         .filter(|pod| model.target.wants(*pod))
         .collect()
 }
@@ -89,7 +90,7 @@ impl<'a> DryRun<'a> {
         };
         run.model.state.slots = Default::default();
         let mut joining = Vec::new();
-        for pod in (0..target.members).map(PodIndex) {
+        for pod in (0..target.members).map(SlotName::of) {
             match staying_slot(original, pod).filter(|slot| slot.launch.is_some()) {
                 Some(slot) if slot.votes() => run.keep(slot),
                 Some(slot) if !has_suitable_placement(original, slot) => {
@@ -134,15 +135,15 @@ impl<'a> DryRun<'a> {
             ..Slot::default()
         };
         state::apply(&mut copy, &self.model.target_id, Input::Finish);
-        self.model.state.slots.insert(slot.pod, copy);
+        self.model.state.slots.insert(slot.pod.slot(), copy);
     }
 
     /// Gives a pod a voter: its `learner`, or a new member.
-    fn join(&mut self, pod: PodIndex, learner: Option<&Slot>) {
+    fn join(&mut self, pod: SlotName, learner: Option<&Slot>) {
         // The plans only ask whether a member votes and has been launched, and never for its identity.
         let mut slots = self.model.state.slots.values();
         let mut slot = learner.cloned().unwrap_or_else(|| Slot {
-            pod,
+            pod: pod.pod(),
             wish: Wish {
                 launch_config: Some(self.launch_config_of_new_member(pod)),
                 ..Wish::default()
@@ -160,7 +161,7 @@ impl<'a> DryRun<'a> {
     }
 
     /// It can lack the target's etcd and TLS, so that the new member restarts too.
-    fn launch_config_of_new_member(&self, pod: PodIndex) -> LaunchConfig {
+    fn launch_config_of_new_member(&self, pod: SlotName) -> LaunchConfig {
         let state = &self.model.state;
         let wanted = launch_config::launch_config_of_new_members(&self.model, state);
         launch_config::not_older_than_others(state, pod, wanted)
@@ -180,7 +181,8 @@ impl<'a> DryRun<'a> {
             let (model, state) = (&self.model, &self.model.state);
             let mut due: Vec<&Slot> = state.slots.values().collect();
             due.retain(|slot| procedure.is_due(model, state, slot));
-            let Some(next) = due.iter().min_by_key(|slot| self.rank(slot.pod)) else {
+            let Some(next) = due.iter().min_by_key(|slot| self.rank(slot.pod.slot()))
+            else {
                 return;
             };
             let mut slot = Slot::clone(next);
@@ -189,7 +191,7 @@ impl<'a> DryRun<'a> {
             let method = self.choose_method(&slot);
             let (model, state) = (&self.model, &self.model.state);
             slot.wish.launch_config = match method {
-                Method::Move => Some(self.launch_config_of_new_member(slot.pod)),
+                Method::Move => Some(self.launch_config_of_new_member(slot.pod.slot())),
                 Method::Restart | Method::Grow => {
                     procedure.launch_config(model, state, &slot)
                 }
@@ -198,13 +200,13 @@ impl<'a> DryRun<'a> {
                 // The reservation is as the target needs it from now on, so nothing is left to compare.
                 slot.placement = None;
             }
-            self.count(slot.pod, method);
-            self.model.state.slots.insert(slot.pod, slot);
+            self.count(slot.pod.slot(), method);
+            self.model.state.slots.insert(slot.pod.slot(), slot);
         }
     }
 
     /// Pods without a member come last.
-    fn rank(&self, pod: PodIndex) -> usize {
+    fn rank(&self, pod: SlotName) -> usize {
         let order = &self.circumstances.restart_order;
         let position = order.iter().position(|other| *other == pod);
         position.unwrap_or(order.len())
@@ -217,7 +219,8 @@ impl<'a> DryRun<'a> {
             return method;
         };
         let totals = &self.circumstances.totals;
-        let Some(misfit) = fit::on_own_agent(&self.model, totals, slot.pod, placement)
+        let Some(misfit) =
+            fit::on_own_agent(&self.model, totals, slot.pod.slot(), placement)
         else {
             return method;
         };
@@ -232,7 +235,7 @@ impl<'a> DryRun<'a> {
         method
     }
 
-    fn count(&mut self, pod: PodIndex, method: Method) {
+    fn count(&mut self, pod: SlotName, method: Method) {
         let unchanged = MemberChange {
             pod,
             is_replaced: false,
@@ -261,8 +264,8 @@ impl<'a> DryRun<'a> {
         members.sort_by_key(|member| self.rank(member.pod));
         let mut removed = decommission::surplus(state, target);
         removed.retain(|pod| state.slots[*pod].votes());
-        let mut removed: Vec<PodIndex> =
-            removed.iter().map(|pod| pod.successor()).collect();
+        let mut removed: Vec<SlotName> =
+            removed.iter().map(|pod| pod.current()).collect();
         removed.sort_by(|one, other| other.cmp(one));
         removed.dedup();
         let undecided = undecided_pods(original, self.circumstances);

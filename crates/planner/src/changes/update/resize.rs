@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::changes::replacement;
 use crate::model::observed::{OfferStream, RoomSeen};
@@ -69,7 +69,7 @@ fn room(draft: &Draft<'_>, slot: &Slot, lacking: &Bundle) -> Room {
 }
 
 /// A member that is down is restarted first, with the resources that it has.
-fn restarts_before_resize(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn restarts_before_resize(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let has_launch_config = draft.model.target.is_launch_config_of(slot);
     !has_launch_config && !draft.status(index).is_serving()
@@ -78,7 +78,7 @@ fn restarts_before_resize(draft: &Draft<'_>, index: PodIndex) -> bool {
 /// Why the member waits if its agent has too few resources. `Ok` if the member can move.
 fn without_room(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     lacking: &Bundle,
     free: Option<&Bundle>,
 ) -> Result<(), WaitingReason> {
@@ -127,7 +127,7 @@ fn hostname(slot: &Slot) -> Hostname {
 }
 
 /// Why the update skips this member: its agent cannot provide the new amounts.
-pub(crate) fn obstacle(draft: &Draft<'_>, index: PodIndex) -> Option<WaitingReason> {
+pub(crate) fn obstacle(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let slot = draft.slot(index);
     let to = amounts::wanted(draft.model, slot)?;
     let placement = slot.placement.as_ref()?;
@@ -171,7 +171,7 @@ pub(crate) enum Next {
 }
 
 /// Reserves the missing resources while the member continues to run.
-pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
+pub(crate) fn prepare(draft: &mut Draft<'_>, index: SlotName) -> Next {
     let slot = draft.slot(index);
     let (Some(to), Some(placement)) =
         (amounts::wanted(draft.model, slot), &slot.placement)
@@ -206,7 +206,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, index: PodIndex) -> Next {
 
 /// Reserves the missing resources from an offer that has them. The request is recorded
 /// before the call is sent.
-fn ask(draft: &mut Draft<'_>, index: PodIndex, to: Needs) -> Next {
+fn ask(draft: &mut Draft<'_>, index: SlotName, to: Needs) -> Next {
     let now = draft.now();
     let slot = draft.slot(index);
     let hostname = hostname(slot);

@@ -4,7 +4,7 @@
 //! the member is told to stop for it. So a member that crashes during an update restarts with
 //! its old launch configuration, and a bad change reaches one member only.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::state::{Input, Restart};
 use super::trial::{self, TrialPermit, Tried};
@@ -26,7 +26,7 @@ use crate::words::{Cause, WaitingReason};
 
 /// A pod that has to be restarted.
 pub(crate) struct Due {
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     pub(crate) plan: PlanName,
     pub(crate) procedure: &'static dyn Procedure,
 }
@@ -101,7 +101,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     }
 }
 
-fn awaits_first_probe(draft: &Draft<'_>, pod: PodIndex) -> bool {
+fn awaits_first_probe(draft: &Draft<'_>, pod: SlotName) -> bool {
     member_status::awaits_first_probe(draft.model, pod)
         || draft.status(pod).gap() == Some(Gap::NotProbedYet)
 }
@@ -109,7 +109,7 @@ fn awaits_first_probe(draft: &Draft<'_>, pod: PodIndex) -> bool {
 /// From now on the pod is launched with this launch configuration, if there is one.
 fn restart(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     launch_config: Option<Box<LaunchConfig>>,
     permit: TrialPermit,
 ) {
@@ -137,7 +137,7 @@ pub(crate) fn is_stopping(slot: &Slot) -> bool {
 
 /// The pod that is being restarted, or is restarted next. Paused pods and failed updates do
 /// not count.
-pub(crate) fn at_work(draft: &Draft<'_>, due: &[Due]) -> Option<PodIndex> {
+pub(crate) fn at_work(draft: &Draft<'_>, due: &[Due]) -> Option<SlotName> {
     let begun = draft.slot_names().into_iter().find(|index| {
         let slot = draft.slot(*index);
         slot.wish.updating.is_some() || is_stopping(slot)
@@ -148,7 +148,7 @@ pub(crate) fn at_work(draft: &Draft<'_>, due: &[Due]) -> Option<PodIndex> {
     })
 }
 
-fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: PodIndex) {
+fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: SlotName) {
     for due in due.iter().filter(|due| due.pod != busy) {
         draft.wait(due.pod, WaitingReason::OneAtATime { busy });
     }
@@ -158,7 +158,7 @@ fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: PodIndex) {
 /// missing approval.
 fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
     let overrides = &draft.state.overrides;
-    if let Some(found) = overrides.interruption_over(due.plan, due.pod.successor()) {
+    if let Some(found) = overrides.interruption_over(due.plan, due.pod.current()) {
         return Some(found.into());
     }
     // An operator works in the pod's container.
@@ -174,8 +174,8 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
 fn order(
     model: &Assessment<'_>,
     state: &PersistedState,
-    index: PodIndex,
-) -> (bool, bool, bool, PodIndex) {
+    index: SlotName,
+) -> (bool, bool, bool, SlotName) {
     let is_healthy = model.status(index).is_serving();
     let has_etcd = !stopping::runs_no_etcd(model, state, index);
     let leads = quorum::leads(model, state, index);
@@ -183,15 +183,15 @@ fn order(
 }
 
 /// All pods, in the order in which a restart would go through them at this moment.
-pub fn restart_order(model: &Model) -> Vec<PodIndex> {
+pub fn restart_order(model: &Model) -> Vec<SlotName> {
     let model = &assess(model);
-    let mut pods: Vec<PodIndex> = model.state.slots.names().collect();
+    let mut pods: Vec<SlotName> = model.state.slots.names().collect();
     pods.sort_by_cached_key(|pod| order(model, &model.state, *pod));
     pods
 }
 
 /// Why a member may not be restarted yet.
-fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // Initial members become healthy only together, so they do not wait for each other.
     if !draft.state.cluster.is_formed() {
         return None;
@@ -232,7 +232,7 @@ fn obstacle(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
 }
 
 /// Whether a member runs with its new launch configuration, and answers, but has no leader.
-fn lacks_only_a_leader(draft: &Draft<'_>, index: PodIndex) -> bool {
+fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let launch = slot.launch.as_ref().zip(slot.wish.updating.as_ref());
     launch.is_some_and(|(launch, updating)| launch.generation > updating.generation)
@@ -242,7 +242,7 @@ fn lacks_only_a_leader(draft: &Draft<'_>, index: PodIndex) -> bool {
 
 /// A database that is larger than the target's new, smaller quota. With that quota etcd
 /// would take no writes. All members have about the same, so the others tell of one that is silent.
-fn outgrown_quota(draft: &Draft<'_>, next: PodIndex) -> Option<Cause> {
+fn outgrown_quota(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let target = draft.model.target.tuning.quota_backend_bytes;
     let present = alarms::quota(draft.slot(next))?;
     let size = |pod| Some(draft.model.readings(pod)?.db_size_bytes());

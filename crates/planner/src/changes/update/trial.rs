@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use etcd_config::hide_url_passwords;
-use etcd_launch::{PodIndex, TrialAnswer, TrialVerdict};
+use etcd_launch::{SlotName, TrialAnswer, TrialVerdict};
 
 use super::Plan;
 use crate::floor::stopping;
@@ -60,7 +60,7 @@ pub(crate) enum Tried {
 /// its own.
 pub(crate) fn run_trial(
     draft: &mut Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     plan: PlanName,
     launch_config: Option<&LaunchConfig>,
 ) -> Tried {
@@ -129,7 +129,7 @@ pub(crate) fn run_trial(
 ///
 /// A task state that Mesos has not reported, or cannot know, does not prove a trial impossible. The member may serve,
 /// so an update asks its executor anyway, and goes on only after the timeout.
-fn is_possible(draft: &Draft<'_>, pod: PodIndex, plan: PlanName) -> bool {
+fn is_possible(draft: &Draft<'_>, pod: SlotName, plan: PlanName) -> bool {
     if stopping::runs_no_etcd(draft.model, &draft.state, pod) {
         return false;
     }
@@ -146,7 +146,7 @@ fn is_possible(draft: &Draft<'_>, pod: PodIndex, plan: PlanName) -> bool {
 }
 
 /// Whether the update needs a trial on this member that has neither passed nor timed out.
-pub(super) fn is_outstanding(draft: &Draft<'_>, pod: PodIndex) -> bool {
+pub(super) fn is_outstanding(draft: &Draft<'_>, pod: SlotName) -> bool {
     let launch_config = draft.model.target.launch_config_for(draft.slot(pod));
     let Some(request) = request(draft, pod, PlanName::Update, launch_config) else {
         return false;
@@ -174,7 +174,7 @@ fn is_waived(model: &Model) -> bool {
 /// Whether this command lets the update go on although an executor cannot get the new etcd for its trial. The end of a
 /// pause and the approval of a canary come first.
 pub(super) fn is_waiver(model: &Model, command: &PlanCommand) -> bool {
-    let lacks_etcd = |(pod, slot): (PodIndex, &Slot)| {
+    let lacks_etcd = |(pod, slot): (SlotName, &Slot)| {
         let trial = model.seen(pod).trial.as_ref();
         super::differs(model, slot)
             && trial.is_some_and(|trial| {
@@ -215,7 +215,7 @@ struct Request {
 /// The check to request. `None` if nothing has changed, or no executor can do it.
 fn request(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     plan: PlanName,
     mut launch_config: LaunchConfig,
 ) -> Option<Request> {
@@ -261,7 +261,7 @@ fn request(
 }
 
 /// Records that a check is being requested.
-pub(crate) fn note_asked(model: &mut Model, index: PodIndex, id: &str, now: Timestamp) {
+pub(crate) fn note_asked(model: &mut Model, index: SlotName, id: &str, now: Timestamp) {
     let known = model.seen(index).trial.clone();
     let trial = match known.filter(|trial| trial.id == id) {
         // After a refusal, this is a new trial. With the old time it would count as timed out before its answer.

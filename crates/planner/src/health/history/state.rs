@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::{MemberId, PodGeneration, PodIndex};
+use etcd_launch::{MemberId, PodGeneration, SlotName};
 
 use crate::model::Model;
 use crate::model::evidence::ClientCheckError;
@@ -87,16 +87,16 @@ impl MemberHistory {
 
 impl Model {
     /// Each pod's newest probe, for the published state. No decision may rest on it.
-    pub fn probes_to_publish(&self) -> BTreeMap<PodIndex, Probe> {
+    pub fn probes_to_publish(&self) -> BTreeMap<SlotName, Probe> {
         self.seen_of_all(|seen| seen.last_probe().cloned())
     }
 
-    pub(crate) fn history(&self, pod: PodIndex) -> &MemberHistory {
+    pub(crate) fn history(&self, pod: SlotName) -> &MemberHistory {
         &self.seen(pod).history
     }
 
     /// `None` for a pod without a reservation.
-    pub(crate) fn history_mut(&mut self, pod: PodIndex) -> Option<&mut MemberHistory> {
+    pub(crate) fn history_mut(&mut self, pod: SlotName) -> Option<&mut MemberHistory> {
         let member_id = self.state.slots.get(pod)?.membership.member_id();
         let history = &mut self.seen_mut(pod)?.history;
         // A member that has left is stopped before its successor is added.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Fate, PersistedState, PlaceNotes, Slot, Slots};
@@ -33,7 +33,7 @@ impl Serialize for Slots {
 
 impl<'de> Deserialize<'de> for Slots {
     fn deserialize<From: Deserializer<'de>>(from: From) -> Result<Self, From::Error> {
-        let stored = BTreeMap::<PodIndex, Stored<Slot>>::deserialize(from)?;
+        let stored = BTreeMap::<SlotName, Stored<Slot>>::deserialize(from)?;
         let slots = stored.into_iter().map(|(name, stored)| {
             let mut slot = stored.slot;
             slot.note(|notes| *notes = stored.notes);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use serde::{Deserialize, Serialize};
 
 use crate::model::state::{Failures, Reclaim};
@@ -47,7 +47,7 @@ pub struct Round {
     /// Set if the round frees space in a database that has reached its quota.
     pub space: Option<FreeSpace>,
     /// The progress of each member.
-    pub steps: BTreeMap<PodIndex, Step>,
+    pub steps: BTreeMap<SlotName, Step>,
     /// How the round ended.
     pub end: Option<RoundEnd>,
 }
@@ -110,7 +110,7 @@ pub struct RoundEnd {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MaintenanceRequest {
     /// The pod. `None` for all members.
-    pub pod: Option<PodIndex>,
+    pub pod: Option<SlotName>,
     /// Set to free space: compact old revisions before, keep this number of the newest,
     /// and clear the alarm after.
     pub keep_revisions: Option<u64>,

@@ -300,7 +300,7 @@ impl AbandonedPlacement {
     ) -> Self {
         let notes = PlaceNotes::default();
         AbandonedPlacement {
-            pod: pod.successor(),
+            pod,
             placement: Placement { notes, ..placement },
             since,
             why: why.to_owned(),

@@ -1,6 +1,6 @@
 //! The restore of a backup in a running service.
 
-use etcd_launch::{ClusterId, NEW_REVISIONS, PodIndex, SupersededIdentity};
+use etcd_launch::{ClusterId, NEW_REVISIONS, SlotName, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use crate::model::time::Timestamp;
@@ -26,7 +26,7 @@ pub struct Restore {
     pub is_saved: bool,
     /// Pods whose hosts never come back, as the operator says.
     #[serde(default)]
-    pub fenced: Vec<PodIndex>,
+    pub fenced: Vec<SlotName>,
     /// Why another restore could not take the place of this one.
     #[serde(default)]
     pub refused: Option<String>,
@@ -87,7 +87,7 @@ pub enum RestoreSource {
     /// The data of a member that is left.
     Member {
         /// Its pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// The member.
         identity: SupersededIdentity,
     },

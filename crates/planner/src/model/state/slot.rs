@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use etcd_launch::{LogPosition, MemberId, PodGeneration, PodIndex, SupersededIdentity};
+use etcd_launch::{
+    LogPosition, MemberId, PodGeneration, PodIndex, SlotName, SupersededIdentity,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Duty, Failures, Launch, LaunchEnd, Membership, PlaceNotes, Placement, Wish};
@@ -48,10 +50,10 @@ pub struct Slot {
 
 impl Slot {
     /// What operators call it: `etcd-2`, or `etcd-2-leaving` beside its successor.
-    pub fn name(&self) -> PodIndex {
+    pub fn name(&self) -> SlotName {
         match self.duty.has_successor() {
-            true => self.pod.leaving(),
-            false => self.pod,
+            true => SlotName::Leaving(self.pod),
+            false => SlotName::Current(self.pod),
         }
     }
 

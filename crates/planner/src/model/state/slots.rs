@@ -2,7 +2,7 @@
 
 use std::ops::Index;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::Slot;
 
@@ -12,23 +12,23 @@ pub struct Slots(Vec<Slot>);
 
 impl Slots {
     /// The slot with this name.
-    pub fn get(&self, name: PodIndex) -> Option<&Slot> {
+    pub fn get(&self, name: SlotName) -> Option<&Slot> {
         self.0.iter().find(|slot| slot.name() == name)
     }
 
     /// The same, mutable.
-    pub fn get_mut(&mut self, name: PodIndex) -> Option<&mut Slot> {
+    pub fn get_mut(&mut self, name: SlotName) -> Option<&mut Slot> {
         self.0.iter_mut().find(|slot| slot.name() == name)
     }
 
     /// Whether a slot has this name.
-    pub fn has(&self, name: PodIndex) -> bool {
+    pub fn has(&self, name: SlotName) -> bool {
         self.get(name).is_some()
     }
 
     /// Gives a pod a slot. Returns the one that had the same name.
-    pub fn insert(&mut self, pod: PodIndex, mut slot: Slot) -> Option<Slot> {
-        slot.pod = pod.successor();
+    pub fn insert(&mut self, pod: SlotName, mut slot: Slot) -> Option<Slot> {
+        slot.pod = pod.pod();
         let former = self.remove(slot.name());
         self.0.push(slot);
         self.0.sort_by_key(Slot::name);
@@ -36,7 +36,7 @@ impl Slots {
     }
 
     /// Takes a slot away.
-    pub fn remove(&mut self, name: PodIndex) -> Option<Slot> {
+    pub fn remove(&mut self, name: SlotName) -> Option<Slot> {
         let at = self.names().position(|it| it == name)?;
         Some(self.0.remove(at))
     }
@@ -52,12 +52,12 @@ impl Slots {
     }
 
     /// Their names.
-    pub fn names(&self) -> impl DoubleEndedIterator<Item = PodIndex> + Clone {
+    pub fn names(&self) -> impl DoubleEndedIterator<Item = SlotName> + Clone {
         self.values().map(Slot::name)
     }
 
     /// Each with its name.
-    pub fn iter(&self) -> impl Iterator<Item = (PodIndex, &Slot)> + Clone {
+    pub fn iter(&self) -> impl Iterator<Item = (SlotName, &Slot)> + Clone {
         self.values().map(|slot| (slot.name(), slot))
     }
 
@@ -67,17 +67,17 @@ impl Slots {
     }
 }
 
-impl Index<PodIndex> for Slots {
+impl Index<SlotName> for Slots {
     type Output = Slot;
 
-    fn index(&self, name: PodIndex) -> &Slot {
+    fn index(&self, name: SlotName) -> &Slot {
         self.get(name)
             .unwrap_or_else(|| panic!("no member slot is called {name}"))
     }
 }
 
-impl FromIterator<(PodIndex, Slot)> for Slots {
-    fn from_iter<All: IntoIterator<Item = (PodIndex, Slot)>>(all: All) -> Self {
+impl FromIterator<(SlotName, Slot)> for Slots {
+    fn from_iter<All: IntoIterator<Item = (SlotName, Slot)>>(all: All) -> Self {
         let mut slots = Slots::default();
         for (pod, slot) in all {
             slots.insert(pod, slot);

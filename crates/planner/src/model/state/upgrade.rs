@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::{PodIndex, SupersededIdentity};
+use etcd_launch::{SlotName, SupersededIdentity};
 use serde::Deserialize;
 
 use super::{
@@ -16,7 +16,7 @@ use crate::model::time::Timestamp;
 /// duty, a leaving member of format 1 has the name of its successor, and one of the two is lost.
 #[derive(Deserialize)]
 pub struct EarlierSlots {
-    pods: BTreeMap<PodIndex, EarlierSlot>,
+    pods: BTreeMap<SlotName, EarlierSlot>,
 }
 
 #[derive(Deserialize)]
@@ -61,7 +61,7 @@ struct SlotOfFormat1 {
 }
 
 impl SlotOfFormat1 {
-    fn duty(self, name: PodIndex) -> Duty {
+    fn duty(self, name: SlotName) -> Duty {
         let since = self.leaving_since.unwrap_or_default();
         let of_leaving = self.replace.or(Duty::handing_over(since).request());
         match (

@@ -1,7 +1,7 @@
 //! What an executor found wrong with a volume at its last look. Each launch looks again.
 
 use etcd_launch::fault::Fault;
-use etcd_launch::{PodIndex, Refusal};
+use etcd_launch::{Refusal, SlotName};
 use serde::{Deserialize, Serialize};
 
 use super::{PersistedState, Placement};
@@ -49,11 +49,11 @@ impl VolumeFault {
 
 impl PersistedState {
     /// The fault of a pod's volume.
-    pub fn volume_fault(&self, pod: PodIndex) -> Option<VolumeFault> {
+    pub fn volume_fault(&self, pod: SlotName) -> Option<VolumeFault> {
         self.volume_faults.get(self.reservation_of(pod)?).copied()
     }
 
-    pub(crate) fn set_volume_fault(&mut self, pod: PodIndex, fault: Option<VolumeFault>) {
+    pub(crate) fn set_volume_fault(&mut self, pod: SlotName, fault: Option<VolumeFault>) {
         if let Some(id) = self.reservation_of(pod).cloned() {
             match fault {
                 Some(fault) => self.volume_faults.insert(id, fault),
@@ -69,13 +69,14 @@ impl PersistedState {
     }
 
     /// One command releases all retained volumes of a pod. With an unwritable one, only the advice to repair it may name that command.
-    pub(crate) fn retains_unwritable_volume(&self, pod: PodIndex) -> bool {
-        self.releasable()
-            .any(|former| former.pod == pod && self.is_unwritable(&former.placement))
+    pub(crate) fn retains_unwritable_volume(&self, pod: SlotName) -> bool {
+        self.releasable().any(|former| {
+            former.pod.slot() == pod && self.is_unwritable(&former.placement)
+        })
     }
 
     /// Whether a pod has a member whose data is not known to be gone or unusable.
-    pub(crate) fn may_have_data(&self, pod: PodIndex) -> bool {
+    pub(crate) fn may_have_data(&self, pod: SlotName) -> bool {
         let slot = self.slots.get(pod);
         slot.is_some_and(|slot| {
             slot.membership.enrolled().is_some() && !slot.notes().host_gone

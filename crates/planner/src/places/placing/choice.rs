@@ -60,7 +60,7 @@ impl<'a> Choice<'a> {
             will_be_away: offer.unavailable_from.is_some(),
             was_drained: rules.was_drained(offer),
             was_left: rules.state.abandoned.iter().any(|abandoned| {
-                abandoned.pod == rules.pod
+                abandoned.pod.slot() == rules.pod
                     && abandoned.placement.agent_id == offer.agent_id
             }),
             in_group: members_in_groups(rules, staying, spot),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::refusing::{Rules, is_in_region};
 use crate::model::Model;
@@ -22,7 +22,7 @@ type Refusals = BTreeMap<AgentId, OfferRefusal>;
 /// count.
 fn places(
     state: &PersistedState,
-    index: PodIndex,
+    index: SlotName,
     leaves_first: bool,
 ) -> Vec<&Placement> {
     let slots = state.slots.iter();
@@ -39,7 +39,7 @@ fn places(
 /// Why agents were refused when they last made an offer.
 pub(crate) fn could_move(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
     leaves_first: bool,
 ) -> Result<(), Refusals> {
     with_any_candidate(draft, index, |target| {
@@ -50,7 +50,7 @@ pub(crate) fn could_move(
 /// The refusals are those for the preferred settings.
 fn with_any_candidate(
     draft: &Draft<'_>,
-    pod: PodIndex,
+    pod: SlotName,
     check: impl Fn(&Target) -> Result<(), Refusals>,
 ) -> Result<(), Refusals> {
     let mut first_refusals = None;
@@ -67,7 +67,7 @@ fn with_any_candidate(
 pub(crate) fn could_move_with(
     draft: &Draft<'_>,
     target: &Target,
-    index: PodIndex,
+    index: SlotName,
     leaves_first: bool,
 ) -> Result<(), Refusals> {
     let places = places(&draft.state, index, leaves_first);
@@ -94,7 +94,7 @@ pub(crate) fn could_move_with(
 /// # Errors
 ///
 /// Why not, if the agent has made an offer.
-pub(crate) fn could_stay(draft: &Draft<'_>, index: PodIndex) -> Result<(), Refusals> {
+pub(crate) fn could_stay(draft: &Draft<'_>, index: SlotName) -> Result<(), Refusals> {
     with_any_candidate(draft, index, |target| could_stay_with(draft, target, index))
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn could_stay(draft: &Draft<'_>, index: PodIndex) -> Result<(), Refus
 pub(crate) fn could_stay_with(
     draft: &Draft<'_>,
     target: &Target,
-    index: PodIndex,
+    index: SlotName,
 ) -> Result<(), Refusals> {
     let places = places(&draft.state, index, true);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
@@ -134,7 +134,7 @@ pub(crate) fn could_stay_with(
 pub(crate) fn may_be_elsewhere(
     model: &Model,
     state: &PersistedState,
-    index: PodIndex,
+    index: SlotName,
     leaves_first: bool,
 ) -> bool {
     let Some(agents) = &model.observed.agents else {

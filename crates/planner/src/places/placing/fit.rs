@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::refusing::{is_in_region, lacking_amounts};
 use super::{describe_room, room_on};
@@ -47,7 +47,7 @@ pub enum Misfit {
     /// A member is to grow on an agent that is too small, while other agents are large enough.
     OwnAgentTooSmall {
         /// The member's pod.
-        pod: PodIndex,
+        pod: SlotName,
         /// Its agent.
         hostname: Hostname,
         /// What the agent lacks.
@@ -140,7 +140,7 @@ pub(crate) fn misfits(model: &Model, totals: &AgentTotals) -> Vec<Misfit> {
 pub(crate) fn on_own_agent(
     model: &Model,
     totals: &AgentTotals,
-    pod: PodIndex,
+    pod: SlotName,
     placement: &Placement,
 ) -> Option<Misfit> {
     let agent = model.observed.agents.as_ref()?.get(&placement.agent_id)?;

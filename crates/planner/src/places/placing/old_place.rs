@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::may_be_elsewhere;
 use crate::model::effect::Operation;
@@ -18,7 +18,7 @@ const LOOKS_ELSEWHERE_FOR: Duration = Duration::from_secs(60);
 
 /// Gives a pod its newest old place whose volume and resources are offered. The executor sets the
 /// former member's data there aside.
-pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
+pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
     let offers = draft.untaken_offers();
     let is_shown = |placement: &Placement| {
         offers.iter().any(|offer| {
@@ -38,7 +38,7 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
     let found = draft.state.abandoned.iter().rposition(|old| {
         let is_free =
             |agent: &AgentId| others.iter().all(|other| other.agent_id != *agent);
-        old.pod == index
+        old.pod.slot() == index
             && old.fate != Fate::GiveBack
             && knows_data(old)
             && fallback::accepts(draft.model, &draft.state, index, &old.placement)
@@ -78,10 +78,10 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: PodIndex) -> bool {
 /// the freed resources.
 pub(super) fn freed(
     draft: &Draft<'_>,
-    index: PodIndex,
+    index: SlotName,
 ) -> BTreeMap<OfferId, (Offer, Operation)> {
     let old = draft.state.abandoned.iter();
-    let old = old.filter(|old| old.pod == index && old.fate != Fate::GiveBack);
+    let old = old.filter(|old| old.pod.slot() == index && old.fate != Fate::GiveBack);
     let offers = draft.untaken_offers();
     let shown = old.filter_map(|old| {
         let placement = &old.placement;

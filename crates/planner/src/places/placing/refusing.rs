@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::model::offer::{AgentId, Bundle, Disk, Offer};
 use crate::model::refusal::OfferRefusal;
@@ -29,7 +29,7 @@ pub(super) struct Rules<'a> {
     pub(super) target: &'a Target,
     pub(super) others: &'a [Spot<'a>],
     pub(super) state: &'a PersistedState,
-    pub(super) pod: PodIndex,
+    pub(super) pod: SlotName,
     model: &'a Model,
     now: Timestamp,
     /// The refusals of the constraints. They are created once, since there may be
@@ -41,7 +41,7 @@ impl<'a> Rules<'a> {
     pub(super) fn of(
         draft: &'a Draft<'_>,
         target: &'a Target,
-        pod: PodIndex,
+        pod: SlotName,
         others: &'a [Spot<'a>],
     ) -> Self {
         let constraints = target.placement.constraints();

@@ -4,7 +4,7 @@
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use std::collections::BTreeSet;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::{maintenance, needs_recovery};
 use crate::model::assessment::Assessment;
@@ -40,14 +40,14 @@ fn not_defragmented(state: &PersistedState) -> Vec<String> {
 }
 
 pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Condition> {
-    let wanted = (0..model.target.members).map(PodIndex);
+    let wanted = (0..model.target.members).map(SlotName::of);
     let known = model.state.slots.names();
-    let pods: BTreeSet<PodIndex> = wanted.chain(known).collect();
+    let pods: BTreeSet<SlotName> = wanted.chain(known).collect();
     let undone = pods.into_iter().filter_map(|pod| of_pod(model, plan, pod));
     undone.collect()
 }
 
-fn of_pod(model: &Assessment<'_>, plan: PlanName, index: PodIndex) -> Option<Condition> {
+fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Condition> {
     let state = &model.state;
     let slot = state.slots.get(index);
     let not_replaced = slot.and_then(|slot| slot.duty.given_up());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::one_by_one::out_of_order;
 use super::{PhaseView, Status, StepView, Strategy, agents, interruption, step_name};
@@ -22,10 +22,10 @@ const DISARM: &str = "disarm";
 
 pub(super) fn phases(
     model: &Assessment<'_>,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> Vec<PhaseView> {
     let Some(round) = &model.state.maintenance.round else {
-        let pods = (0..model.target.members).map(PodIndex);
+        let pods = (0..model.target.members).map(SlotName::of);
         let idle = pods.map(|pod| view(pod, Status::Pending, None)).collect();
         return vec![agents(model, PLAN, idle)];
     };
@@ -66,7 +66,7 @@ fn without_steps(name: &str, status: Status) -> PhaseView {
 pub(super) fn is_skipped(
     state: &PersistedState,
     round: &Round,
-    pod: PodIndex,
+    pod: SlotName,
     step: &Step,
 ) -> bool {
     let has_ended_without_error = round.end.as_ref().is_some_and(|end| end.why.is_none());
@@ -76,9 +76,9 @@ pub(super) fn is_skipped(
 
 fn step_view(
     model: &Model,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
     round: &Round,
-    index: PodIndex,
+    index: SlotName,
     step: &Step,
 ) -> StepView {
     let has_failed = step.failures.in_a_row > 0;
@@ -99,7 +99,7 @@ fn step_view(
     view(index, status, said)
 }
 
-fn view(pod: PodIndex, status: Status, waiting: Option<WaitingReason>) -> StepView {
+fn view(pod: SlotName, status: Status, waiting: Option<WaitingReason>) -> StepView {
     StepView {
         pod,
         name: step_name(pod),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::{
     PhaseView, Status, StepView, Strategy, agents, interruption, not_started, phase,
@@ -21,10 +21,10 @@ use crate::words::WaitingReason;
 /// The phase of a plan that restarts one member after the other.
 pub(super) fn restarting(
     model: &Assessment<'_>,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
     plan: PlanName,
 ) -> PhaseView {
-    let pods = (0..model.target.members).map(PodIndex);
+    let pods = (0..model.target.members).map(SlotName::of);
     let steps = pods.map(|pod| rolling_step(model, waiting, plan, pod));
     out_of_order(agents(model, plan, steps.collect()))
 }
@@ -46,16 +46,16 @@ pub(super) fn out_of_order(mut phase: PhaseView) -> PhaseView {
 
 fn rolling_step(
     model: &Assessment<'_>,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
     plan: PlanName,
-    index: PodIndex,
+    index: SlotName,
 ) -> StepView {
     let state = &model.state;
     let slot = state.slots.get(index);
     let kept_back = state
         .slots
         .values()
-        .filter(|slot| plan == PlanName::Update && slot.pod == index)
+        .filter(|slot| plan == PlanName::Update && slot.pod.slot() == index)
         .find_map(|slot| launch_config::kept_back(model, slot));
     let is_forced = state.overrides.is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
@@ -108,7 +108,7 @@ fn rolling_step(
 }
 
 /// Whether a pod is being restarted. Some plans restart a pod several times.
-fn is_under_way(model: &Assessment<'_>, index: PodIndex, slot: &Slot) -> bool {
+fn is_under_way(model: &Assessment<'_>, index: SlotName, slot: &Slot) -> bool {
     slot.wish.updating.is_some()
         || rolling::is_stopping(slot)
         || !model.status(index).is_serving()
@@ -117,7 +117,7 @@ fn is_under_way(model: &Assessment<'_>, index: PodIndex, slot: &Slot) -> bool {
 /// One phase for each member that leaves, and for each volume that is still kept.
 pub(super) fn decommissioning(
     model: &Model,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> Vec<PhaseView> {
     let plan = PlanName::Decommission;
     let state = &model.state;

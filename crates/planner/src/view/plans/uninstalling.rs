@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::{PhaseView, PlanView, Status, StepView, Strategy, step_name};
 use crate::model::Model;
@@ -15,7 +15,7 @@ use crate::words::WaitingReason;
 pub(super) fn plan(
     model: &Model,
     uninstall: &Uninstall,
-    waiting: &BTreeMap<PodIndex, WaitingReason>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> PlanView {
     let tasks = model.state.slots.names().map(|index| StepView {
         pod: index,
@@ -24,7 +24,7 @@ pub(super) fn plan(
         waiting: waiting.get(&index).cloned(),
     });
     let places = model.state.abandoned.iter().map(|place| StepView {
-        pod: place.pod,
+        pod: place.pod.slot(),
         name: format!("unreserve-{}", place.placement.reservation_id.0),
         status: Status::Pending,
         waiting: None,

@@ -161,7 +161,7 @@ impl Cluster {
                     self.rounds += u32::from(is_automatic);
                 }
                 Effect::Defragment { pod, .. } => {
-                    self.files[usize::from(pod.0)] = self.in_use;
+                    self.files[usize::from(pod.pod().0)] = self.in_use;
                 }
                 Effect::MoveLeader { to, .. } => self.leader = to,
                 Effect::Disarm { .. } => self.has_alarm = false,

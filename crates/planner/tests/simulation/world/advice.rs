@@ -1,7 +1,7 @@
 //! An operator who applies remedies as typed actions, if their preconditions are true of the world.
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::state::VolumeFault;
@@ -193,7 +193,7 @@ impl World {
         })
     }
 
-    fn has_wal(&self, pod: PodIndex) -> bool {
+    fn has_wal(&self, pod: SlotName) -> bool {
         let id = self.model.state.reservation_of(pod);
         let held = self.agents.iter().find_map(|agent| agent.reserved.get(id?));
         held.is_some_and(|held| held.volumes.values().any(|disk| disk.wal.is_some()))

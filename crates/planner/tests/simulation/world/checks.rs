@@ -55,7 +55,7 @@ impl World {
         }
         let voters = quorum::voters(&self.stored);
         let is_well =
-            |voter: &&PodIndex| member_status::of(&self.model, **voter).is_serving();
+            |voter: &&SlotName| member_status::of(&self.model, **voter).is_serving();
         // A patch for members that cannot run without it.
         if voters.iter().filter(is_well).count() < quorum::majority(voters.len()) {
             return Ok(());
@@ -196,37 +196,42 @@ impl World {
             && !self.is_saving()
             && !self.is_stalled()
             && !self.has_hidden_fault()
-            && (0..self.model.target.members).map(PodIndex).all(|index| {
-                state.slots.get(index).is_some_and(|pod| {
-                    pod.deployed
-                        && !pod.wish.restart_asked
-                        && pod.duty.request().is_none()
-                        && pod.duty.way().is_none()
-                        && pod.wish.paused.is_none()
-                        && restarted_since(pod)
-                        && pod
-                            .launch
-                            .as_ref()
-                            .is_some_and(|it| it.stop_asked.is_none())
-                        && pod.wish.launch_config.as_ref()
-                            == Some(
-                                &self.model.target.launch_config(self.model.target.tls),
-                            )
-                        && pod.placement.as_ref().is_some_and(|placement| {
-                            placement.needs == self.model.target.needs
-                                && placement.user.as_ref()
-                                    == Some(&self.model.target.user)
-                                && placement.network.as_ref().is_none_or(|network| {
-                                    *network == self.model.target.network
-                                })
-                                && self.model.target.disk.is_met_by(
-                                    placement.disk.as_ref().map(|disk| &disk.source),
+            && (0..self.model.target.members)
+                .map(SlotName::of)
+                .all(|index| {
+                    state.slots.get(index).is_some_and(|pod| {
+                        pod.deployed
+                            && !pod.wish.restart_asked
+                            && pod.duty.request().is_none()
+                            && pod.duty.way().is_none()
+                            && pod.wish.paused.is_none()
+                            && restarted_since(pod)
+                            && pod
+                                .launch
+                                .as_ref()
+                                .is_some_and(|it| it.stop_asked.is_none())
+                            && pod.wish.launch_config.as_ref()
+                                == Some(
+                                    &self
+                                        .model
+                                        .target
+                                        .launch_config(self.model.target.tls),
                                 )
-                                && placement.resize.is_none()
-                                && placement.over_since.is_none()
-                        })
-                }) && member_status::of(&self.model, index).is_serving()
-            })
+                            && pod.placement.as_ref().is_some_and(|placement| {
+                                placement.needs == self.model.target.needs
+                                    && placement.user.as_ref()
+                                        == Some(&self.model.target.user)
+                                    && placement.network.as_ref().is_none_or(|network| {
+                                        *network == self.model.target.network
+                                    })
+                                    && self.model.target.disk.is_met_by(
+                                        placement.disk.as_ref().map(|disk| &disk.source),
+                                    )
+                                    && placement.resize.is_none()
+                                    && placement.over_since.is_none()
+                            })
+                    }) && member_status::of(&self.model, index).is_serving()
+                })
     }
 
     pub(crate) fn is_uninstalled(&self) -> bool {

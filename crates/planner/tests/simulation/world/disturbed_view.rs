@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_conditions::{Action, Code, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::health::tolerance;
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -51,7 +51,7 @@ pub(super) struct View {
     /// The ticks before which these events do not arrive.
     offers_from: u64,
     statuses_from: u64,
-    probes_from: BTreeMap<PodIndex, u64>,
+    probes_from: BTreeMap<SlotName, u64>,
 }
 
 impl View {
@@ -191,10 +191,10 @@ impl World {
     }
 
     /// Returns the pod that was there.
-    pub(super) fn kill_any_member_host(&mut self) -> PodIndex {
+    pub(super) fn kill_any_member_host(&mut self) -> SlotName {
         let number = self.pick(self.tasks.len() as u64);
         let task = self.tasks.values().nth(number).unwrap();
-        let pod = task.spec.pod.successor();
+        let pod = task.spec.pod.current();
         self.kill_host(task.agent);
         pod
     }
@@ -219,7 +219,7 @@ impl World {
     /// Checks what `status` says, and returns whether it names the scheduler's host.
     fn check_view(
         &mut self,
-        visible_since: &mut BTreeMap<PodIndex, u64>,
+        visible_since: &mut BTreeMap<SlotName, u64>,
         is_stale: bool,
     ) -> Result<bool, String> {
         let leader = self.current_cluster().unwrap().leader;

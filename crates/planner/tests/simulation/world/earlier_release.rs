@@ -55,7 +55,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     world.model = Model::new(state.target.clone(), sample.target.clone(), state.clone());
     (world.stored, world.now) = (state.clone(), sample.now);
     for old in &state.abandoned {
-        reserve(&mut world, old.pod, &old.placement, Disk::default());
+        reserve(&mut world, old.pod.slot(), &old.placement, Disk::default());
     }
     let reached = state.slots.values().filter_map(|slot| slot.reached());
     let log = reached.map(|it| it.index).max().unwrap_or_default();
@@ -77,7 +77,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
             wal: Some(crate::etcd::Wal::new(identity, log, FIRST_ETCD.minor)),
             ..Disk::default()
         };
-        let agent = reserve(&mut world, slot.pod, &placement, disk);
+        let agent = reserve(&mut world, slot.pod.slot(), &placement, disk);
         if let Some(launch) = slot.running() {
             let task = task(
                 launch,
@@ -114,7 +114,7 @@ pub(super) fn task(
 
 pub(super) fn reserve(
     world: &mut World,
-    pod: PodIndex,
+    pod: SlotName,
     placement: &Placement,
     disk: Disk,
 ) -> usize {

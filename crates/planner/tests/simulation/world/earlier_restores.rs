@@ -102,14 +102,14 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     };
     for former in &state.abandoned {
         let disk = disk_of(&former.placement.reservation_id);
-        reserve(&mut world, former.pod, &former.placement, disk);
+        reserve(&mut world, former.pod.slot(), &former.placement, disk);
     }
     for slot in state.slots.values() {
         let Some(placement) = &slot.placement else {
             continue;
         };
         let disk = disk_of(&placement.reservation_id);
-        let agent = reserve(&mut world, slot.pod, placement, disk);
+        let agent = reserve(&mut world, slot.pod.slot(), placement, disk);
         let Some(launch) = slot.running() else {
             continue;
         };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
-use etcd_launch::{FORMAT, MemberId, Phase, PodIndex, TlsStage};
+use etcd_launch::{FORMAT, MemberId, Phase, SlotName, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::event::TaskStatus;
@@ -154,7 +154,7 @@ impl World {
         }
         self.stall_at_times();
         if self.faults.restarts > 0 && self.chance.once_in(self.faults.restarts) {
-            let pod = PodIndex(
+            let pod = SlotName::of(
                 self.chance
                     .below(self.model.target.members.into())
                     .try_into()
@@ -338,7 +338,7 @@ impl World {
         }
     }
 
-    fn replace_against_a_firewall(&mut self, pod: PodIndex) {
+    fn replace_against_a_firewall(&mut self, pod: SlotName) {
         for spare in 0..self.agents.len() {
             if self.tasks.values().all(|task| task.agent != spare) {
                 self.etcd.blocks.push(Block {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_launch::{ClusterId, PodIndex, TlsStage};
+use etcd_launch::{ClusterId, SlotName, TlsStage};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::quorum;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
@@ -189,7 +189,7 @@ impl World {
         self.pass_unattended(15)?;
         if row.operation == Operation::Reseed {
             let [survivor, second, third] =
-                [0, 1, 2].map(|pod| self.agent_of(PodIndex(pod)).unwrap());
+                [0, 1, 2].map(|pod| self.agent_of(SlotName::of(pod)).unwrap());
             self.kill_host(survivor);
             self.pass_unattended(5)?;
             self.power_on_all();
@@ -209,7 +209,7 @@ impl World {
                     .is_some_and(|agent| self.agents[agent].is_dead)
             })
             .collect();
-        let pod = PodIndex(0);
+        let pod = SlotName::of(0);
         let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
         let command = match row.operation {
             Operation::Restore | Operation::Rollback => Command::Restore {
@@ -273,7 +273,7 @@ impl World {
         (0..ticks).try_for_each(|_| self.step())
     }
 
-    pub(super) fn agent_of(&self, pod: PodIndex) -> Option<usize> {
+    pub(super) fn agent_of(&self, pod: SlotName) -> Option<usize> {
         self.agent_number(&self.stored.slots.get(pod)?.placement.as_ref()?.agent_id)
     }
 

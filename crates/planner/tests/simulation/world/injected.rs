@@ -1,7 +1,7 @@
 //! The faults that hold in the world, and the condition that each must have.
 
 use etcd_conditions::{Action, Code, Condition, Subject};
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 use etcd_planner::model::state::Slot;
 
 use super::hidden_faults::LOCKS_OUT;
@@ -10,14 +10,14 @@ use crate::etcd::{Cluster, Member};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Injected {
-    OfPod(Code, PodIndex),
-    Hang(PodIndex),
-    LockedOut(PodIndex),
+    OfPod(Code, SlotName),
+    Hang(SlotName),
+    LockedOut(SlotName),
     AddedByHand(MemberId),
 }
 
 impl Injected {
-    pub(super) fn pod(self) -> Option<PodIndex> {
+    pub(super) fn pod(self) -> Option<SlotName> {
         match self {
             Injected::OfPod(_, pod) | Injected::Hang(pod) | Injected::LockedOut(pod) => {
                 Some(pod)

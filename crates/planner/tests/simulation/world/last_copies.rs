@@ -34,7 +34,10 @@ impl World {
         let (state, copies) = (&self.model.state, &mut self.last_copies);
         match event {
             Event::VolumesDiscarded { pod } => {
-                let of_pod = state.abandoned.iter().filter(|former| former.pod == *pod);
+                let of_pod = state
+                    .abandoned
+                    .iter()
+                    .filter(|former| former.pod.slot() == *pod);
                 let volumes =
                     of_pod.map(|former| former.placement.reservation_id.clone());
                 copies.discarded_volumes.extend(volumes);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use etcd_launch::{ClusterId, MemberId, PodIndex};
+use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::Timestamp;
 use etcd_planner::model::observed::{MemberAnswer, MemberSeen};
 use etcd_planner::model::offer::{ReservationId, TaskId};
@@ -53,9 +53,9 @@ impl Lie {
 #[derive(Default)]
 pub(super) struct Liar {
     /// For the next answer of a pod: the lie, and a random number.
-    pending: Option<(PodIndex, Lie, u64)>,
+    pending: Option<(SlotName, Lie, u64)>,
     /// `None` unless answers are collected.
-    history: Option<BTreeMap<PodIndex, Vec<MemberAnswer>>>,
+    history: Option<BTreeMap<SlotName, Vec<MemberAnswer>>>,
     /// How far the calendar is ahead of the scheduler's monotonic time.
     clock_offset_ms: i64,
 }
@@ -65,7 +65,7 @@ impl Liar {
         Timestamp(now.0.saturating_add_signed(self.clock_offset_ms))
     }
 
-    pub(super) fn distort(&mut self, pod: PodIndex, answer: &mut MemberAnswer) {
+    pub(super) fn distort(&mut self, pod: SlotName, answer: &mut MemberAnswer) {
         let Some(history) = &mut self.history else {
             return;
         };
@@ -246,7 +246,7 @@ impl World {
 
     fn tell_lie(&mut self, lie: Lie, chance: &mut Chance) {
         let step_ms = i64::try_from(CLOCK_STEP.as_millis()).unwrap();
-        let pods: Vec<PodIndex> = self.model.state.slots.names().collect();
+        let pods: Vec<SlotName> = self.model.state.slots.names().collect();
         let pod = pods[usize::try_from(chance.below(pods.len() as u64)).unwrap()];
         self.note(|| format!("lie: {lie:?}, about {pod}"));
         match lie {

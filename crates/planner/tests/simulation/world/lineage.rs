@@ -109,7 +109,7 @@ impl World {
     ) -> Option<String> {
         let is_later = |other: ClusterId| self.lineage.is_later(other, cluster);
         for (id, task) in &self.tasks {
-            let is_same_pod = task.spec.pod.successor() == launched.pod.successor();
+            let is_same_pod = task.spec.pod.current() == launched.pod.current();
             let is_given_up = self.lineage.given_up.contains(&task.agent);
             if is_later(task.spec.identity.cluster_id)
                 && (task.label.is_some() || is_same_pod && !is_given_up)

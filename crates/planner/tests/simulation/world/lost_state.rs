@@ -139,7 +139,7 @@ impl World {
         let lost = members().map(|(_, task)| task);
         let lost = lost.filter(|task| !is_there(&self.agents[task.agent]));
         let lost = lost.map(|task| PlaceFound {
-            pod: task.spec.pod.successor(),
+            pod: task.spec.pod.pod(),
             placement: Placement {
                 hostname: Hostname(self.agents[task.agent].id.0.clone()),
                 address: String::new(),
@@ -217,7 +217,7 @@ impl World {
             ..held.placement.clone()
         };
         PlaceFound {
-            pod: held.pod,
+            pod: held.pod.pod(),
             placement,
         }
     }

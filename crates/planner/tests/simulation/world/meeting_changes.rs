@@ -1,6 +1,6 @@
 //! Two changes that overlap, on no more agents than they need.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Event;
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
@@ -107,8 +107,9 @@ impl World {
         let mut target = self.model.target.clone();
         match change {
             Change::Replace => {
-                let pod =
-                    PodIndex(u16::try_from(self.pick(target.members.into())).unwrap());
+                let pod = SlotName::of(
+                    u16::try_from(self.pick(target.members.into())).unwrap(),
+                );
                 return self.request_replacement(pod);
             }
             Change::Grow | Change::Shrink => {
@@ -136,7 +137,7 @@ impl World {
         }
     }
 
-    fn request_replacement(&mut self, pod: PodIndex) {
+    fn request_replacement(&mut self, pod: SlotName) {
         let how = HowToReplace::default();
         if replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
             .is_ok()

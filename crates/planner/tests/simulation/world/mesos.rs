@@ -306,7 +306,7 @@ impl World {
                 offer_id,
                 operations,
                 ..
-            } => self.accept(pod.successor(), agent_id, offer_id, operations),
+            } => self.accept(pod.current(), agent_id, offer_id, operations),
             Effect::Release {
                 offer_id,
                 placement,
@@ -588,7 +588,7 @@ impl World {
 
     pub(super) fn accept(
         &mut self,
-        pod: PodIndex,
+        pod: SlotName,
         agent_id: &AgentId,
         offer_id: &OfferId,
         operations: &[Operation],

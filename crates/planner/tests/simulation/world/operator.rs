@@ -107,7 +107,7 @@ impl World {
                     .unread_volumes
                     .contains(&former.placement.reservation_id)
                 {
-                    self.release_volumes(former.pod);
+                    self.release_volumes(former.pod.slot());
                 }
             }
             let forced = self.model.state.overrides.forced.iter();
@@ -205,7 +205,7 @@ impl World {
     /// The quorum is lost for good, and the status names the command.
     fn begin_anew(&mut self) {
         let by = || "alice".to_owned();
-        let can_begin = |pod: &PodIndex| {
+        let can_begin = |pod: &SlotName| {
             self.faults.reseeds && restore::judge_member(&self.model, *pod, &[]).is_ok()
         };
         let pods = self.model.state.slots.names().filter(can_begin);
@@ -218,7 +218,7 @@ impl World {
         }
     }
 
-    fn log_of(&self, pod: PodIndex) -> u64 {
+    fn log_of(&self, pod: SlotName) -> u64 {
         let id = self.model.state.identity_of(pod).map(|it| it.member_id);
         let reserved = self.agents.iter().flat_map(|agent| agent.reserved.values());
         let disks = reserved.flat_map(|held| held.volumes.values());
@@ -260,7 +260,7 @@ impl World {
             0 => [PlanName::Deploy, PlanName::Recovery][self.pick(2)],
             _ => PlanName::ALL[self.pick(PlanName::ALL.len() as u64)],
         };
-        let pod = PodIndex(u16::try_from(self.pick(3)).unwrap());
+        let pod = SlotName::of(u16::try_from(self.pick(3)).unwrap());
         match self.pick(4) {
             0 | 1 => PlanPart::plan(plan),
             2 => PlanPart::phase(plan, PhaseName::of(plan, pod)),
@@ -271,7 +271,7 @@ impl World {
     /// As the event loop does: asked, judged, stored.
     fn replace_a_pod(&mut self) {
         let members = u64::from(self.model.target.members);
-        let pod = PodIndex(u16::try_from(self.pick(members)).unwrap());
+        let pod = SlotName::of(u16::try_from(self.pick(members)).unwrap());
         if self.chance.once_in(5) {
             let taken = replacement::validate_cancel(&assess(&self.model), pod).is_ok();
             self.note(|| format!("{pod} is not to be replaced: {taken}"));
@@ -303,18 +303,18 @@ impl World {
         let crashes = (pair / 64).is_multiple_of(2);
         let second_at = first_at + u64::from(crashes);
         if self.tick == first_at {
-            self.give_command(pair % 8, PodIndex(0));
+            self.give_command(pair % 8, SlotName::of(0));
         }
         if self.tick == second_at {
             if crashes {
                 self.crash();
                 self.connect();
             }
-            self.give_command(pair / 8 % 8, PodIndex(2));
+            self.give_command(pair / 8 % 8, SlotName::of(2));
         }
     }
 
-    fn give_command(&mut self, which: u64, pod: PodIndex) {
+    fn give_command(&mut self, which: u64, pod: SlotName) {
         let by = || "alice".to_owned();
         let replace = |place, force| Event::ReplaceAsked {
             pod,
@@ -383,7 +383,7 @@ impl World {
             4 => PlanVerb::Restart,
             _ => {
                 let members = u64::from(self.model.target.members);
-                let pod = PodIndex(u16::try_from(self.pick(members)).unwrap());
+                let pod = SlotName::of(u16::try_from(self.pick(members)).unwrap());
                 let is_of_one = self.chance.once_in(3);
                 let request = MaintenanceRequest {
                     pod: is_of_one.then_some(pod),
@@ -573,7 +573,7 @@ impl World {
     /// behind the scheduler's back.
     fn work_by_hand(&mut self) {
         let members = u64::from(self.model.target.members);
-        let pod = PodIndex(u16::try_from(self.pick(members)).unwrap());
+        let pod = SlotName::of(u16::try_from(self.pick(members)).unwrap());
         let member = self.model.state.slots.get(pod).map(|pod| &pod.membership);
         let enrolled = member.and_then(Membership::enrolled).cloned();
         match (self.pick(4), enrolled) {
@@ -656,7 +656,7 @@ impl World {
     }
 
     /// Has a pod's retained volumes saved and deleted, and gives up those that cannot be saved.
-    fn release_volumes(&mut self, pod: PodIndex) {
+    fn release_volumes(&mut self, pod: SlotName) {
         let plan = PlanName::Decommission;
         let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
         let release = Command::TellPlan {
@@ -706,18 +706,18 @@ impl World {
         next: &PersistedState,
         command: Option<&PlanCommand>,
     ) -> Result<(), String> {
-        let deploying = |state: &PersistedState, index: PodIndex| {
+        let deploying = |state: &PersistedState, index: SlotName| {
             let deployed = state.slots.get(index).is_some_and(|pod| pod.deployed);
             !deployed && !state.overrides.is_forced(PlanName::Deploy, index)
         };
-        let wanted = (0..self.model.target.members).map(PodIndex);
+        let wanted = (0..self.model.target.members).map(SlotName::of);
         let complete = !wanted.clone().any(|index| deploying(next, index));
         // Nothing is left that could be paused, or the pause ends in this turn.
         self.operator.paused &= !complete;
         if !self.operator.paused || command.is_some() {
             return Ok(());
         }
-        let is_held = |(index, slot): (PodIndex, &Slot)| {
+        let is_held = |(index, slot): (SlotName, &Slot)| {
             matches!(slot.membership, Membership::InitialMember(_))
                 && deploying(next, index)
         };

@@ -4,7 +4,7 @@
 //! that never return. The loss comes at rest, at any moment of the last operation, or after the scheduler has run with
 //! an older copy of its state. The hosts then return in any order, or never.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::member_status;
 use etcd_planner::health::quorum;
@@ -101,7 +101,9 @@ impl World {
         self.pass(NOTICED_WITHIN)?;
 
         for pod in 0..self.model.target.members {
-            let host = self.agent_of(PodIndex(pod)).ok_or("a pod has no host")?;
+            let host = self
+                .agent_of(SlotName::of(pod))
+                .ok_or("a pod has no host")?;
             if !self.agents[host].is_dead {
                 self.kill_host(host);
             }
@@ -134,8 +136,8 @@ impl World {
             Operation::Replace => 1,
             Operation::Shrink | Operation::Grow | Operation::Rollback => 0,
         };
-        let mut pods: Vec<PodIndex> = (0..members).map(PodIndex).collect();
-        let fenced: Vec<PodIndex> = (0..off)
+        let mut pods: Vec<SlotName> = (0..members).map(SlotName::of).collect();
+        let fenced: Vec<SlotName> = (0..off)
             .map(|_| pods.remove(self.pick(pods.len() as u64)))
             .collect();
         let hosts: Vec<usize> = fenced
@@ -234,7 +236,7 @@ impl World {
             && !is_restoring
             && state.slots.values().len() == usize::from(members)
             && (0..members)
-                .all(|pod| member_status::of(&self.model, PodIndex(pod)).is_serving())
+                .all(|pod| member_status::of(&self.model, SlotName::of(pod)).is_serving())
     }
 
     fn pass(&mut self, ticks: u64) -> Result<(), String> {

@@ -1,6 +1,6 @@
 //! An operator's routine work, in a world where only the scheduler is ever killed.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -20,7 +20,7 @@ impl World {
 
     pub(super) fn begin_planned_work(&mut self) {
         let members = self.model.target.members;
-        let pod = PodIndex(u16::try_from(self.pick(members.into())).unwrap());
+        let pod = SlotName::of(u16::try_from(self.pick(members.into())).unwrap());
         let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
         let replace = |place| Command::ReplacePod {
             pod,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use etcd_conditions::Condition;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::event::{OperationStatus, OperationVerdict, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
@@ -19,7 +19,7 @@ pub(super) struct Refusing {
     /// Mesos before 1.8 drops an operation in silence.
     gives_feedback: bool,
     /// The ticks of each pod's ACCEPTs.
-    calls: BTreeMap<PodIndex, Vec<u64>>,
+    calls: BTreeMap<SlotName, Vec<u64>>,
 }
 
 impl World {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::offer::VolumeId;
 use etcd_planner::model::state::{HowToReplace, NewPlace};
@@ -251,10 +251,10 @@ impl World {
     }
 
     /// Deploys the service, and returns the pod to replace.
-    fn prepare_replacement(&mut self, case: ReplacementCase) -> Result<PodIndex, String> {
+    fn prepare_replacement(&mut self, case: ReplacementCase) -> Result<SlotName, String> {
         self.only_obeys = true;
         self.roll_out()?;
-        let pod = PodIndex(u16::try_from(self.pick(case.members.into())).unwrap());
+        let pod = SlotName::of(u16::try_from(self.pick(case.members.into())).unwrap());
         let used: BTreeSet<usize> = self.tasks.values().map(|task| task.agent).collect();
         for (number, agent) in self.agents.iter_mut().enumerate() {
             if case.spare == SpareAgent::Full && !used.contains(&number) {
@@ -284,7 +284,7 @@ impl World {
 
     fn watch_replacement(
         &mut self,
-        pod: PodIndex,
+        pod: SlotName,
         cancel_at: Option<u64>,
     ) -> Result<Outcome, String> {
         let slot = &self.stored.slots[pod];

@@ -101,7 +101,7 @@ impl World {
             && !self.lineage.is_state_outdated
             && preview::safety_backup(&self.model, &[]) == SafetyBackup::Complete;
         // The scheduler cannot know of a loss that nobody has reported yet.
-        let is_reported = |pod: &PodIndex| {
+        let is_reported = |pod: &SlotName| {
             let state = &self.model.state;
             let slot = &state.slots[*pod];
             let place = slot.placement.as_ref();
@@ -280,7 +280,7 @@ impl World {
     /// An executor gets a request. Each one takes its jobs a step further.
     pub(super) fn ask_volume(
         &mut self,
-        pod: PodIndex,
+        pod: SlotName,
         executor: &ExecutorId,
         request: &VolumeRequest,
     ) {

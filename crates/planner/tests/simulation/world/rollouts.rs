@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 use etcd_planner::model::offer::TaskId;
 
 use super::World;
@@ -15,9 +15,9 @@ const QUIET_TICKS: u64 = 8;
 #[derive(Debug, Default)]
 pub(crate) struct ObservedRollout {
     /// The pods that had a task and got another one, in that order.
-    pub(crate) order: Vec<PodIndex>,
+    pub(crate) order: Vec<SlotName>,
     /// Those that got another member.
-    pub(crate) replaced: Vec<PodIndex>,
+    pub(crate) replaced: Vec<SlotName>,
     /// The most restarts of one member.
     pub(crate) restart_rounds: usize,
 }
@@ -25,7 +25,7 @@ pub(crate) struct ObservedRollout {
 impl World {
     /// Runs until the model's target is reached.
     pub(crate) fn roll_out(&mut self) -> Result<ObservedRollout, String> {
-        let pods: BTreeSet<PodIndex> =
+        let pods: BTreeSet<SlotName> =
             self.tasks.values().map(|task| task.spec.pod).collect();
         let mut tasks: BTreeMap<MemberId, BTreeSet<TaskId>> = self
             .tasks

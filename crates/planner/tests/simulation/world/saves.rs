@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::{PodIndex, SupersededIdentity};
+use etcd_launch::{SlotName, SupersededIdentity};
 use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveResult};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{ReservationId, TaskId};
@@ -40,7 +40,7 @@ pub(super) struct Saves {
 
 impl World {
     /// `backup create --retained`. Returns whether it is accepted.
-    pub(super) fn save_volumes(&mut self, pod: PodIndex) -> bool {
+    pub(super) fn save_volumes(&mut self, pod: SlotName) -> bool {
         if let Some(digest) = &mut self.digest {
             digest.add_command();
         }
@@ -88,7 +88,7 @@ impl World {
     }
 
     /// Whether a save of the pod's volumes has failed without a fault that could end. The operator then gives them up.
-    pub(super) fn has_unreadable_volume(&self, pod: PodIndex) -> bool {
+    pub(super) fn has_unreadable_volume(&self, pod: SlotName) -> bool {
         let mut volumes = retained::volumes(&self.model).into_iter();
         volumes.any(|volume| {
             volume.pod == pod && self.saves.unreadable.contains(&volume.reservation_id)
@@ -108,7 +108,8 @@ impl World {
     pub(super) fn saves_step(&mut self) {
         let former = &self.model.state.abandoned;
         if self.faults.saves > 0 && !former.is_empty() && self.faulty() {
-            let pods: Vec<PodIndex> = former.iter().map(|former| former.pod).collect();
+            let pods: Vec<SlotName> =
+                former.iter().map(|former| former.pod.slot()).collect();
             if self.chance.once_in(self.faults.saves) {
                 let pod = pods[self.pick(pods.len() as u64)];
                 self.save_volumes(pod);

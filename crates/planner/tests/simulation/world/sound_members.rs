@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use etcd_conditions::{Action, Code, Condition};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::health::member_status;
 use etcd_planner::model::observed::TaskState;
 use etcd_planner::model::offer::TaskId;
@@ -103,7 +103,7 @@ impl World {
     }
 }
 
-fn stops(condition: &Condition, member: PodIndex) -> bool {
+fn stops(condition: &Condition, member: SlotName) -> bool {
     let mut actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
     actions.any(|action| match action {
         Action::RestartPod { pod }

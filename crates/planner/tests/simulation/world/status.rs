@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::health::tolerance;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -26,7 +26,7 @@ const OBSERVED_AFTER_LOOKS: u32 = 3;
 const REPORTED_AFTER_LOOKS: u32 = 7;
 
 /// The waiting reasons of the pods and of the service.
-pub(super) type Reasons = (BTreeMap<PodIndex, WaitingReason>, Option<WaitingReason>);
+pub(super) type Reasons = (BTreeMap<SlotName, WaitingReason>, Option<WaitingReason>);
 
 #[derive(Default)]
 pub(super) struct Reader {

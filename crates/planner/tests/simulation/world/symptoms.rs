@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Condition, Verdict};
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::{MemberId, SlotName};
 use etcd_planner::model::observed::MesosLink;
 use etcd_planner::model::offer::TaskId;
 
@@ -26,7 +26,7 @@ pub(super) struct Symptoms {
     /// An outage with a leader is an alarm, and another fault than one without.
     has_leader: bool,
     /// Voters that take no write, and whether they have served since their start.
-    unavailable_since: BTreeMap<MemberId, (u64, PodIndex, bool)>,
+    unavailable_since: BTreeMap<MemberId, (u64, SlotName, bool)>,
     /// Serving voters of which a source is silent. Each new task has time for its first reports.
     silent_source_since: BTreeMap<TaskId, u64>,
     /// Whether the probes repeat an old answer.

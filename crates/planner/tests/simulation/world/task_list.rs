@@ -24,7 +24,7 @@ impl World {
             let task = &self.tasks[&found.task_id];
             found.since = self.liar.calendar(task.since);
             let mut listed =
-                LabelledTask::new(&found, task.spec.pod.successor(), task.label?);
+                LabelledTask::new(&found, task.spec.pod.current(), task.label?);
             listed.is_reachable = !task.told_unreachable;
             if listed.is_reachable && is_unknown_member_task(&self.model.state, &listed) {
                 listed.answer = self.answer_of(&task.spec.identity);

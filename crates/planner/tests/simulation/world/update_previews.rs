@@ -5,7 +5,7 @@ use std::fmt::{Debug, Write};
 use std::mem::discriminant;
 
 use etcd_conditions::Code;
-use etcd_launch::{EtcdVersion, MemberId, PodIndex};
+use etcd_launch::{EtcdVersion, MemberId, SlotName};
 use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, Misfit, Outage, Prerequisite, Rollout,
 };
@@ -29,10 +29,10 @@ const QUIET_TICKS: u64 = 8;
 #[derive(Debug, Default)]
 struct History {
     has_ended: bool,
-    voters_before: BTreeMap<PodIndex, MemberId>,
-    voters_after: BTreeMap<PodIndex, MemberId>,
+    voters_before: BTreeMap<SlotName, MemberId>,
+    voters_after: BTreeMap<SlotName, MemberId>,
     /// The pods of the new tasks, in the order of their first.
-    order: Vec<PodIndex>,
+    order: Vec<SlotName>,
     /// The members that got another task.
     relaunched: BTreeSet<MemberId>,
     /// The tasks of each member that were not stopping at the time of the preview.
@@ -178,13 +178,13 @@ impl World {
     }
 
     /// While a pod has two voters, its old one counts.
-    fn voters_by_pod(&self) -> BTreeMap<PodIndex, MemberId> {
+    fn voters_by_pod(&self) -> BTreeMap<SlotName, MemberId> {
         let slots = self.model.state.slots.values();
         let voters = slots.filter(|slot| {
             slot.membership.has_vote() && slot.membership.enrolled().is_some()
         });
         voters
-            .filter_map(|slot| Some((slot.pod, slot.membership.member_id()?)))
+            .filter_map(|slot| Some((slot.pod.slot(), slot.membership.member_id()?)))
             .collect()
     }
 
@@ -303,7 +303,7 @@ fn compare_members(
     is_at_rest: bool,
 ) -> Result<(), String> {
     let (before, after) = (&history.voters_before, &history.voters_after);
-    let mut removed: Vec<PodIndex> = before.keys().rev().copied().collect();
+    let mut removed: Vec<SlotName> = before.keys().rev().copied().collect();
     removed.retain(|pod| !after.contains_key(pod));
     expect_equal("removed", &preview.removed, &removed)?;
     if is_at_rest {
@@ -357,7 +357,7 @@ fn compare_members(
         ));
     }
     if preview.is_order_known {
-        let order: Vec<PodIndex> =
+        let order: Vec<SlotName> =
             preview.members.iter().map(|change| change.pod).collect();
         expect_equal("order", &order, &history.order)?;
     }

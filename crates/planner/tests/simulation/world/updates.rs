@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Action, Code};
-use etcd_launch::{AutoCompaction, EtcdVersion, PodIndex, TlsStage};
+use etcd_launch::{AutoCompaction, EtcdVersion, SlotName, TlsStage};
 use etcd_planner::changes::rollout;
 use etcd_planner::model::offer::TaskId;
 use etcd_planner::model::state::TargetId;
@@ -148,11 +148,11 @@ pub(super) struct Updates {
     pub(super) value: Value,
     target: Option<Target>,
     /// The pods on which a value that fails at the launch works nonetheless.
-    spared: Vec<PodIndex>,
+    spared: Vec<SlotName>,
     /// The pods whose executors have answered a trial.
-    pub(super) tried: BTreeSet<PodIndex>,
+    pub(super) tried: BTreeSet<SlotName>,
     /// The tasks that must not stop without a trial.
-    guarded: Vec<(PodIndex, TaskId)>,
+    guarded: Vec<(SlotName, TaskId)>,
 }
 
 impl Updates {
@@ -272,7 +272,7 @@ impl World {
         result.map_err(|error| format!("{option} is {value:?}: {error}"))
     }
 
-    fn check_order(&mut self, previewed: &[PodIndex]) -> Result<(), String> {
+    fn check_order(&mut self, previewed: &[SlotName]) -> Result<(), String> {
         let order = self.roll_out()?.order;
         if order != previewed || order.len() != usize::from(self.model.target.members) {
             return Err(format!(
@@ -286,7 +286,7 @@ impl World {
     fn check_failure(
         &mut self,
         option: &str,
-        remaining: &[PodIndex],
+        remaining: &[SlotName],
         previous: Target,
     ) -> Result<(), String> {
         // No operator retries what has failed.

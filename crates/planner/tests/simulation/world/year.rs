@@ -41,7 +41,10 @@ impl World {
     }
 
     fn lose_a_zone(&mut self) -> Result<(), String> {
-        let placement = self.stored.slots[PodIndex(0)].placement.clone().unwrap();
+        let placement = self.stored.slots[SlotName::of(0)]
+            .placement
+            .clone()
+            .unwrap();
         let is_there = |it: &Agent| it.domain == placement.domain && !it.is_dead;
         let mut zone: Vec<usize> = (0..self.agents.len()).collect();
         zone.retain(|number| is_there(&self.agents[*number]));

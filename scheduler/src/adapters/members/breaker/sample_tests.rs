@@ -8,7 +8,10 @@ fn a_request_of_1_7_0_counts_as_interrupted() {
     let [sent] = &sent[..] else {
         panic!("{sent:?}");
     };
-    assert_eq!((sent.request, sent.pod), (Request::Snapshot, PodIndex(0)));
+    assert_eq!(
+        (sent.request, sent.pod),
+        (Request::Snapshot, SlotName::of(0))
+    );
     assert_eq!(sent.url, "https://127.0.0.5:2379");
     assert_eq!(
         (sent.started_ms, sent.at_ms),

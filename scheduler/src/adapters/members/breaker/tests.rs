@@ -67,7 +67,7 @@ impl Site {
         breaker
             .admit(
                 Request::Snapshot,
-                PodIndex(pod),
+                SlotName::of(pod),
                 &self.url,
                 LARGE,
                 Initiator::Scheduler,
@@ -87,12 +87,18 @@ async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
     for breaker in [first, next] {
         assert_eq!(
             site.snapshot(&breaker, 2).await.err().unwrap().pod,
-            PodIndex(1)
+            SlotName::of(1)
         );
         for (request, bytes) in [(Request::Hash, LARGE), (Request::Snapshot, 1 << 20)] {
             assert!(
                 breaker
-                    .admit(request, PodIndex(2), &site.url, bytes, Initiator::Scheduler)
+                    .admit(
+                        request,
+                        SlotName::of(2),
+                        &site.url,
+                        bytes,
+                        Initiator::Scheduler
+                    )
                     .await
                     .is_ok()
             );
@@ -115,7 +121,7 @@ async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing(
         let slot = Arc::make_mut(published)
             .state
             .slots
-            .get_mut(PodIndex(1))
+            .get_mut(SlotName::of(1))
             .unwrap();
         slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     });
@@ -133,7 +139,7 @@ async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
         let slot = Arc::make_mut(published)
             .state
             .slots
-            .get_mut(PodIndex(1))
+            .get_mut(SlotName::of(1))
             .unwrap();
         slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);
     });
@@ -182,7 +188,13 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
     site.restart_member();
     let repair = async |breaker: &Breaker, operator| {
         breaker
-            .admit(Request::Snapshot, PodIndex(2), &site.url, LARGE, operator)
+            .admit(
+                Request::Snapshot,
+                SlotName::of(2),
+                &site.url,
+                LARGE,
+                operator,
+            )
             .await
     };
     let command = async || {
@@ -199,7 +211,10 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
     drop(attempt);
     site.restart_member();
     for breaker in [&breaker, &site.scheduler()] {
-        assert_eq!(repair(breaker, first).await.err().unwrap().pod, PodIndex(2));
+        assert_eq!(
+            repair(breaker, first).await.err().unwrap().pod,
+            SlotName::of(2)
+        );
     }
 
     let second = command().await;
@@ -216,7 +231,7 @@ async fn a_dry_run_that_has_cost_a_member_is_not_repeated() {
         site.restart_member();
         let dry_run = breaker.admit(
             Request::Snapshot,
-            PodIndex(2),
+            SlotName::of(2),
             &site.url,
             LARGE,
             Initiator::DryRun,

@@ -17,7 +17,7 @@ use crate::adapters::store::fence::tests::StandInLock;
 use crate::samples;
 use crate::state::observer::ObservationReceiver;
 
-const POD: PodIndex = PodIndex(0);
+const POD: SlotName = SlotName::of(0);
 
 pub(crate) struct Etcd {
     pub(crate) port: u16,
@@ -341,7 +341,7 @@ fn with_versions(versions: [&str; 3]) -> Published {
             EtcdVersion::parse(version);
         published
             .probes
-            .get_mut(&slot.pod)
+            .get_mut(&slot.pod.slot())
             .unwrap()
             .answer
             .as_mut()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::address;
 use etcd_planner::model::adoption::{Found, PlaceFound, TaskFound, needs_found};
 use etcd_planner::model::event::TaskVerdict;
@@ -39,7 +39,7 @@ pub(crate) fn is_member(task: &v1::Task) -> bool {
     let state = v1::TaskState::try_from(task.state);
     let is_alive =
         state.is_ok_and(|it| matches!(statuses::verdict(it), TaskVerdict::Alive(_)));
-    is_alive && PodIndex::of_task_name(&task.name).is_some()
+    is_alive && SlotName::of_task_name(&task.name).is_some()
 }
 
 /// Where the etcd of an executor serves clients.
@@ -168,7 +168,7 @@ pub(crate) fn labelled_tasks(
             && is_member(listed)
     };
     let describe = |listed: &v1::Task| {
-        let pod = PodIndex::of_task_name(&listed.name)?;
+        let pod = SlotName::of_task_name(&listed.name)?;
         let mut labelled =
             LabelledTask::new(&task(listed)?, pod, labelled_cluster(listed)?.cluster_id);
         labelled.is_reachable = listed.state() != v1::TaskState::TaskUnreachable;
@@ -282,7 +282,13 @@ impl Site {
         let places = found.into_iter().filter_map(|(id, (bundle, sample))| {
             let pod = bundle.pod?;
             let placement = self.placement(id, pod, &bundle, sample, target)?;
-            Some((bundle.framework_id, PlaceFound { pod, placement }))
+            Some((
+                bundle.framework_id,
+                PlaceFound {
+                    pod: pod.pod(),
+                    placement,
+                },
+            ))
         });
         places.collect()
     }
@@ -290,7 +296,7 @@ impl Site {
     fn placement(
         &self,
         reservation_id: ReservationId,
-        pod: PodIndex,
+        pod: SlotName,
         bundle: &ReservedBundle,
         sample: &v1::Resource,
         target: &Target,

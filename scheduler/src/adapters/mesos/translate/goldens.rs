@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 use std::path::Path;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::effect::{LaunchOrder, Operation};
 use etcd_planner::model::offer::{
@@ -76,7 +76,7 @@ fn virtual_network(name: &str, maps_ports: bool, labels: &[(&str, &str)]) -> Net
 
 fn placement() -> Placement {
     let mut state = samples::formed_state();
-    let pod = state.slots.remove(PodIndex(0)).unwrap();
+    let pod = state.slots.remove(SlotName::of(0)).unwrap();
     Placement {
         role: Some("etcd-role".into()),
         ..pod.placement.unwrap()
@@ -136,7 +136,7 @@ fn launch_on_a_bridge() {
 
 fn messages(placement: &Placement, feedback: Feedback) -> Vec<v1::offer::Operation> {
     let reserver = &samples::frame().reserver;
-    let pod = PodIndex(0);
+    let pod = SlotName::of(0);
     let mut messages = Vec::new();
     for operation in [
         Operation::Reserve(placement.clone()),
@@ -164,7 +164,7 @@ fn a_place_on_the_root_disk() {
 /// launched again only with those that were reserved for its pod.
 #[test]
 fn a_member_that_leaves_keeps_its_reservation() {
-    let (reserver, pod) = (&samples::frame().reserver, PodIndex(0));
+    let (reserver, pod) = (&samples::frame().reserver, SlotName::of(0));
     let leaving = reserver.of_task(pod.leaving(), &placement());
     assert_eq!(leaving, reserver.of_task(pod, &placement()));
 }
@@ -193,7 +193,7 @@ fn a_place_on_a_pre_reserved_whole_disk() {
 #[test]
 fn a_place_that_is_resized() {
     let reserver = &samples::frame().reserver;
-    let (pod, placement) = (PodIndex(0), placement());
+    let (pod, placement) = (SlotName::of(0), placement());
     let port = |port: u16| PortRange {
         begin: port,
         end: port,

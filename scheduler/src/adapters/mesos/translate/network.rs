@@ -3,7 +3,7 @@
 //! The shapes are those of the DC/OS SDK, so that whatever reads them there
 //! (DNS, load balancer, the user interface) finds what it knows.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::effect::LaunchOrder;
 use etcd_planner::model::target::{Network, VirtualNetwork};
 use mesos_v1::v1;
@@ -61,7 +61,7 @@ fn port_mappings(
 }
 
 /// The ports of a task, for DNS and the load balancer.
-pub(super) fn discovery(pod: PodIndex, order: &LaunchOrder) -> v1::DiscoveryInfo {
+pub(super) fn discovery(pod: SlotName, order: &LaunchOrder) -> v1::DiscoveryInfo {
     use v1::discovery_info::Visibility;
     let port = |number: u16, name: &str, visibility: Visibility| v1::Port {
         number: u32::from(number),

@@ -1,6 +1,6 @@
 //! The operations of an ACCEPT, and what becomes of them.
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::effect;
 use etcd_planner::model::event::{OperationStatus, OperationVerdict};
 use etcd_planner::model::offer::{Bundle, Megabytes, OperationId};
@@ -28,7 +28,7 @@ pub(crate) enum Feedback {
 /// An operation as Mesos wants it. None for a launch, which is a task.
 pub(crate) fn messages(
     reserver: &Reserver,
-    pod: PodIndex,
+    pod: SlotName,
     operation: &effect::Operation,
     feedback: Feedback,
 ) -> Vec<Operation> {
@@ -70,7 +70,7 @@ pub(crate) fn messages(
 
 fn resize_volume(
     reserver: &Reserver,
-    pod: PodIndex,
+    pod: SlotName,
     placement: &Placement,
     to: Megabytes,
 ) -> Operation {
@@ -88,7 +88,7 @@ fn resize_volume(
 /// The operations that give a place back: its volume, and what else of it is shown.
 pub(crate) fn release(
     reserver: &Reserver,
-    pod: PodIndex,
+    pod: SlotName,
     placement: &Placement,
     (has_volume, shown): (bool, &Bundle),
     feedback: Feedback,

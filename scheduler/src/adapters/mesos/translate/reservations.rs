@@ -2,7 +2,7 @@
 //! gives the same protobuf: Mesos compares resources by equality, and one that
 //! differs from what was reserved is not ours to use.
 
-use etcd_launch::{DATA_DIRECTORY, PodIndex};
+use etcd_launch::{DATA_DIRECTORY, SlotName};
 use etcd_planner::model::offer::{Bundle, Megabytes, PortRange};
 use etcd_planner::model::state::Placement;
 use mesos_v1::v1;
@@ -37,7 +37,7 @@ impl Reserver {
     /// All resources of a placement before its volume is created.
     pub(crate) fn reserved(
         &self,
-        pod: PodIndex,
+        pod: SlotName,
         placement: &Placement,
     ) -> Vec<v1::Resource> {
         self.with_volume(pod, placement, &placement.amounts())
@@ -46,7 +46,7 @@ impl Reserver {
     /// What the volume of a placement is made of, and these amounts.
     pub(crate) fn with_volume(
         &self,
-        pod: PodIndex,
+        pod: SlotName,
         placement: &Placement,
         amounts: &Bundle,
     ) -> Vec<v1::Resource> {
@@ -57,7 +57,7 @@ impl Reserver {
     /// Amounts of resources under the reservation of a placement.
     pub(crate) fn amounts(
         &self,
-        pod: PodIndex,
+        pod: SlotName,
         placement: &Placement,
         amounts: &Bundle,
     ) -> Vec<v1::Resource> {
@@ -73,7 +73,7 @@ impl Reserver {
     }
 
     /// The placement's persistent volume.
-    pub(crate) fn volume(&self, pod: PodIndex, placement: &Placement) -> v1::Resource {
+    pub(crate) fn volume(&self, pod: SlotName, placement: &Placement) -> v1::Resource {
         let mut volume = volumes_disk(placement, placement.volume_size());
         let disk = volume.disk.get_or_insert_default();
         disk.persistence = Some(v1::resource::disk_info::Persistence {
@@ -92,7 +92,7 @@ impl Reserver {
     /// volume is there for as long as the container is.
     pub(crate) fn of_executor(
         &self,
-        pod: PodIndex,
+        pod: SlotName,
         placement: &Placement,
     ) -> Vec<v1::Resource> {
         let share = Bundle {
@@ -109,7 +109,7 @@ impl Reserver {
     /// What the task uses.
     pub(crate) fn of_task(
         &self,
-        pod: PodIndex,
+        pod: SlotName,
         placement: &Placement,
     ) -> Vec<v1::Resource> {
         let share = Bundle {
@@ -135,7 +135,7 @@ impl Reserver {
     /// A resource under the stack that the placement was found under, and our reservation on top.
     fn own(
         &self,
-        pod: PodIndex,
+        pod: SlotName,
         placement: &Placement,
         resource: v1::Resource,
     ) -> v1::Resource {
@@ -154,7 +154,7 @@ impl Reserver {
                     label(FRAMEWORK_ID, &self.reserved_as),
                     label(SERVICE, &self.service),
                     // A member that leaves keeps the reservation of its pod as it is.
-                    label(POD, &pod.successor().to_string()),
+                    label(POD, &pod.current().to_string()),
                 ],
             }),
         };

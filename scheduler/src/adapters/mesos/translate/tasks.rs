@@ -262,7 +262,7 @@ fn environment(frame: &LaunchFrame, order: &LaunchOrder) -> v1::Environment {
             ".:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned(),
         ),
         ("ETCDCTL_ENDPOINTS", etcdctl_endpoints(spec)),
-        ("POD_INSTANCE_INDEX", spec.pod.0.to_string()),
+        ("POD_INSTANCE_INDEX", spec.pod.pod().0.to_string()),
         ("TASK_NAME", spec.pod.task_name()),
         ("FRAMEWORK_NAME", frame.reserver.service.clone()),
         ("FRAMEWORK_HOST", frame.framework_host.clone()),

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::PersistedState;
 use etcd_planner::model::offer::{Hostname, Megabytes, ReservationId};
 use mesos_v1::master::response::GetFrameworks;
@@ -31,7 +31,7 @@ pub(crate) struct Idle {
     /// The service that made it.
     pub(crate) service: String,
     /// The pod that it was made for.
-    pub(crate) pod: PodIndex,
+    pub(crate) pod: SlotName,
     /// The size of its volume.
     pub(crate) volume: Megabytes,
     /// The framework that it was made for.

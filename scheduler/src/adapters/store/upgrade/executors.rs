@@ -9,7 +9,7 @@ use std::io::{BufReader, ErrorKind, Read};
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_launch::{PodIndex, Sha256};
+use etcd_launch::{Sha256, SlotName};
 use serde_json::Value;
 
 use crate::adapters::artifacts::KeptPrograms;
@@ -36,7 +36,7 @@ impl Store {
         if pods.is_empty() {
             return Ok(None);
         }
-        let pods: Vec<String> = pods.iter().map(PodIndex::to_string).collect();
+        let pods: Vec<String> = pods.iter().map(SlotName::to_string).collect();
         Ok(Some(format!(
             "the executor of release 1.7.0 has not reached {}. Run the scheduler of 1.7.0 until \
              `plan status update` is complete, and then upgrade",
@@ -47,7 +47,7 @@ impl Store {
     async fn pods_with_outdated_executors(
         &self,
         state_dir: &Path,
-    ) -> Result<BTreeSet<PodIndex>, StoreError> {
+    ) -> Result<BTreeSet<SlotName>, StoreError> {
         let mut pods = BTreeSet::new();
         let Some(stored) = self.load()? else {
             return Ok(pods);
@@ -62,7 +62,7 @@ impl Store {
             let previous = slot.wish.updating.iter().filter_map(|it| it.from.as_ref());
             for launch_config in slot.wish.launch_config.iter().chain(previous) {
                 let Some(executor) = &launch_config.program.executor else {
-                    pods.insert(slot.pod);
+                    pods.insert(slot.pod.slot());
                     continue;
                 };
                 let is_being_replaced = wanted
@@ -74,7 +74,7 @@ impl Store {
                     None => is_scheduler_outdated || is_being_replaced,
                 };
                 if is_outdated {
-                    pods.insert(slot.pod);
+                    pods.insert(slot.pod.slot());
                 }
             }
         }

@@ -7,7 +7,7 @@ use etcd_api::backup_id;
 use etcd_backup::Manifest;
 use etcd_backup::catalog::BackupKind;
 use etcd_launch::volume_jobs::DATABASE_ONLY;
-use etcd_launch::{ClusterId, EtcdVersion, PodIndex};
+use etcd_launch::{ClusterId, EtcdVersion, SlotName};
 use etcd_planner::Event;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::retained::VolumeBackup;
@@ -138,7 +138,7 @@ impl FullBackups {
     fn safety_manifest(
         &self,
         cluster_id: ClusterId,
-        pod: PodIndex,
+        pod: SlotName,
         version: Option<EtcdVersion>,
         by: String,
     ) -> Manifest {
@@ -266,7 +266,7 @@ impl FullBackups {
             secret: String::new(),
             source,
             reservation: volume_host.unwrap_or_default().to_owned(),
-            manifest: self.safety_manifest(cluster_id, PodIndex(0), None, by),
+            manifest: self.safety_manifest(cluster_id, SlotName::of(0), None, by),
         }
     }
 }

@@ -9,7 +9,7 @@ use etcd_admin::EtcdError;
 use etcd_admin::watching::{Watch, WatchError};
 use etcd_backup::catalog::View;
 use etcd_backup::timeline::Head;
-use etcd_launch::{LogPosition, PodIndex};
+use etcd_launch::{LogPosition, SlotName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
@@ -120,7 +120,7 @@ impl Recorder {
     /// Watches the best member but the last one, until that fails and all that it sent is stored.
     async fn record(
         &self,
-        last_pod: &mut Option<PodIndex>,
+        last_pod: &mut Option<SlotName>,
     ) -> Result<Infallible, NoBackup> {
         let config = self.repository.config();
         // The watch continues where the segments end.

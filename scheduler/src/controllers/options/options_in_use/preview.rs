@@ -1,7 +1,7 @@
 //! What a start would change, found out without one.
 
 use etcd_config::{Change, ChangeClass, OptionRow, find_option};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::changes::rollout;
 use etcd_planner::model::programs::Programs;
 use etcd_planner::model::state::{Slot, TargetId};
@@ -23,7 +23,7 @@ pub(crate) struct Preview {
     pub(crate) wanted: Programs,
     /// Members that would be restarted or exchanged for it, and whether a task of
     /// theirs is known to run; those without one first, as it would be.
-    pub(crate) members: Vec<(PodIndex, bool)>,
+    pub(crate) members: Vec<(SlotName, bool)>,
 }
 
 /// What a start would change, or why it would not.
@@ -81,11 +81,11 @@ pub(crate) fn affected(
     state: PersistedState,
     _changes: &[Change],
     target: Target,
-) -> Vec<(PodIndex, bool)> {
+) -> Vec<(SlotName, bool)> {
     // Under another ID, since a new target is tried again where the last one has failed.
     let model = Model::new(TargetId(String::new()), target, state);
     let members = rollout::predict(&model).members;
-    let mut pods: Vec<PodIndex> = members.iter().map(|member| member.pod).collect();
+    let mut pods: Vec<SlotName> = members.iter().map(|member| member.pod).collect();
     let order = restart_order(&model);
     // Added pods have no slot yet, and come last.
     pods.sort_by_key(|pod| {

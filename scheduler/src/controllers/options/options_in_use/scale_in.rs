@@ -31,7 +31,7 @@ pub(super) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::PodIndex;
+    use etcd_launch::SlotName;
     use etcd_planner::model::state::Slot;
 
     use super::*;
@@ -45,7 +45,7 @@ mod tests {
             options
         };
         let mut state = samples::formed_state();
-        state.slots.insert(PodIndex(3), Slot::default());
+        state.slots.insert(SlotName::of(3), Slot::default());
         let shrink_to = |count, state| {
             validate_change(&with_count(5), &with_count(count), Asked::AtStart, state)
         };

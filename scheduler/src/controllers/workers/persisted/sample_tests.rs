@@ -83,7 +83,7 @@ fn a_volume_that_1_7_0_has_saved_keeps_its_backup() {
     let mut backups = Vec::new();
     for volume in retained::volumes(&model) {
         for backup in volume.state.backups() {
-            backups.push((volume.pod.0, backup.id.clone()));
+            backups.push((volume.pod.pod().0, backup.id.clone()));
         }
     }
     assert_eq!(backups, [(2, BACKUP_OF_VOLUME.to_owned())]);
@@ -98,6 +98,6 @@ fn a_save_that_1_7_0_has_not_finished_has_failed() {
     model.state.unread_volumes.insert(volume);
     retained::resume(&mut model, results(&state));
     let volume = &retained::volumes(&model)[1];
-    assert_eq!(volume.pod.0, 2);
+    assert_eq!(volume.pod.pod().0, 2);
     assert!(matches!(volume.state, VolumeState::Failed(_)), "{volume:?}");
 }

@@ -2,7 +2,7 @@ use etcd_conditions::Category;
 
 use super::*;
 
-const POD: Option<PodIndex> = Some(PodIndex(1));
+const POD: Option<SlotName> = Some(SlotName::of(1));
 
 fn events_with(code: &str) -> [What; 4] {
     let code = || code.to_owned();

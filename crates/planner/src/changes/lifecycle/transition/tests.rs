@@ -28,7 +28,7 @@ fn backup() -> RestoreSource {
 
 fn member() -> RestoreSource {
     RestoreSource::Member {
-        pod: PodIndex(0),
+        pod: SlotName::of(0),
         identity: SupersededIdentity {
             cluster_id: CLUSTER,
             member_id: MemberId(1),

@@ -8,7 +8,7 @@
 //! | may have the only copy of a write | stays for now | saved, and then deleted | deleted |
 
 use etcd_conditions::{Action, Pod};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use super::{begin_save, is_agent_listed, may_have_only_copy, state, step};
 use crate::model::Model;
@@ -23,7 +23,7 @@ use crate::places::release_guard;
 pub enum ReleaseError {
     /// The pod has no volume that waits for an operator.
     #[error("{0} has no retained volume to release. `status` lists those that exist")]
-    NoVolume(PodIndex),
+    NoVolume(SlotName),
     /// The volume has to be saved first, and no task can be launched on it.
     #[error(
         "the volume of {pod} may have the only copy of a write, and cannot be saved because Mesos does not list agent \
@@ -32,7 +32,7 @@ pub enum ReleaseError {
     )]
     AgentAway {
         /// The pod that has left the volume.
-        pod: PodIndex,
+        pod: SlotName,
         /// The volume's agent.
         host: Hostname,
     },
@@ -79,7 +79,7 @@ pub(crate) fn selected<'m>(
     };
     state
         .releasable()
-        .filter(|former| part.contains(PlanName::Decommission, former.pod))
+        .filter(|former| part.contains(PlanName::Decommission, former.pod.slot()))
         .filter(|former| part.phase.is_some() || is_routine(former))
         .collect()
 }
@@ -107,7 +107,7 @@ pub(crate) fn validate(
             .all(|former| outcome(former) == Outcome::Stay)
     {
         return Err(ReleaseError::AgentAway {
-            pod: first.pod,
+            pod: first.pod.slot(),
             host: first.placement.hostname.clone(),
         });
     }
@@ -175,11 +175,11 @@ fn delete(model: &mut Model, volume: &ReservationId) {
     }
 }
 
-fn of_pod(model: &Model, pod: PodIndex) -> impl Iterator<Item = &AbandonedPlacement> {
+fn of_pod(model: &Model, pod: SlotName) -> impl Iterator<Item = &AbandonedPlacement> {
     model
         .state
         .releasable()
-        .filter(move |former| former.pod == pod)
+        .filter(move |former| former.pod.slot() == pod)
 }
 
 /// What an operator should know about the volumes that `--discard-unsaved` deletes.
@@ -189,7 +189,7 @@ fn of_pod(model: &Model, pod: PodIndex) -> impl Iterator<Item = &AbandonedPlacem
 /// If the pod has none.
 pub(crate) fn validate_discard(
     model: &Model,
-    pod: PodIndex,
+    pod: SlotName,
 ) -> Result<Option<String>, ReleaseError> {
     if of_pod(model, pod).next().is_none() {
         return Err(ReleaseError::NoVolume(pod));
@@ -211,7 +211,7 @@ pub(crate) fn validate_discard(
 }
 
 /// Has a pod's retained volumes deleted, also those that may have the only copy of a write.
-pub(crate) fn discard(model: &mut Model, pod: PodIndex) {
+pub(crate) fn discard(model: &mut Model, pod: SlotName) {
     let volumes: Vec<ReservationId> = of_pod(model, pod)
         .map(|former| former.placement.reservation_id.clone())
         .collect();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::JobState;
-use etcd_launch::{PodIndex, SupersededIdentity};
+use etcd_launch::{SlotName, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use super::exports::export_state;
@@ -17,7 +17,7 @@ use crate::model::state::AbandonedPlacement;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainedVolume {
     /// The pod that had it.
-    pub pod: PodIndex,
+    pub pod: SlotName,
     /// Its agent.
     pub host: Hostname,
     /// Its reservation.
@@ -75,7 +75,7 @@ pub fn volumes(model: &Model) -> Vec<RetainedVolume> {
     let describe = |former: &AbandonedPlacement| {
         let state = state(model, former);
         RetainedVolume {
-            pod: former.pod,
+            pod: former.pod.slot(),
             host: former.placement.hostname.clone(),
             reservation_id: former.placement.reservation_id.clone(),
             detail: match state {

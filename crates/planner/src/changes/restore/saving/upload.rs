@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::{Export, JobState};
 
 use super::{pod_with, waits_for_space};
@@ -32,7 +32,7 @@ pub(super) fn may_upload(draft: &Draft<'_>) -> bool {
 }
 
 /// The pod whose executor can read this volume now.
-fn reader(draft: &Draft<'_>, id: &ReservationId) -> Option<PodIndex> {
+fn reader(draft: &Draft<'_>, id: &ReservationId) -> Option<SlotName> {
     let pod = pod_with(&draft.state, id)?;
     let runs = draft.slot(pod).running().is_some_and(|it| !it.paused);
     (runs && draft.is_reachable(pod)).then_some(pod)

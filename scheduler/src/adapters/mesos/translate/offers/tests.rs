@@ -1,6 +1,6 @@
 use std::fmt::Write;
 
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::model::state::Placement;
 use etcd_planner::model::target::{Network, VirtualNetwork};
 
@@ -228,7 +228,7 @@ fn reserver() -> Reserver {
 
 fn placement_in(offer: &Offer, network: Network) -> Placement {
     let mut state = samples::formed_state();
-    let pod = state.slots.remove(PodIndex(0)).unwrap();
+    let pod = state.slots.remove(SlotName::of(0)).unwrap();
     Placement {
         role: Some(offer.role.clone()),
         base: offer.base.clone(),
@@ -310,7 +310,7 @@ fn check_there_and_back(
     let before = message(&claims.role, offered);
     let placement = placement_in(&offer(&before, &claims, NOW), network.clone());
     let reserver = reserver();
-    let reserved = reserver.reserved(PodIndex(0), &placement);
+    let reserved = reserver.reserved(SlotName::of(0), &placement);
 
     // Without our reservation each is a part of something that was offered.
     for resource in &reserved {
@@ -330,7 +330,7 @@ fn check_there_and_back(
         assert!(whole.is_some(), "not offered: {below:#?}");
     }
     // The volume is made of a disk that was just reserved.
-    let volume = reserver.volume(PodIndex(0), &placement);
+    let volume = reserver.volume(SlotName::of(0), &placement);
     let mut disk = volume.clone();
     if let Some(info) = &mut disk.disk {
         info.persistence = None;
@@ -349,8 +349,8 @@ fn check_there_and_back(
     assert!(made_of.is_some(), "not reserved: {disk:#?}");
     // Executor and task together use what was reserved, and it is ours when it
     // is offered again.
-    let mut used = reserver.of_executor(PodIndex(0), &placement);
-    used.extend(reserver.of_task(PodIndex(0), &placement));
+    let mut used = reserver.of_executor(SlotName::of(0), &placement);
+    used.extend(reserver.of_task(SlotName::of(0), &placement));
     let again = offer(&message(&claims.role, used), &claims, NOW);
     let ports = if network.takes_ports() {
         " 2379-2380"

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_api::status::StandbyStatus;
 use etcd_backup::catalog::Warning;
 use etcd_conditions::{Code, Condition};
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 
 use crate::adapters::mesos::role::Headroom;
 use crate::adapters::store::StandbyReport;
@@ -16,7 +16,7 @@ type Trigger = fn(&mut SchedulerFacts);
 
 pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::SlowDisk, |facts| {
-        facts.slow_disks.push((PodIndex(0), 900))
+        facts.slow_disks.push((SlotName::of(0), 900))
     }),
     (Code::SharedRole, |facts| {
         facts.role.neighbours.insert("1".into(), "kafka".into());

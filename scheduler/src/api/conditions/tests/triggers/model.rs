@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_conditions::{Code, Condition};
 use etcd_launch::health::Diagnostics;
 use etcd_launch::{
-    ClusterId, EtcdSigns, LogPosition, OpenFiles, PodIndex, Refusal, TlsStage,
+    ClusterId, EtcdSigns, LogPosition, OpenFiles, Refusal, SlotName, TlsStage,
 };
 use etcd_planner::Event;
 use etcd_planner::Timestamp;
@@ -36,7 +36,7 @@ use crate::samples;
 type Trigger = fn(&mut Scenario);
 
 /// A follower.
-const POD: PodIndex = PodIndex(1);
+const POD: SlotName = SlotName::of(1);
 
 pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     // Evidence that is missing, or speaks against a member.
@@ -54,7 +54,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.answer(&[POD], |answer| {
             answer
                 .members
-                .retain(|member| member.member_id == samples::member_id(POD.0));
+                .retain(|member| member.member_id == samples::member_id(POD.pod().0));
         });
     }),
     (Code::CaExpired, |scenario| {
@@ -107,7 +107,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::DataDiffers, |scenario| {
         let hashes = PODS.map(|pod| {
             let seen = HashSeen {
-                member_id: samples::member_id(pod.0),
+                member_id: samples::member_id(pod.pod().0),
                 hash: u32::from(pod == POD),
                 compact_revision: 1,
             };
@@ -402,7 +402,10 @@ fn list_task_of_later_cluster(scenario: &mut Scenario) {
 
 /// Every member lists the alarms of all members.
 fn raise_alarm(scenario: &mut Scenario, kind: &str) {
-    let alarm = format!("memberID:{} alarm:{kind} ", samples::member_id(POD.0).0);
+    let alarm = format!(
+        "memberID:{} alarm:{kind} ",
+        samples::member_id(POD.pod().0).0
+    );
     scenario.answer(&PODS, |answer| answer.errors.push(alarm.clone()));
 }
 
@@ -411,7 +414,7 @@ fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
     let mut placement = placement(POD);
     placement.reservation_id = id.clone();
     scenario.model.state.abandoned.push(AbandonedPlacement {
-        pod: POD,
+        pod: POD.pod(),
         placement,
         since: scenario.model.clock,
         why: "replaced".into(),
@@ -454,7 +457,7 @@ fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
     scenario.change_target(|target| target.members = 5);
     let placement = super::scenario::placement(POD);
     let accept = Effect::Accept {
-        pod: PodIndex(3),
+        pod: SlotName::of(3),
         generation: Default::default(),
         offer_id: etcd_planner::model::offer::OfferId("dropped".into()),
         agent_id: placement.agent_id.clone(),
@@ -490,7 +493,7 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
         placement.stage =
             etcd_planner::model::state::PlacementStage::Requested(scenario.model.clock);
         let former = AbandonedPlacement::new(
-            POD,
+            POD.pod(),
             placement,
             scenario.model.clock,
             "refused",

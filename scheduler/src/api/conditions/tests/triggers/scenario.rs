@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_launch::health::{Diagnostics, HealthReport};
-use etcd_launch::{FORMAT, Phase, PodIndex, Refusal, Report};
+use etcd_launch::{FORMAT, Phase, Refusal, Report, SlotName};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{MemberAnswer, MemberSeen, TaskEnd, TaskState};
@@ -18,7 +18,8 @@ use etcd_planner::{Event, Model, Outcome, PersistedState, Target, Turn, plan};
 use crate::samples;
 use crate::state::published::Published;
 
-pub(super) const PODS: [PodIndex; 3] = [PodIndex(0), PodIndex(1), PodIndex(2)];
+pub(super) const PODS: [SlotName; 3] =
+    [SlotName::of(0), SlotName::of(1), SlotName::of(2)];
 
 pub(super) struct Scenario {
     pub(super) model: Model,
@@ -81,7 +82,7 @@ impl Scenario {
         }
     }
 
-    pub(super) fn report_health(&mut self, pod: PodIndex, diagnostics: Diagnostics) {
+    pub(super) fn report_health(&mut self, pod: SlotName, diagnostics: Diagnostics) {
         self.apply(Event::HealthReported(HealthReport {
             format: FORMAT,
             pod,
@@ -133,7 +134,7 @@ impl Scenario {
     /// Those of these members that answered the last probe answer again, with this change.
     pub(super) fn answer(
         &mut self,
-        pods: &[PodIndex],
+        pods: &[SlotName],
         change: impl Fn(&mut MemberAnswer),
     ) {
         for &pod in pods {
@@ -155,7 +156,7 @@ impl Scenario {
     /// The pod's task ends, with the executor's reason if it has refused to start etcd.
     pub(super) fn end_task(
         &mut self,
-        pod: PodIndex,
+        pod: SlotName,
         end: TaskEnd,
         refusal: Option<Refusal>,
     ) {
@@ -172,7 +173,7 @@ impl Scenario {
     }
 
     /// The executor reports that etcd has exited once more.
-    pub(super) fn crash(&mut self, pod: PodIndex, crashes: u32) {
+    pub(super) fn crash(&mut self, pod: SlotName, crashes: u32) {
         let launch = self.model.state.slots[pod].launch.clone().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id,
@@ -200,7 +201,7 @@ impl Scenario {
     }
 
     /// The pod's agent offers these unreserved resources, and the pod's reservation if its task has ended.
-    pub(super) fn offer(&mut self, pod: PodIndex, free: Bundle) {
+    pub(super) fn offer(&mut self, pod: SlotName, free: Bundle) {
         let place = placement(pod);
         let mut reserved = BTreeMap::new();
         if self
@@ -237,14 +238,14 @@ impl Scenario {
 }
 
 /// Where the pod is in the healthy model.
-pub(super) fn placement(pod: PodIndex) -> Placement {
+pub(super) fn placement(pod: SlotName) -> Placement {
     samples::formed_state().slots[pod]
         .placement
         .clone()
         .unwrap()
 }
 
-fn agent(pod: PodIndex) -> AgentFacts {
+fn agent(pod: SlotName) -> AgentFacts {
     let place = placement(pod);
     let reservation = ReservedFor {
         role: "etcd-role".into(),

@@ -11,7 +11,7 @@ use axum::Router;
 use etcd_api::keys::{PartialRestore, PartialState};
 use etcd_conditions::{Code, Condition};
 use etcd_config::Options;
-use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::state::Authority;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
@@ -169,7 +169,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         params.distinguished_name.push(DnType::CommonName, "root");
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let certificates = &scheduler.state.certificates;
-        certificates.note_server_name(PodIndex(0), certificate.der());
+        certificates.note_server_name(SlotName::of(0), certificate.der());
         scheduler
             .runtime
             .block_on(certificates.check_server_names(&Default::default(), &published));

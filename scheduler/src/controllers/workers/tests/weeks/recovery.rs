@@ -53,11 +53,11 @@ impl World {
     /// A pod leaves a volume, and the operator saves it. Returns the ID of the backup.
     pub(super) async fn save_retained_volume(&mut self) -> String {
         let mut model = samples::healthy_model();
-        let pod = etcd_launch::PodIndex(0);
+        let pod = etcd_launch::SlotName::of(0);
         let slot = model.state.slots.get_mut(pod).unwrap();
         let placement = slot.placement.take().unwrap();
         model.state.abandoned.push(AbandonedPlacement {
-            pod,
+            pod: pod.pod(),
             placement,
             since: self.now(),
             why: "the pod was replaced".to_owned(),
