@@ -122,7 +122,7 @@ pub enum WaitingReason {
     #[error("{}", self.explanation())]
     TryingOptions { not_had: Option<String> },
     #[error("{}", self.explanation())]
-    UpdateFailed { why: String, went_back: bool },
+    UpdateFailed { why: String, is_rolled_back: bool },
     #[error("before the upgrade: {why}")]
     BeforeAnotherEtcd { why: Cause },
 

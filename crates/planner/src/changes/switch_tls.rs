@@ -32,7 +32,7 @@ impl Procedure for Plan {
         let own = slot.wish.launch_config.as_ref();
         let own = own.filter(|_| slot.votes() && slot.launch.is_some());
         own.is_some_and(|own| next_stage(model, state).is_some_and(|it| it != own.tls))
-            && launch_config::kept_back(model, slot).is_none()
+            && launch_config::update_failure(model, slot).is_none()
             && !has_to_prove_stage(model, slot)
             && !state
                 .slots
@@ -95,10 +95,7 @@ impl Procedure for Plan {
         state: &PersistedState,
     ) -> Option<WaitingReason> {
         let reached = launch_config::tls_of_new_members(model, state);
-        let is_under_way = state
-            .slots
-            .values()
-            .any(|slot| slot.wish.updating.is_some());
+        let is_under_way = state.slots.values().any(|slot| slot.updating().is_some());
         (needs_approval(model, state, reached)
             && is_even(state, reached)
             && !is_under_way)

@@ -212,11 +212,14 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     if slot.is_told_to_stop() {
         return Vec::from_iter(on_host(model, pod));
     }
-    let updating = slot.wish.updating.as_ref();
+    let updating = slot.updating();
     if let Some(updating) =
         updating.filter(|updating| launch.generation > updating.generation)
     {
-        let launch_configs = updating.from.as_ref().zip(slot.wish.launch_config.as_ref());
+        let launch_configs = updating
+            .previous_config
+            .as_ref()
+            .zip(slot.wish.launch_config.as_ref());
         let change = launch_configs.and_then(|(old, new)| {
             crate::members::launch_config::describe_change(old, new)
         });

@@ -67,7 +67,7 @@ pub(super) fn conditions(
             }
             status if !status.is_fault() => changing(model, pod),
             // A member that is being updated may have a cause of its own.
-            _ if is_shut_out && slot.runs() && slot.wish.updating.is_none() => continue,
+            _ if is_shut_out && slot.runs() && slot.updating().is_none() => continue,
             _ => {
                 conditions.extend(failing::repeated_crashes(model, pod));
                 if trouble.is_some_and(|trouble| trouble.explains_silence(model, pod)) {

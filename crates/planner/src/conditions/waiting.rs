@@ -252,6 +252,5 @@ fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
 /// Whether the pod's launches are those of an update's successor. The update fails at the third that does.
 fn is_starting_with_new_options(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod).filter(|slot| !slot.votes());
-    slot.and_then(|slot| slot.wish.updating.as_ref())
-        .is_some_and(|updating| updating.moves)
+    slot.is_some_and(|slot| slot.is_moved_by_update())
 }

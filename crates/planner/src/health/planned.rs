@@ -146,7 +146,7 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     let is_expected = end.kind == EndKind::Asked
         || was_never_sent(slot) && (is_new_cluster(model) || slot.down_since.is_none());
     // A resize takes several rounds of offers.
-    let limit = if slot.wish.updating.is_some() {
+    let limit = if slot.updating().is_some() {
         STARTS_WITHIN
     } else {
         LAUNCHED_WITHIN

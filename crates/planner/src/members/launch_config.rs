@@ -6,7 +6,7 @@ use crate::health::links;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::programs::Programs;
-use crate::model::state::{EndKind, KeptBack, PersistedState, Slot};
+use crate::model::state::{EndKind, PersistedState, Slot, UpdateFailure};
 use crate::model::target::LaunchConfig;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -15,8 +15,11 @@ use crate::words::Cause;
 pub(crate) const FAILED_STARTS: u32 = 3;
 
 /// Why a pod does not get the present target, because an update to it has failed there.
-pub(crate) fn kept_back<'r>(model: &Model, slot: &'r Slot) -> Option<&'r KeptBack> {
-    let kept = slot.wish.kept_back.as_ref()?;
+pub(crate) fn update_failure<'r>(
+    model: &Model,
+    slot: &'r Slot,
+) -> Option<&'r UpdateFailure> {
+    let kept = slot.update_failure()?;
     (kept.target == model.target_id).then_some(kept)
 }
 
@@ -52,7 +55,7 @@ pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
 
 /// Whether a pod is being restarted to switch TLS, and not for other options.
 pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
-    let from = slot.wish.updating.as_ref().and_then(|it| it.from.as_ref());
+    let from = slot.updating().and_then(|it| it.previous_config.as_ref());
     let stages = from.zip(slot.wish.launch_config.as_ref());
     stages.is_some_and(|(from, own)| from.tls != own.tls)
 }
@@ -60,12 +63,10 @@ pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
 /// The newest launch configuration with which a member has served, if that is known.
 pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
     let has_failed = slot
-        .wish
-        .kept_back
-        .as_ref()
-        .is_some_and(|kept| !kept.went_back);
-    match &slot.wish.updating {
-        Some(updating) => updating.from.as_ref(),
+        .update_failure()
+        .is_some_and(|kept| !kept.is_rolled_back());
+    match slot.updating() {
+        Some(updating) => updating.previous_config.as_ref(),
         None => slot.wish.launch_config.as_ref().filter(|_| !has_failed),
     }
 }
@@ -106,7 +107,7 @@ fn of_same_size(draft: &Draft<'_>, index: SlotName) -> Option<LaunchConfig> {
 /// The launch configuration for a new member while the update is stopped: the one that the failed member has returned to.
 fn before_failed_update(draft: &Draft<'_>, pod: SlotName) -> Option<LaunchConfig> {
     let (failed_pod, _) = failed(draft.model, &draft.state)?;
-    if draft.slot(pod).wish.updating.is_some() || !draft.state.cluster.is_formed() {
+    if draft.slot(pod).updating().is_some() || !draft.state.cluster.is_formed() {
         return None;
     }
     let tls = tls_of_new_members(draft.model, &draft.state);
@@ -162,7 +163,9 @@ pub(crate) fn failed<'r>(
     let slots = state.slots.iter();
     slots
         .filter(|(_, slot)| !state.overrides.is_forced(PlanName::Update, slot.pod.slot()))
-        .find_map(|(index, slot)| Some((index, kept_back(model, slot)?.why.as_str())))
+        .find_map(|(index, slot)| {
+            Some((index, update_failure(model, slot)?.why.as_str()))
+        })
 }
 
 /// Whether the update to the current target has failed, and waits for an operator.

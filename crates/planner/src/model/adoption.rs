@@ -1,7 +1,7 @@
 //! What Mesos and etcd know of a service whose record is lost.
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Precondition, Remedy};
-use etcd_launch::SlotName;
+use etcd_launch::PodIndex;
 use thiserror::Error;
 
 use crate::model::observed::MemberAnswer;
@@ -34,7 +34,7 @@ pub struct Found {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlaceFound {
     /// The pod that it was made for.
-    pub pod: etcd_launch::PodIndex,
+    pub pod: PodIndex,
     /// The place. Of an agent that Mesos does not reach, address, host name and volume are
     /// empty.
     pub placement: Placement,

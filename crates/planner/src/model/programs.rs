@@ -4,6 +4,7 @@
 //! to its old launch configuration gets exactly the programs of its launch configuration, whatever the scheduler was
 //! started with since.
 
+use crate::model::state::Slot;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -102,21 +103,14 @@ impl PersistedState {
 
     /// The launch configurations of all members, and those that a failed update would return to.
     pub fn launch_configs(&self) -> impl Iterator<Item = &LaunchConfig> {
-        let updating = self
-            .slots
-            .values()
-            .filter_map(|slot| slot.wish.updating.as_ref());
-        let before = updating.filter_map(|updating| updating.from.as_ref());
+        let updating = self.slots.values().filter_map(|slot| slot.updating());
+        let before = updating.filter_map(|updating| updating.previous_config.as_ref());
         self.launch_configs_in_use().chain(before)
     }
 
     /// The same, mutable.
     pub fn launch_configs_mut(&mut self) -> impl Iterator<Item = &mut LaunchConfig> {
-        self.slots.values_mut().flat_map(|slot| {
-            let updating = slot.wish.updating.as_mut();
-            let before = updating.and_then(|updating| updating.from.as_mut());
-            slot.wish.launch_config.as_mut().into_iter().chain(before)
-        })
+        self.slots.values_mut().flat_map(Slot::launch_configs_mut)
     }
 }
 

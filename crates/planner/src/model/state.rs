@@ -35,8 +35,10 @@ mod restore;
 mod slot;
 mod slots;
 mod stored_text;
+#[cfg(feature = "test-support")]
+mod test_support;
 mod times;
-pub mod upgrade;
+mod update;
 mod volume_fault;
 mod wish;
 
@@ -60,10 +62,12 @@ pub use restore::{Restore, RestoreSource, RestoreStage};
 pub use slot::{Reached, Slot};
 pub use slots::Slots;
 pub(crate) use stored_text::Initiator;
+pub use update::{FailureCause, FailureOutcome, Update, UpdateAttempt, UpdateFailure};
+pub(crate) use update::{UpdateInput, UpdatePermit, UpdateRestart, UpdateStage};
 pub use volume_fault::VolumeFault;
-pub use wish::{KeptBack, Paused, Updating, Wish};
+pub use wish::{Paused, Wish};
 
-/// The format of the record that this release writes. [`upgrade`] converts the earlier ones.
+/// The format of the record that this release writes. The scheduler's state store converts the earlier ones.
 pub const STATE_FORMAT: u32 = 5;
 
 /// ZooKeeper, where the state can be stored, refuses values of 1 MB. A quarter of that
@@ -305,14 +309,14 @@ impl PersistedState {
     /// the target than the previous one.
     pub fn rename_target(&mut self, to: &TargetId) {
         let from = std::mem::replace(&mut self.target, to.clone());
-        let kept_back = self.slots.values_mut();
-        let kept_back =
-            kept_back.filter_map(|slot| Some(&mut slot.wish.kept_back.as_mut()?.target));
+        let slots = self.slots.values_mut();
+        let failed =
+            slots.filter_map(|slot| Some(&mut slot.update_failure.as_mut()?.target));
         let snapshot = self.snapshot.as_mut().map(|taken| &mut taken.target);
         let overrides = &mut self.overrides;
         let approved = overrides.update_approved.as_mut();
         let approved = approved.into_iter().chain(overrides.tls_approved.as_mut());
-        for target in kept_back.chain(snapshot).chain(approved) {
+        for target in failed.chain(snapshot).chain(approved) {
             if *target == from {
                 target.clone_from(to);
             }

@@ -108,20 +108,6 @@ pub(crate) fn begin(draft: &mut Draft<'_>, index: SlotName) -> Option<Needs> {
     Some(before)
 }
 
-/// The member did not become healthy, so its next launch has the old amounts. The surplus
-/// is given back only once the member is healthy.
-pub(crate) fn go_back(slot: &mut Slot, needs: Option<Needs>) {
-    if let (Some(to), Some(placement)) = (needs, &mut slot.placement)
-        && to != placement.needs
-    {
-        placement.resize = Some(Resize {
-            to,
-            stage: ResizeStage::AtNextLaunch,
-            missing_since: None,
-        });
-    }
-}
-
 /// Records that the member is launched with its new amounts.
 pub(crate) fn take_up(draft: &mut Draft<'_>, index: SlotName) {
     let now = draft.now();

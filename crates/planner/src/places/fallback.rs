@@ -10,7 +10,7 @@ use etcd_launch::SlotName;
 use crate::model::Model;
 use crate::model::offer::DiskKind;
 use crate::model::overrides::PlanName;
-use crate::model::state::{KeptBack, PersistedState, Placement};
+use crate::model::state::{PersistedState, Placement, UpdateFailure};
 use crate::model::target::{DiskRequirement, Target};
 
 /// The settings that the pod may be placed with, the preferred ones first. The list is never empty.
@@ -21,16 +21,10 @@ pub(super) fn candidates<'m>(
 ) -> Vec<Cow<'m, Target>> {
     let slot = &state.slots[pod];
     let target = Cow::Borrowed(&model.target);
-    let is_moving = slot
-        .wish
-        .updating
-        .as_ref()
-        .is_some_and(|updating| updating.moves);
+    let is_moving = slot.is_moved_by_update();
     let is_halted = slot
-        .wish
-        .kept_back
-        .as_ref()
-        .is_some_and(|failure| !failure.went_back);
+        .update_failure()
+        .is_some_and(|failure| !failure.is_rolled_back());
     if !state.cluster.is_formed() || is_moving || is_halted {
         return vec![target];
     }
@@ -43,9 +37,9 @@ pub(super) fn candidates<'m>(
         return vec![target];
     };
     let previous = Cow::Owned(model.target.with_settings_of(previous));
-    if failure.is_none_or(KeptBack::lacks_agent) {
+    if failure.is_none_or(UpdateFailure::lacks_agent) {
         vec![target, previous]
-    } else if slot.wish.kept_back.is_some() || slot.failures.in_a_row > 0 {
+    } else if slot.update_failure().is_some() || slot.failures.in_a_row > 0 {
         vec![previous]
     } else {
         // The target has failed for another pod, but the free agents may fit nothing else.
@@ -68,12 +62,12 @@ pub(crate) fn accepts(
             .any(|target| model.suits_target(placement, target))
 }
 
-fn failure<'r>(model: &Model, state: &'r PersistedState) -> Option<&'r KeptBack> {
+fn failure<'r>(model: &Model, state: &'r PersistedState) -> Option<&'r UpdateFailure> {
     state
         .slots
         .values()
         .filter(|slot| !state.overrides.is_forced(PlanName::Update, slot.pod.slot()))
-        .filter_map(|slot| slot.wish.kept_back.as_ref())
+        .filter_map(|slot| slot.update_failure())
         .find(|failure| failure.target == model.target_id)
 }
 
@@ -85,7 +79,7 @@ fn previous_placement<'r>(
 ) -> Option<&'r Placement> {
     let slot = &state.slots[pod];
     let mut placements: Vec<&Placement> = Vec::new();
-    if slot.wish.kept_back.is_some() {
+    if slot.update_failure().is_some() {
         placements.extend(slot.placement.iter().filter(|own| own.notes.was_used));
         let former = state
             .abandoned

@@ -177,7 +177,7 @@ pub(crate) fn looks_for_room(draft: &Draft<'_>, index: SlotName) -> bool {
                 | WaitingReason::Growing { .. }
         )
     );
-    let failure = draft.slot(index).wish.kept_back.as_ref();
+    let failure = draft.slot(index).update_failure();
     let lacks_agent = failure.is_some_and(|failure| {
         failure.target == draft.model.target_id && failure.lacks_agent()
     });

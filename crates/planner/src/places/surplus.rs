@@ -84,7 +84,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestam
     let seen = draft.model.task(index)?;
     let at_work = draft.accept_in_flight(index)
         || draft.accepts.contains_key(&index)
-        || slot.wish.updating.is_some()
+        || slot.updating().is_some()
         || launch.stop_asked.is_some();
     let is_up = matches!(seen.state, TaskState::Starting | TaskState::Running);
     let resize = slot.placement.as_ref()?.resize.as_ref();

@@ -47,13 +47,13 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
     }
     if let Some((pod, _)) = launch_config::failed(draft.model, &draft.state)
         && draft.status(pod).is_serving()
-        && let Some(failure) = draft.slot(pod).wish.kept_back.clone()
+        && let Some(failure) = draft.slot(pod).update_failure().cloned()
     {
         draft.wait(
             pod,
             WaitingReason::UpdateFailed {
-                why: failure.why,
-                went_back: failure.went_back,
+                why: failure.why.clone(),
+                is_rolled_back: failure.is_rolled_back(),
             },
         );
     }

@@ -76,8 +76,8 @@ impl WaitingReason {
                 "waiting for approval".to_owned(),
                 vec![Remedy::command("Continue with", part.resume_action())],
             ),
-            WaitingReason::UpdateFailed { why, went_back } => {
-                let rollback = if *went_back { ". The member runs with its old options" } else { "" };
+            WaitingReason::UpdateFailed { why, is_rolled_back } => {
+                let rollback = if *is_rolled_back { ". The member runs with its old options" } else { "" };
                 let retry = Action::plan(PlanCommand::ForceRestart, PlanName::Update);
                 (
                     format!("the update failed: {why}{rollback}"),

@@ -3,7 +3,8 @@
 use etcd_launch::{Phase, PodGeneration, Report};
 use etcd_planner::model::effect::{Effect, EffectId, InFlight, Outcome};
 use etcd_planner::model::programs::{EtcdVersion, Programs};
-use etcd_planner::model::state::{SnapshotTaken, Updating};
+use etcd_planner::model::state::Update;
+use etcd_planner::model::state::{SnapshotTaken, UpdateAttempt};
 
 use super::changes::{settle, taken_by_all};
 use super::*;
@@ -247,12 +248,11 @@ fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
     let mut model = wanting("3.5.36", ["3.5.36", "3.4.23", "3.4.23"]);
     crash_again_and_again(&mut model, &[1, 2]);
     let first = model.state.slots.get_mut(SlotName::of(0)).unwrap();
-    first.wish.updating = Some(Updating {
+    *first.edit_update() = Update::Restarting(UpdateAttempt {
         since: NOW,
         generation: PodGeneration::default(),
-        from: None,
-        needs: None,
-        moves: false,
+        previous_config: None,
+        previous_needs: None,
     });
     first.launch.as_mut().unwrap().generation = PodGeneration(7);
     let kills = |model: &Model| {
@@ -350,12 +350,11 @@ fn going_back_takes_a_program() {
         pod.generation = pod.generation.next();
         pod.launch.as_mut().unwrap().generation = pod.generation;
         pod.failures.in_a_row = 3;
-        pod.wish.updating = Some(etcd_planner::model::state::Updating {
+        *pod.edit_update() = Update::Restarting(UpdateAttempt {
             since: Timestamp(1),
             generation: etcd_launch::PodGeneration::default(),
-            from,
-            needs: None,
-            moves: false,
+            previous_config: from,
+            previous_needs: None,
         });
         let turn = turn_at(NOW);
         says(&mut model, SlotName::of(1), |answer| answer.leader = None);
@@ -369,8 +368,8 @@ fn going_back_takes_a_program() {
             .program
             .version
             .unwrap();
-        let went_back = pod.wish.kept_back.as_ref().unwrap().went_back;
-        (version.to_string(), went_back)
+        let is_rolled_back = pod.update_failure().unwrap().is_rolled_back();
+        (version.to_string(), is_rolled_back)
     };
     assert_eq!(failed(true, "3.4.23"), ("3.4.23".into(), true));
     assert_eq!(failed(false, "3.4.23"), ("3.5.30".into(), false));

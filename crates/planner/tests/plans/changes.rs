@@ -3,6 +3,8 @@
 use etcd_launch::TrialVerdict;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::Trial;
+use etcd_planner::model::state::FailureCause;
+use etcd_planner::model::state::FailureOutcome;
 use etcd_planner::model::state::{Duty, HowToReplace, Replace, ReplaceCause};
 
 use super::*;
@@ -214,7 +216,7 @@ fn the_canary_of_an_update() {
 /// another target, or being told to, makes it try again.
 #[test]
 fn an_update_that_fails() {
-    let failed = |went_back: bool| {
+    let failed = |is_rolled_back: bool| {
         let mut model = changed(service(Parallel, 3), Serial);
         let target = model.target_id.clone();
         model
@@ -222,11 +224,15 @@ fn an_update_that_fails() {
             .slots
             .get_mut(SlotName::of(1))
             .unwrap()
-            .wish
-            .kept_back = Some(KeptBack {
+            .update_failure = Some(UpdateFailure {
             target,
             why: "it was not well within 600 s".into(),
-            went_back,
+            cause: FailureCause::Configuration,
+            outcome: if is_rolled_back {
+                FailureOutcome::RolledBack
+            } else {
+                FailureOutcome::Halted
+            },
         });
         model
     };
@@ -276,10 +282,11 @@ fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
         .slots
         .get_mut(SlotName::of(1).leaving())
         .unwrap();
-    old.wish.kept_back = Some(KeptBack {
+    *old.edit_update_failure() = Some(UpdateFailure {
         target: model.target_id.clone(),
         why: "3 launches failed in a row".into(),
-        went_back: true,
+        cause: FailureCause::Configuration,
+        outcome: FailureOutcome::RolledBack,
     });
     let has_failed = |model: &Model| {
         let all = plans(model, &BTreeMap::new());
@@ -306,10 +313,7 @@ fn a_paused_step_of_an_update_also_holds_the_member_that_leaves() {
     hand_over(&mut model);
     let is_updated = |model: &Model| {
         let state = plan(model, &turn_at(NOW)).state;
-        state.slots[SlotName::of(1).leaving()]
-            .wish
-            .updating
-            .is_some()
+        state.slots[SlotName::of(1).leaving()].updating().is_some()
     };
     assert!(is_updated(&model));
     let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());

@@ -78,8 +78,8 @@ use etcd_planner::model::offer::{
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::state::{
-    Cluster, EndKind, Enrolled, Incarnation, KeptBack, Launch, LaunchEnd, Membership,
-    PersistedState, Placement, PlacementStage, Slot, TargetId, Wish,
+    Cluster, EndKind, Enrolled, Incarnation, Launch, LaunchEnd, Membership,
+    PersistedState, Placement, PlacementStage, Slot, TargetId, UpdateFailure, Wish,
 };
 use etcd_planner::model::target::{DiskRequirement, Needs, Network};
 use etcd_planner::view::plans::plans;

@@ -4,9 +4,12 @@
 use etcd_planner::changes::{replacement, rollout};
 use etcd_planner::health::assess;
 use etcd_planner::model::offer::{Bundle, Domain, Offer, OfferId};
+use etcd_planner::model::state::FailureCause;
+use etcd_planner::model::state::FailureOutcome;
 use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::Update;
 use etcd_planner::model::state::{
-    Duty, Exchange, HowToReplace, NewPlace, Resize, ResizeStage, Updating,
+    Duty, Exchange, HowToReplace, NewPlace, Resize, ResizeStage, UpdateAttempt,
 };
 use etcd_planner::model::target::LaunchConfig;
 
@@ -221,11 +224,11 @@ fn a_move_keeps_the_way_back() {
     let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
     let healthy = pod.wish.launch_config.clone();
     pod.wish.launch_config.as_mut().unwrap().stop_grace_ms += 1;
-    pod.wish.updating = Some(updating(healthy.clone()));
+    *pod.edit_update() = Update::Restarting(updating(healthy.clone()));
     let state = plan(&run.model, &turn_at(run.now)).state;
     let pod = &state.slots[SlotName::of(1)];
     assert!(pod.duty.request().is_some(), "it is to move");
-    assert_eq!(pod.wish.updating.as_ref().unwrap().from, healthy);
+    assert_eq!(pod.updating().unwrap().previous_config, healthy);
 }
 
 /// The move waits until all are healthy, and the member may need the new options for that.
@@ -235,7 +238,7 @@ fn a_member_that_fails_does_not_wait_for_a_move() {
     let (pod, how) = (SlotName::of(0), HowToReplace::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let moves = run.model.state.slots.get_mut(pod).unwrap();
-    moves.wish.updating = Some(updating(moves.wish.launch_config.clone()));
+    *moves.edit_update() = Update::Restarting(updating(moves.wish.launch_config.clone()));
     fail(&mut run.model, 1);
     let fails = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
     fails.failures.in_a_row = 3;
@@ -256,14 +259,13 @@ fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
     let slot = run.model.state.slots.get_mut(pod).unwrap();
     let mut earlier = slot.wish.launch_config.clone();
     earlier.as_mut().unwrap().stop_grace_ms += 1;
-    slot.wish.updating = Some(Updating {
-        moves: true,
+    *slot.edit_update() = Update::Moving(UpdateAttempt {
         ..updating(earlier)
     });
     run.model.apply(Event::ReplaceCanceled { pod }, run.now);
     let state = plan(&run.model, &turn_at(run.now)).state;
     let slot = &state.slots[pod];
-    assert_eq!(slot.wish.updating, None);
+    assert_eq!(slot.updating(), None);
     assert!(run.model.target.is_launch_config_of(slot));
 }
 
@@ -273,7 +275,7 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
     let mut run = Run::new(|_| {});
     let pod = SlotName::of(1);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
-    slot.wish.updating = Some(updating(slot.wish.launch_config.clone()));
+    *slot.edit_update() = Update::Restarting(updating(slot.wish.launch_config.clone()));
     slot.generation = slot.generation.next();
     slot.launch.as_mut().unwrap().generation = slot.generation;
     slot.membership = Membership::Learner(slot.membership.enrolled().unwrap().clone());
@@ -290,7 +292,7 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
         run.model.state = plan(&run.model, &turn_at(run.now)).state;
         let slot = &run.model.state.slots[pod];
         assert_eq!(matches!(slot.membership, Membership::Voter(_)), !is_learner);
-        slot.wish.kept_back.is_some()
+        slot.update_failure().is_some()
     };
     assert!(!has_failed_after(700, true));
     assert!(!has_failed_after(500, false));
@@ -309,13 +311,12 @@ fn a_restart_is_not_forgotten_when_a_successor_comes() {
     assert!(run.model.state.slots[pod.leaving()].wish.restart_asked);
 }
 
-fn updating(from: Option<LaunchConfig>) -> Updating {
-    Updating {
+fn updating(from: Option<LaunchConfig>) -> UpdateAttempt {
+    UpdateAttempt {
         since: NOW,
         generation: etcd_launch::PodGeneration::default(),
-        from,
-        needs: None,
-        moves: false,
+        previous_config: from,
+        previous_needs: None,
     }
 }
 
@@ -359,7 +360,10 @@ fn a_move_without_an_agent_fails_until_one_fits() {
     for _ in 0..30 {
         pass(&mut run, 10);
     }
-    let failure = run.model.state.slots[pod].wish.kept_back.clone().unwrap();
+    let failure = run.model.state.slots[pod]
+        .update_failure()
+        .cloned()
+        .unwrap();
     assert!(failure.why.contains("etcd.peer_port"), "{failure:?}");
     assert!(flow(&run) && !run.model.state.slots.values().any(Slot::is_to_be_replaced));
 
@@ -414,10 +418,11 @@ fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() 
     }
     let slot = run.model.state.slots.get_mut(pod).unwrap();
     slot.membership = Membership::Learner(slot.membership.enrolled().unwrap().clone());
-    slot.wish.kept_back = Some(KeptBack {
+    *slot.edit_update_failure() = Some(UpdateFailure {
         target: TargetId("cancelled".into()),
         why: "no such user".into(),
-        went_back: false,
+        cause: FailureCause::Configuration,
+        outcome: FailureOutcome::Halted,
     });
     for probe in run.model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().members[1].is_learner = true;

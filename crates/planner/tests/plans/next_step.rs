@@ -11,6 +11,8 @@ use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::state::Update;
+use etcd_planner::model::state::UpdateAttempt;
 use etcd_planner::model::state::VolumeFault;
 
 use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
@@ -262,12 +264,11 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
     );
     let slot = service.slot(ONE);
     slot.wish.launch_config = Some(launch_config);
-    slot.wish.updating = Some(etcd_planner::model::state::Updating {
+    *slot.edit_update() = Update::Restarting(UpdateAttempt {
         since,
         generation: slot.generation,
-        from,
-        needs: None,
-        moves: false,
+        previous_config: from,
+        previous_needs: None,
     });
     service.relaunch(ONE);
     let exits = |sources: &mut Sources| {
@@ -278,7 +279,7 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
         service.report(ONE, super::ticking::crashed(crashes));
         service.pass(6, only(ONE, exits));
     }
-    let failure = service.slot(ONE).wish.kept_back.clone().unwrap();
+    let failure = service.slot(ONE).update_failure().cloned().unwrap();
     assert!(failure.why.contains("listener failed"), "{}", failure.why);
 }
 

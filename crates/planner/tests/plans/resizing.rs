@@ -270,7 +270,7 @@ fn growth_with_room() {
         run.turn(1, "");
         assert_eq!(run.placement(1).resize, None);
         assert_eq!(run.placement(1).over_since, None);
-        assert_eq!(run.model.state.slots[SlotName::of(1)].wish.updating, None);
+        assert_eq!(run.model.state.slots[SlotName::of(1)].updating(), None);
     }
 }
 
@@ -834,8 +834,7 @@ fn an_update_does_not_fail_before_the_member_was_asked() {
         super::lost_hosts::take_turn(&mut run);
         assert_eq!(
             run.model.state.slots[SlotName::of(1)]
-                .wish
-                .kept_back
+                .update_failure()
                 .is_some(),
             has_failed
         );

@@ -2,6 +2,8 @@
 
 use etcd_launch::TlsStage::{self, Off, On, Peers, Prepared};
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
+use etcd_planner::model::state::Update;
+use etcd_planner::model::state::UpdateAttempt;
 use etcd_planner::model::state::{RollingRestart, Rotation, RotationStage};
 use etcd_planner::{Decision, Effect};
 
@@ -55,7 +57,7 @@ fn effects(model: &Model, name: &str) -> usize {
 fn next(model: &Model) -> Option<(SlotName, TlsStage)> {
     let state = decide(model).state;
     let pods = state.slots.iter();
-    let mut pods = pods.filter(|(_, pod)| pod.wish.updating.is_some());
+    let mut pods = pods.filter(|(_, pod)| pod.updating().is_some());
     let (index, pod) = pods.next()?;
     assert!(pods.next().is_none(), "two at a time");
     Some((index, pod.wish.launch_config.as_ref().unwrap().tls))
@@ -259,7 +261,7 @@ fn tls_is_not_switched_by_other_restarts() {
             .state
             .slots
             .values()
-            .any(|pod| pod.wish.updating.is_some())
+            .any(|pod| pod.updating().is_some())
     );
     assert_eq!(status_of(&mut updated, "update"), "IN_PROGRESS");
     // As after the first exchange of the authorities.
@@ -312,12 +314,11 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
     assert_eq!(switches(&with_users(Peers)), 0);
     let mut restarting = with_users(On);
     let slot = restarting.state.slots.get_mut(SlotName::of(2)).unwrap();
-    slot.wish.updating = Some(etcd_planner::model::state::Updating {
+    *slot.edit_update() = Update::Restarting(UpdateAttempt {
         since: NOW,
         generation: slot.generation,
-        from: pod(2).wish.launch_config,
-        needs: None,
-        moves: false,
+        previous_config: pod(2).wish.launch_config,
+        previous_needs: None,
     });
     assert_eq!(switches(&restarting), 0);
     let mut model = with_users(On);

@@ -45,8 +45,9 @@ fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
     assert!(restore(&lost).unwrap().unwrap().contains(FLAG));
 
     let launch_config = run.model.target.launch_config(run.model.target.tls);
-    let wish = &mut run.model.state.slots.get_mut(SlotName::of(2)).unwrap().wish;
-    (wish.launch_config, wish.updating) = (Some(launch_config), None);
+    let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
+    slot.wish.launch_config = Some(launch_config);
+    *slot.edit_update() = etcd_planner::model::state::Update::Idle;
     assert_eq!(restore(&run.model), Ok(None));
 }
 

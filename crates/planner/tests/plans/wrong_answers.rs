@@ -130,26 +130,3 @@ fn another_cluster_at_a_members_address_is_reported_and_not_believed() {
     assert!(!service.slot(ONE).is_to_be_replaced());
     service.assert_next_step(Code::Degraded, "Stop the other etcd");
 }
-
-#[test]
-fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
-    let mut service = healthy();
-    for pod in (0..3).map(SlotName::of) {
-        let slot = service.slot(pod);
-        slot.membership = Membership::Absent;
-        slot.superseded.insert(SupersededIdentity {
-            cluster_id: ClusterId(1),
-            member_id: member_id(pod.pod().0),
-        });
-    }
-    let state = &mut service.model.state;
-    etcd_planner::model::state::upgrade::convert(state, &Default::default());
-    service.pass(1, |_, sources| refused(sources));
-    for pod in (0..3).map(SlotName::of) {
-        let slot = service.slot(pod);
-        assert!(
-            matches!(&slot.membership, Membership::Voter(own) if own.member_id == member_id(pod.pod().0))
-        );
-        assert!(slot.superseded.is_empty());
-    }
-}

@@ -1,11 +1,35 @@
 //! A procedure that an earlier release has begun continues to its end.
 
 use etcd_launch::SlotName;
+use etcd_planner::Target;
 use etcd_planner::model::state::{Duty, RestoreStage};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use crate::world::earlier_release::{Sample, samples, world_of};
+use crate::world::earlier_release::{self, Sample, world_of};
 use crate::world::earlier_restores;
 use crate::{Ending, run_world, service};
+
+#[path = "../../../../scheduler/src/adapters/store/upgrade/state/mod.rs"]
+mod migration;
+
+/// Reads a sample, and converts its state as the scheduler does at its first start.
+fn parse<Sample: DeserializeOwned>(line: &str) -> Sample {
+    let mut sample: Value = serde_json::from_str(line).unwrap();
+    let id = String::deserialize(&sample["record"]["target"]).unwrap();
+    let targets = [(id, Target::deserialize(&sample["target"]).unwrap())].into();
+    let state = migration::convert(&sample["record"], &targets).unwrap();
+    sample["record"] = serde_json::to_value(state).unwrap();
+    serde_json::from_value(sample).unwrap()
+}
+
+fn samples() -> impl Iterator<Item = Sample> {
+    earlier_release::SAMPLES
+        .into_iter()
+        .flat_map(str::lines)
+        .map(parse)
+}
 
 #[test]
 fn each_goes_on_to_its_end() {
@@ -39,7 +63,11 @@ fn a_replacement_of_format_1_becomes_a_duty() {
 #[test]
 fn a_restore_of_the_previous_release_finishes_from_each_stage() {
     let mut stages = 0;
-    for (sample, seed) in earlier_restores::samples().zip(200..) {
+    for (sample, seed) in earlier_restores::SAMPLES
+        .lines()
+        .map(parse::<earlier_restores::Sample>)
+        .zip(200..)
+    {
         let amid = &sample.amid;
         let mut world = earlier_restores::world_of(&sample, seed, service(3, 2));
         let ending =

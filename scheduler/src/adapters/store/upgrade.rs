@@ -13,6 +13,7 @@ mod executors;
 mod partial_restore;
 mod secret_digests;
 mod state;
+mod stored_state;
 mod targets;
 #[cfg(test)]
 pub(super) mod tests;

@@ -189,8 +189,8 @@ async fn backup_warnings(
 fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
     rollout.members.iter().find_map(|member| {
         let slot = published.state.slots.get(member.pod)?;
-        let failure = slot.wish.kept_back.as_ref()?;
-        let has_old_options = failure.went_back && slot.membership.has_vote();
+        let failure = slot.update_failure()?;
+        let has_old_options = failure.is_rolled_back() && slot.membership.has_vote();
         if !has_old_options || failure.target != published.target_id {
             return None;
         }

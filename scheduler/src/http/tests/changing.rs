@@ -1,12 +1,14 @@
 //! `PUT /v1/configurations/target`, with a loop that does what the event loop does
 //! with it.
 
+use etcd_planner::model::state::FailureCause;
+use etcd_planner::model::state::FailureOutcome;
 use std::sync::Mutex;
 
 use etcd_launch::TlsStage;
 use etcd_planner::Event;
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::state::{KeptBack, TargetId};
+use etcd_planner::model::state::{TargetId, UpdateFailure};
 
 use super::*;
 use crate::adapters::store::StoredTarget;
@@ -147,10 +149,11 @@ impl Changing {
     fn fail_update(&self) {
         self.change_model(|model| {
             let slot = model.state.slots.values_mut().next().unwrap();
-            slot.wish.kept_back = Some(KeptBack {
+            *slot.edit_update_failure() = Some(UpdateFailure {
                 target: model.target_id.clone(),
                 why: "the trial refused it".to_owned(),
-                went_back: true,
+                cause: FailureCause::Configuration,
+                outcome: FailureOutcome::RolledBack,
             });
         });
     }

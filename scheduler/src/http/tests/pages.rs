@@ -1,5 +1,8 @@
 //! Endpoints, state, health, status, metrics.
 
+use etcd_planner::model::state::FailureCause;
+use etcd_planner::model::state::FailureOutcome;
+use etcd_planner::model::state::UpdateFailure;
 use etcd_planner::model::target::{Network, VirtualNetwork};
 
 use super::*;
@@ -131,10 +134,11 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     let mut failed_update = samples::healthy_model();
     let target = failed_update.target_id.clone();
     let slot = failed_update.state.slots.get_mut(SlotName::of(1)).unwrap();
-    slot.wish.kept_back = Some(etcd_planner::model::state::KeptBack {
+    *slot.edit_update_failure() = Some(UpdateFailure {
         target,
         why: "etcd exited 3 times in a row".into(),
-        went_back: true,
+        cause: FailureCause::Configuration,
+        outcome: FailureOutcome::RolledBack,
     });
     let mut forming = samples::healthy_model();
     let incarnation = forming.state.cluster.incarnation().unwrap().clone();

@@ -2,6 +2,9 @@
 
 use etcd_planner::commands::plan_commands;
 use etcd_planner::model::plan_command::PlanCommand;
+use etcd_planner::model::state::FailureCause;
+use etcd_planner::model::state::FailureOutcome;
+use etcd_planner::model::state::UpdateFailure;
 
 use super::*;
 
@@ -259,10 +262,11 @@ async fn deploy_shows_and_controls_an_update() {
     assert_eq!(status("/v1/plans/update").await, (202, json!("PENDING")));
 
     let slot = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    slot.wish.kept_back = Some(etcd_planner::model::state::KeptBack {
+    *slot.edit_update_failure() = Some(UpdateFailure {
         target: model.target_id.clone(),
         why: "etcd exited".to_owned(),
-        went_back: true,
+        cause: FailureCause::Configuration,
+        outcome: FailureOutcome::RolledBack,
     });
     let failed = Service::of(&model).get("/v1/plans/deploy").await;
     assert_eq!(

@@ -50,13 +50,11 @@ fn may_add_slot(model: &Model, old: &Slot) -> bool {
 fn add_slot(model: &mut Model, pod: SlotName) {
     if let Some(old) = model.state.slots.get_mut(pod) {
         state::apply(old, Input::SlotAdded(model.clock));
-        let new = Slot {
-            wish: old.wish.pass_on(),
-            generation: old.generation.next(),
-            // A pod that was deployed once belongs to the plan `recovery`.
-            deployed: old.deployed,
-            ..Slot::default()
-        };
+        let mut new = Slot::default();
+        new.take_update_of(old);
+        new.generation = old.generation.next();
+        // A pod that was deployed once belongs to the plan `recovery`.
+        new.deployed = old.deployed;
         model.state.slots.insert(pod, new);
     }
 }
@@ -87,7 +85,7 @@ fn remove_slot(model: &mut Model, pod: SlotName) {
     let Some((mut old, new)) = slots.remove(pod.leaving()).zip(slots.remove(pod)) else {
         return;
     };
-    if let Some(placement) = new.placement {
+    if let Some(placement) = new.placement.clone() {
         let fate = release_guard::fate_on_leaving(placement.notes.was_used);
         let why = Cause::OldMemberStays.to_string();
         model.state.abandoned.push(AbandonedPlacement {
@@ -96,7 +94,7 @@ fn remove_slot(model: &mut Model, pod: SlotName) {
         });
     }
     state::apply(&mut old, Input::SlotRemoved);
-    old.wish.take_back(new.wish, old.is_to_be_replaced());
+    old.take_back(&new);
     // The successor's member IDs must never be used again.
     old.superseded.extend(new.superseded);
     slots.insert(pod, old);

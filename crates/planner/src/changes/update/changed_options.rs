@@ -21,11 +21,7 @@ pub(crate) fn append_to(
         options.extend(of_launch_config(previous, target));
     }
     if let Some(placement) = previous_placement(state, pod) {
-        let needs = slot
-            .wish
-            .updating
-            .as_ref()
-            .and_then(|updating| updating.needs);
+        let needs = slot.updating().and_then(|updating| updating.previous_needs);
         options.extend(of_needs(needs.unwrap_or(placement.needs), target.needs));
         options.extend(of_placement(placement, target));
     }

@@ -1,8 +1,9 @@
 //! How an update fails. A failure is persisted with its cause, and keeps every other member from being changed.
 
+use crate::model::state::FailureCause;
+use crate::model::state::UpdateInput;
 use etcd_launch::SlotName;
 
-use super::state::Input;
 use super::{apply, changed_options, moving};
 use crate::changes::upgrade;
 use crate::members::launch_config;
@@ -17,10 +18,10 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let rolls_back =
         moving::keep_old_member(draft, pod.leaving()) || can_roll_back(draft, pod);
     let input = match (is_targets_fault, rolls_back) {
-        (true, true) => Input::RollBack(why),
-        (true, false) => Input::Halt(why),
-        (false, true) => Input::Revert,
-        (false, false) => Input::Finish,
+        (true, true) => UpdateInput::RollBack(why),
+        (true, false) => UpdateInput::Halt(why),
+        (false, true) => UpdateInput::Revert,
+        (false, false) => UpdateInput::Finish,
     };
     apply(draft, pod, input);
 }
@@ -29,25 +30,28 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
 pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     let input = if can_roll_back(draft, pod) {
-        Input::RollBack(why)
+        UpdateInput::RollBack(why)
     } else {
-        Input::Halt(why)
+        UpdateInput::Halt(why)
     };
     apply(draft, pod, input);
 }
 
 /// Stops the update at a member that has nothing to undo.
 pub(super) fn reject(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
+    let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     apply(
         draft,
         pod,
-        Input::Reject(changed_options::append_to(
-            cause,
-            &draft.state,
-            &draft.model.target,
-            pod,
-        )),
+        UpdateInput::Reject(FailureCause::Configuration, why),
     );
+}
+
+/// Stops the update at a member that would have to move, until an agent can hold its successor.
+pub(super) fn reject_without_agent(draft: &mut Draft<'_>, pod: SlotName, details: &str) {
+    let cause = format!("no agent can hold the new member: {details}");
+    let why = changed_options::append_to(&cause, &draft.state, &draft.model.target, pod);
+    apply(draft, pod, UpdateInput::Reject(FailureCause::NoAgent, why));
 }
 
 /// Another attempt would stop the member once more, with the same result.
@@ -62,12 +66,12 @@ pub(crate) fn reject_failed_resizes(draft: &mut Draft<'_>) {
 pub(crate) fn clear_outdated(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let (model, slot) = (draft.model, draft.slot(pod));
-        let failure = slot.wish.kept_back.as_ref();
+        let failure = slot.update_failure();
         let is_of_other_target =
             failure.is_some_and(|failure| failure.target != model.target_id);
         // Until the pod has a voter again, the update that follows is not complete.
         if is_of_other_target && slot.votes() && model.target.is_launch_config_of(slot) {
-            apply(draft, pod, Input::ClearFailure);
+            apply(draft, pod, UpdateInput::ClearFailure);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! 3. The member restarts, after `resize.rs` has reserved what it lacks. If its volume cannot stay, it moves (`moving.rs`).
 //! 4. `observation.rs` waits until it is healthy. Otherwise `failure.rs` rolls it back, and stops the update.
 //!
-//! `state.rs` has the states and their transitions. `preview.rs` runs the plans on a copy of the persisted state.
+//! `model/state/update.rs` has the states and their transitions. `preview.rs` runs the plans on a copy of the persisted state.
 //!
 //! # Guarantees
 //!
@@ -31,13 +31,13 @@ mod plan;
 pub(super) mod preview;
 mod resize;
 pub(crate) mod rolling;
-mod state;
 pub(crate) mod trial;
 
+use crate::model::state::UpdateInput;
+use crate::model::state::UpdateStage;
 use etcd_launch::SlotName;
 
 pub(crate) use self::plan::{Plan, why_stopped};
-use self::state::{Input, State};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -58,7 +58,7 @@ enum Method {
 /// `None` if the member has nothing to change, or if the target has failed on it.
 fn method(model: &Model, slot: &Slot) -> Option<Method> {
     let is_launched_voter = slot.votes() && slot.launch.is_some();
-    if !is_launched_voter || launch_config::kept_back(model, slot).is_some() {
+    if !is_launched_voter || launch_config::update_failure(model, slot).is_some() {
         return None;
     }
     if is_misplaced(model, slot) {
@@ -100,20 +100,22 @@ pub(crate) fn observe(draft: &mut Draft<'_>) {
     moving::cancel_unneeded(draft);
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
-        let state = State::of(slot, &draft.model.target_id);
+        let state = slot.update_stage(&draft.model.target_id);
         if !draft.state.cluster.is_formed() {
             // Initial members become healthy only together, so none is observed by itself.
             if !rolling::is_stopping(slot) {
-                apply(draft, pod, Input::Finish);
+                apply(draft, pod, UpdateInput::Finish);
             }
             continue;
         }
         match state {
-            State::Restarting => withdraw_cancelled_restart(draft, pod),
-            State::Moving => moving::observe(draft, pod),
-            State::Observing => observation::observe(draft, pod),
-            State::RolledBack | State::Halted => moving::resume_if_agent_fits(draft, pod),
-            State::Idle => {}
+            UpdateStage::Restarting => withdraw_cancelled_restart(draft, pod),
+            UpdateStage::Moving => moving::observe(draft, pod),
+            UpdateStage::Observing => observation::observe(draft, pod),
+            UpdateStage::RolledBack | UpdateStage::Halted => {
+                moving::resume_if_agent_fits(draft, pod)
+            }
+            UpdateStage::Idle => {}
         }
     }
 }
@@ -123,11 +125,11 @@ fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
     if slot.runs() && !slot.is_told_to_stop() && slot.duty.request().is_none() {
         amounts::set_resize(draft, pod, None);
-        apply(draft, pod, Input::Withdraw);
+        apply(draft, pod, UpdateInput::Withdraw);
     }
 }
 
-fn apply(draft: &mut Draft<'_>, pod: SlotName, input: Input) {
+fn apply(draft: &mut Draft<'_>, pod: SlotName, input: UpdateInput<'_>) {
     let target = &draft.model.target_id;
-    state::apply(draft.slot_mut(pod), target, input);
+    draft.slot_mut(pod).apply_update(target, input);
 }

@@ -1,16 +1,16 @@
 //! The state `Moving`: `replacement/` gives the pod a new member, and the update follows how that goes.
 
+use crate::model::state::UpdateInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::state::Input;
 use super::trial::{self, TrialPermit};
 use super::{apply, failure, is_misplaced};
 use crate::changes::replacement::{self, stuck_learner};
 use crate::health::quorum;
 use crate::members::launch_config;
-use crate::model::state::{HowToReplace, KeptBack, NewPlace, ReplaceCause};
+use crate::model::state::{HowToReplace, NewPlace, ReplaceCause, UpdateFailure};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -19,7 +19,7 @@ use crate::words::Cause;
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn begin(draft: &mut Draft<'_>, pod: SlotName, permit: TrialPermit) {
-    apply(draft, pod, Input::Move(permit, draft.now()));
+    apply(draft, pod, UpdateInput::Move(&permit, draft.now()));
     replacement::request_now(draft, pod, HowToReplace::default(), ReplaceCause::Update);
 }
 
@@ -61,13 +61,12 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
 
 fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
-    if let Some(why) = slot.duty.given_up() {
-        let cause = format!("{}: {why}", KeptBack::NO_AGENT);
+    if let Some(why) = slot.duty.given_up().cloned() {
         replacement::cancel(&mut draft.state, pod);
-        apply(draft, pod, Input::Withdraw);
+        apply(draft, pod, UpdateInput::Withdraw);
         // A member that was only to grow elsewhere waits for capacity again, as before its move.
         if is_misplaced(draft.model, draft.slot(pod)) {
-            failure::reject(draft, pod, &cause);
+            failure::reject_without_agent(draft, pod, &why);
         }
         return;
     }
@@ -76,7 +75,7 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     let has_to_begin_again = !replacement::has_begun(slot)
         && (trial::is_outstanding(draft, pod) || is_only_unseen(draft, pod));
     if is_cancelled || (has_to_begin_again && keep_old_member(draft, pod)) {
-        apply(draft, pod, Input::Withdraw);
+        apply(draft, pod, UpdateInput::Withdraw);
     } else {
         reset_timeout(draft, pod);
     }
@@ -96,10 +95,8 @@ fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
     let is_searching =
         placing::wants_place(draft, pod) && !draft.state.slots.has(pod.leaving());
     let Some(updating) = slot
-        .wish
-        .updating
-        .as_ref()
-        .filter(|updating| updating.moves && is_searching)
+        .updating()
+        .filter(|_| slot.is_moved_by_update() && is_searching)
     else {
         return reset_timeout(draft, pod);
     };
@@ -124,7 +121,7 @@ fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
         .placement
         .as_ref()
         .is_some_and(|placement| !draft.model.suits_place(placement));
-    if is_of_earlier_target || !slot.wish.updating.as_ref()?.moves {
+    if is_of_earlier_target || !slot.is_moved_by_update() {
         return None;
     }
     // An executor that refuses its ports or its volume leaves no launch behind, and the pod tries another agent.
@@ -144,10 +141,8 @@ fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
 pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
     if !slot
-        .wish
-        .kept_back
-        .as_ref()
-        .is_some_and(KeptBack::lacks_agent)
+        .update_failure()
+        .is_some_and(UpdateFailure::lacks_agent)
         || !slot.votes()
     {
         return;
@@ -166,7 +161,7 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     let fits_own_agent = quorum::voters(&draft.state).len() > 1
         && placing::could_stay_with(draft, target, pod).is_ok();
     if fits_elsewhere || fits_own_agent || !is_misplaced(draft.model, slot) {
-        apply(draft, pod, Input::ClearFailure);
+        apply(draft, pod, UpdateInput::ClearFailure);
     }
 }
 
@@ -184,8 +179,8 @@ fn reset_timeout(draft: &mut Draft<'_>, pod: SlotName) {
     // Coarse steps spare the state store.
     let step = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
     let step = step.min(PLACEMENT_TIMEOUT / 4);
-    let updating = draft.slot(pod).wish.updating.as_ref();
+    let updating = draft.slot(pod).updating();
     if updating.is_some_and(|updating| draft.now().since(updating.since) > step) {
-        apply(draft, pod, Input::ResetTimeout(draft.now()));
+        apply(draft, pod, UpdateInput::ResetTimeout(draft.now()));
     }
 }

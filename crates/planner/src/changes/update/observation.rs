@@ -1,10 +1,10 @@
 //! The state `Observing`: a voter runs with the new configuration, and either proves healthy or fails.
 
+use crate::model::state::UpdateInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::state::Input;
 use super::{apply, failure};
 use crate::health::{links, member_list, quorum};
 use crate::members::launch_config;
@@ -48,7 +48,7 @@ fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
             _ => draft.wait(pod, WaitingReason::WaitingForOthers { why }),
         }
     } else {
-        apply(draft, pod, Input::Finish);
+        apply(draft, pod, UpdateInput::Finish);
     }
 }
 
@@ -65,7 +65,7 @@ fn may_affect_peers(slot: &Slot) -> bool {
 fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
     let limit = Duration::from_millis(model.target.update_timeout_ms);
-    let since = draft.slot(pod).wish.updating.as_ref()?.since;
+    let since = draft.slot(pod).updating()?.since;
     let reconciled_at = model.session()?.since.plus(RECONCILIATION_TIME);
     let deadline = model.measured_since(since).plus(limit).max(reconciled_at);
     if now < deadline {

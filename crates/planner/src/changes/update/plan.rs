@@ -1,9 +1,9 @@
 //! The plan `update`: which members are due, what holds them back, and what operators see.
 
+use crate::model::state::UpdateInput;
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
 
-use super::state::{self, Input};
 use super::{Method, differs, is_spared, method, moving, resize, trial};
 use crate::changes::replacement::ReplaceRefusal;
 use crate::changes::{authentication, replacement, upgrade};
@@ -35,7 +35,7 @@ impl Procedure for Plan {
     ) -> Option<bool> {
         let slot = state.slots.get(index)?;
         let is_updating =
-            slot.wish.updating.is_some() && !launch_config::is_switching_tls(slot);
+            slot.updating().is_some() && !launch_config::is_switching_tls(slot);
         Some(differs(model, slot) || is_updating)
     }
 
@@ -132,11 +132,11 @@ impl Procedure for Plan {
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
         for slot in slots.values_mut().filter(|slot| slot.pod.slot() == step) {
             slot.failures = Failures::default();
-            let Some(failure) = slot.wish.kept_back.clone() else {
+            let Some(failure) = slot.update_failure().cloned() else {
                 continue;
             };
-            state::apply(slot, &failure.target, Input::ClearFailure);
-            if !failure.went_back {
+            slot.apply_update(&failure.target, UpdateInput::ClearFailure);
+            if !failure.is_rolled_back() {
                 slot.wish.restart_asked = slot.runs();
             }
         }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{MemberId, SlotName};
 
-use super::state::{self, Input};
 use super::{Method, method};
 use crate::changes::lifecycle::transition;
 use crate::changes::rollout::{
@@ -127,15 +126,10 @@ impl<'a> DryRun<'a> {
 
     /// Copies what the plans read of a voter. A replacement that has begun is not part of that.
     fn keep(&mut self, slot: &Slot) {
-        let mut copy = Slot {
-            wish: slot.wish.clone(),
-            placement: slot.placement.clone(),
-            membership: slot.membership.clone(),
-            launch: slot.launch.clone(),
-            ..Slot::default()
-        };
-        state::apply(&mut copy, &self.model.target_id, Input::Finish);
-        self.model.state.slots.insert(slot.pod.slot(), copy);
+        self.model
+            .state
+            .slots
+            .insert(slot.pod.slot(), slot.settled());
     }
 
     /// Gives a pod a voter: its `learner`, or a new member.
@@ -272,10 +266,8 @@ impl<'a> DryRun<'a> {
 
         let changes_membership =
             !self.added.is_empty() || !removed.is_empty() || !undecided.is_empty();
-        let has_step_in_progress = state
-            .slots
-            .values()
-            .any(|slot| slot.wish.updating.is_some());
+        let has_step_in_progress =
+            state.slots.values().any(|slot| slot.updating().is_some());
         let depends_on_offers = self.prerequisites.contains(&Prerequisite::Resources);
         // If some members are ahead of others, the last update may be moving the leadership.
         let begins_with_all = self.first_round == Some(usize::from(target.members));

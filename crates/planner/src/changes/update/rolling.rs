@@ -4,9 +4,10 @@
 //! the member is told to stop for it. So a member that crashes during an update restarts with
 //! its old launch configuration, and a bad change reaches one member only.
 
+use crate::model::state::UpdateInput;
+use crate::model::state::UpdateRestart;
 use etcd_launch::SlotName;
 
-use super::state::{Input, Restart};
 use super::trial::{self, TrialPermit, Tried};
 use super::{apply, failure, moving};
 use crate::changes::pause;
@@ -121,12 +122,16 @@ fn restart(
     else {
         return;
     };
-    let restart = Restart {
+    let restart = UpdateRestart {
         at: draft.now(),
         launch_config: *launch_config,
         previous_needs: amounts::begin(draft, index),
     };
-    apply(draft, index, Input::Restart(permit, Box::new(restart)));
+    apply(
+        draft,
+        index,
+        UpdateInput::Restart(&permit, Box::new(restart)),
+    );
 }
 
 /// Whether the pod's task is being stopped for one of these restarts.
@@ -140,7 +145,7 @@ pub(crate) fn is_stopping(slot: &Slot) -> bool {
 pub(crate) fn at_work(draft: &Draft<'_>, due: &[Due]) -> Option<SlotName> {
     let begun = draft.slot_names().into_iter().find(|index| {
         let slot = draft.slot(*index);
-        slot.wish.updating.is_some() || is_stopping(slot)
+        slot.updating().is_some() || is_stopping(slot)
     });
     begun.or_else(|| {
         let next = due.iter().find(|due| held_back(draft, due).is_none());
@@ -201,7 +206,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // the new options to recover.
     let fails = || launch_config::failing(draft, next).is_some();
     let updating = slots.find(|(index, slot)| {
-        let is_updating = *index != next && slot.votes() && slot.wish.updating.is_some();
+        let is_updating = *index != next && slot.votes() && slot.updating().is_some();
         let needs_others = slot.is_to_be_replaced() || lacks_only_a_leader(draft, *index);
         is_updating && !(needs_others && fails())
     });
@@ -234,7 +239,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
 /// Whether a member runs with its new launch configuration, and answers, but has no leader.
 fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
-    let launch = slot.launch.as_ref().zip(slot.wish.updating.as_ref());
+    let launch = slot.launch.as_ref().zip(slot.updating());
     launch.is_some_and(|(launch, updating)| launch.generation > updating.generation)
         && draft.model.responds(index)
         && quorum::leader(draft.model).is_none()

@@ -5,6 +5,7 @@
 //! ([`etcd_launch::trial`]). Its messages can be lost, and are not recorded. After a
 //! restart the scheduler asks again.
 
+use crate::model::state::UpdatePermit;
 use std::time::Duration;
 
 use etcd_config::hide_url_passwords;
@@ -40,10 +41,7 @@ const REFUSAL_HOLDS_FOR: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TrialPermit(());
 
-#[cfg(test)]
-impl TrialPermit {
-    pub(super) const FOR_TESTS: Self = TrialPermit(());
-}
+impl UpdatePermit for TrialPermit {}
 
 /// Whether a member may be restarted with the target's launch configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]

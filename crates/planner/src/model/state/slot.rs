@@ -7,7 +7,10 @@ use etcd_launch::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Duty, Failures, Launch, LaunchEnd, Membership, PlaceNotes, Placement, Wish};
+use super::{
+    Duty, Failures, Launch, LaunchEnd, Membership, PlaceNotes, Placement, Update,
+    UpdateFailure, Wish,
+};
 use crate::model::offer::Hostname;
 use crate::model::target::LaunchConfig;
 use crate::model::time::Timestamp;
@@ -24,6 +27,10 @@ pub struct Slot {
     /// What the next launch is made of.
     #[serde(flatten)]
     pub wish: Wish,
+    /// The update in progress.
+    pub update: Update,
+    /// The last target that has failed here.
+    pub update_failure: Option<UpdateFailure>,
     /// Incremented with every new place and every launch.
     pub generation: PodGeneration,
     /// The reservation.
@@ -49,6 +56,27 @@ pub struct Slot {
 }
 
 impl Slot {
+    /// What a preview keeps of a slot whose procedures have ended.
+    pub(crate) fn settled(&self) -> Slot {
+        Slot {
+            wish: self.wish.clone(),
+            update_failure: self.update_failure.clone(),
+            placement: self.placement.clone(),
+            membership: self.membership.clone(),
+            launch: self.launch.clone(),
+            ..Slot::default()
+        }
+    }
+
+    /// The configurations of the next launch and of a rollback.
+    pub(crate) fn launch_configs_mut(
+        &mut self,
+    ) -> impl Iterator<Item = &mut LaunchConfig> {
+        let attempt = self.update.attempt_mut();
+        let previous = attempt.and_then(|attempt| attempt.previous_config.as_mut());
+        self.wish.launch_config.as_mut().into_iter().chain(previous)
+    }
+
     /// What operators call it: `etcd-2`, or `etcd-2-leaving` beside its successor.
     pub fn name(&self) -> SlotName {
         match self.duty.has_successor() {
@@ -145,11 +173,13 @@ impl Slot {
     /// The launch configuration of the last launch. `launch_config` may already be the one for the next
     /// launch.
     pub fn launched_launch_config(&self) -> Option<&LaunchConfig> {
-        let updating = self.wish.updating.as_ref().filter(|updating| {
+        let updating = self.updating().filter(|updating| {
             let launch = self.launch.as_ref();
             launch.is_none_or(|launch| launch.generation <= updating.generation)
         });
-        updating.map_or(self.wish.launch_config.as_ref(), |it| it.from.as_ref())
+        updating.map_or(self.wish.launch_config.as_ref(), |it| {
+            it.previous_config.as_ref()
+        })
     }
 }
 

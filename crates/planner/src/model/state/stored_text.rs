@@ -1,6 +1,5 @@
 //! Released formats store some facts only as sentences. They are decoded here, and must never be reworded.
 
-use super::KeptBack;
 use super::{Membership, ReplaceCause, Slot};
 
 named! {
@@ -53,15 +52,5 @@ impl ReplaceCause {
             ReplaceCause::Drain => "an operator drains its agent",
             ReplaceCause::Maintenance => "Mesos wants its agent to be empty",
         }
-    }
-}
-
-impl KeptBack {
-    /// How the cause of a failure begins if the member's successor has found no agent.
-    pub(crate) const NO_AGENT: &str = "no agent can hold the new member";
-
-    /// Whether the options have not failed themselves, and a suitable agent lets the update continue.
-    pub(crate) fn lacks_agent(&self) -> bool {
-        self.why.starts_with(Self::NO_AGENT)
     }
 }

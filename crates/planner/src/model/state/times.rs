@@ -135,9 +135,8 @@ fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
     past(
         [
             slot.wish.paused.as_mut().map(|paused| &mut paused.since),
-            slot.wish
-                .updating
-                .as_mut()
+            slot.update
+                .attempt_mut()
                 .map(|updating| &mut updating.since),
             slot.down_since.as_mut(),
             slot.reached.as_mut().map(|reached| &mut reached.at),

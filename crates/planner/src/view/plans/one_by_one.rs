@@ -52,20 +52,20 @@ fn rolling_step(
 ) -> StepView {
     let state = &model.state;
     let slot = state.slots.get(index);
-    let kept_back = state
+    let failure = state
         .slots
         .values()
         .filter(|slot| plan == PlanName::Update && slot.pod.slot() == index)
-        .find_map(|slot| launch_config::kept_back(model, slot));
+        .find_map(|slot| launch_config::update_failure(model, slot));
     let is_forced = state.overrides.is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
     let is_due = changes::is_due(model, state, plan, index)
         && !slot.is_some_and(rolling::is_stopping);
     let idle = not_started(model, plan).is_some();
-    let (status, said) = if let (Some(kept), false) = (kept_back, is_forced) {
+    let (status, said) = if let (Some(kept), false) = (failure, is_forced) {
         let reason = WaitingReason::UpdateFailed {
             why: kept.why.clone(),
-            went_back: kept.went_back,
+            is_rolled_back: kept.is_rolled_back(),
         };
         (Status::Error, Some(reason))
     } else if idle {
@@ -74,7 +74,7 @@ fn rolling_step(
         && state.cluster.is_formed()
         && !slot.is_some_and(|slot| {
             let is_untouched =
-                slot.wish.updating.is_none() && slot.wish.kept_back.is_none();
+                slot.updating().is_none() && slot.update_failure().is_none();
             slot.deployed && (slot.votes() || is_untouched)
         })
         && !is_forced
@@ -109,7 +109,7 @@ fn rolling_step(
 
 /// Whether a pod is being restarted. Some plans restart a pod several times.
 fn is_under_way(model: &Assessment<'_>, index: SlotName, slot: &Slot) -> bool {
-    slot.wish.updating.is_some()
+    slot.updating().is_some()
         || rolling::is_stopping(slot)
         || !model.status(index).is_serving()
 }

@@ -2,13 +2,12 @@
 //!
 //! The samples come from the simulated worlds of those releases. Never edit them.
 
-use etcd_planner::model::state::upgrade;
 use serde::Deserialize;
 
 use super::*;
 use crate::etcd::Member;
 
-const SAMPLES: [&str; 2] = [
+pub(crate) const SAMPLES: [&str; 2] = [
     // This one could not drain agents.
     include_str!("../../samples/states-of-4ab0ccf.jsonl"),
     include_str!("../../samples/states-of-61dceff.jsonl"),
@@ -24,28 +23,6 @@ pub(crate) struct Sample {
     pub(crate) state: PersistedState,
     target: Target,
     tasks: BTreeMap<TaskId, LaunchSpec>,
-}
-
-pub(crate) fn samples() -> impl Iterator<Item = Sample> {
-    let lines = SAMPLES.into_iter().flat_map(str::lines);
-    lines.map(|line| {
-        let mut sample: Sample = serde_json::from_str(line).unwrap();
-        convert(&mut sample.state, &sample.target, line);
-        sample
-    })
-}
-
-/// Converts the state of the sample in this line, as the scheduler does at its first start.
-pub(super) fn convert(state: &mut PersistedState, target: &Target, line: &str) {
-    #[derive(Deserialize)]
-    struct Earlier {
-        #[serde(rename = "record")]
-        state: upgrade::EarlierSlots,
-    }
-    let earlier: Earlier = serde_json::from_str(line).unwrap();
-    state.slots = earlier.state.into();
-    let targets = [(state.target.clone(), target.clone())].into();
-    upgrade::convert(state, &targets);
 }
 
 /// Agents, members and tasks as the state has them.

@@ -13,7 +13,7 @@ use super::earlier_release::{reserve, task};
 use super::{FIRST_ETCD, Faults, Service, World};
 use crate::etcd::{Disk, Member, Wal};
 
-const SAMPLES: &str = include_str!("../../samples/restores-of-40f0a964.jsonl");
+pub(crate) const SAMPLES: &str = include_str!("../../samples/restores-of-40f0a964.jsonl");
 
 #[derive(Deserialize)]
 pub(crate) struct Sample {
@@ -67,14 +67,6 @@ impl SampleVolume {
             ..Disk::default()
         }
     }
-}
-
-pub(crate) fn samples() -> impl Iterator<Item = Sample> {
-    SAMPLES.lines().map(|line| {
-        let mut sample: Sample = serde_json::from_str(line).unwrap();
-        super::earlier_release::convert(&mut sample.state, &sample.target, line);
-        sample
-    })
 }
 
 /// A world in which the scheduler of this release starts on the stored state.

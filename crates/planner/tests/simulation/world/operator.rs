@@ -116,7 +116,7 @@ impl World {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(plan));
             }
             let mut pods = self.model.state.slots.values();
-            if pods.any(|pod| pod.wish.kept_back.is_some()) {
+            if pods.any(|pod| pod.update_failure().is_some()) {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(PlanName::Update));
             }
             // Also those that are not wanted any more: a paused one does not leave.

@@ -133,7 +133,7 @@ impl World {
                 discriminant(&slot.duty),
                 discriminant(&slot.membership),
                 slot.generation,
-                slot.wish.updating.is_some(),
+                slot.updating().is_some(),
                 placement.map(|placement| discriminant(&placement.stage)),
                 placement.and_then(|placement| {
                     Some(discriminant(&placement.resize.as_ref()?.stage))

@@ -1,5 +1,6 @@
 //! No decision drops a restart, pause or update that has not been carried out.
 
+use etcd_planner::model::state::FailureCause;
 use etcd_planner::model::state::{Slot, StopCause};
 use etcd_planner::{Model, PersistedState};
 
@@ -25,8 +26,8 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
         same_task.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll));
     let is_operators = old.paused.as_ref().is_some_and(|pause| pause.by == "alice");
     // An update that has only found no agent continues once there is one.
-    let has_failed = old.kept_back.as_ref().is_some_and(|failure| {
-        failure.target == model.target_id && !failure.why.starts_with("no agent can hold")
+    let has_failed = before.update_failure().is_some_and(|failure| {
+        failure.target == model.target_id && failure.cause != FailureCause::NoAgent
     });
     let losses = [
         (
@@ -34,12 +35,15 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
             old.restart_asked && !new.restart_asked && same_task.is_some(),
         ),
         ("pause", is_operators && new.paused.is_none()),
-        ("failed target", has_failed && new.kept_back.is_none()),
+        (
+            "failed target",
+            has_failed && after.update_failure().is_none(),
+        ),
         (
             "update",
-            old.updating.as_ref().is_some_and(|update| {
-                !update.moves && update.generation == before.generation
-            }) && new.updating.is_none()
+            before.updating().is_some_and(|update| {
+                !before.is_moved_by_update() && update.generation == before.generation
+            }) && after.updating().is_none()
                 && is_rolled,
         ),
     ];

@@ -74,7 +74,7 @@ impl World {
             let members = usize::from(world.model.target.members);
             world.tasks.values().filter(|it| is_up(it)).count() == members
                 && world.is_well()
-                && slots.all(|slot| slot.wish.updating.is_none())
+                && slots.all(|slot| slot.updating().is_none())
         })
     }
 

@@ -1,11 +1,12 @@
 //! On real etcd, from `ETCD_TEST_BIN_DIR` or PATH.
 
+use etcd_planner::model::state::Update;
 use std::path::PathBuf;
 use std::process::Stdio;
 
 use etcd_launch::EtcdVersion;
 use etcd_planner::Event;
-use etcd_planner::model::state::{Cluster, UnmanagedMember, Updating};
+use etcd_planner::model::state::{Cluster, UnmanagedMember, UpdateAttempt};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
@@ -379,12 +380,11 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
         let slot = published.state.slots.get_mut(POD).unwrap();
         let mut from = slot.wish.launch_config.clone();
         from.as_mut().unwrap().program.version = EtcdVersion::parse("3.4.16");
-        slot.wish.updating = Some(Updating {
+        *slot.edit_update() = Update::Restarting(UpdateAttempt {
             since: samples::NOW,
             generation: slot.generation,
-            from,
-            needs: None,
-            moves: false,
+            previous_config: from,
+            previous_needs: None,
         });
     };
     let adopted_and_down: Change = |published| {

@@ -59,7 +59,10 @@ impl Store {
             .is_some_and(|release| release < OLDEST_SUPPORTED);
         for slot in stored.state.slots.values() {
             // A member that fails during an update returns to its previous launch configuration.
-            let previous = slot.wish.updating.iter().filter_map(|it| it.from.as_ref());
+            let previous = slot
+                .updating()
+                .into_iter()
+                .filter_map(|it| it.previous_config.as_ref());
             for launch_config in slot.wish.launch_config.iter().chain(previous) {
                 let Some(executor) = &launch_config.program.executor else {
                     pods.insert(slot.pod.slot());

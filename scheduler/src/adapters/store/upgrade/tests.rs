@@ -1,5 +1,6 @@
 //! The upgrade of the frozen state of release 1.7.0.
 
+use etcd_planner::model::state::Membership;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::{fs, io};
@@ -240,5 +241,27 @@ async fn executors_from_before_1_7_0_prevent_the_upgrade() {
         let (_, sha256) = copies.keep(&fs::File::open(&source).unwrap()).unwrap();
         set_executor(&store, json!({"sha256": sha256}));
         assert_eq!(obstacle().await.is_some(), is_outdated, "{version}");
+    }
+}
+
+#[test]
+fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
+    let entry: Value =
+        serde_json::from_slice(&release::read("entries/current.json")).unwrap();
+    let mut stored = entry["record"].clone();
+    let intact = super::state::convert(&stored, &Default::default()).unwrap();
+    let cluster_id = stored["cluster"]["Formed"]["cluster_id"].clone();
+    for slot in stored["pods"].as_object_mut().unwrap().values_mut() {
+        let member_id = slot["launch"]["member_id"].clone();
+        slot["membership"] = json!("Absent");
+        slot["superseded"] = json!([{"cluster_id": cluster_id, "member_id": member_id}]);
+    }
+
+    let repaired = super::state::convert(&stored, &Default::default()).unwrap();
+    assert_eq!(repaired.slots.values().count(), 3);
+    for (name, slot) in repaired.slots.iter() {
+        let member = intact.slots[name].membership.enrolled().unwrap();
+        assert_eq!(slot.membership, Membership::Voter(member.clone()));
+        assert!(slot.superseded.is_empty());
     }
 }

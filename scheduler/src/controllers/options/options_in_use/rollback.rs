@@ -105,9 +105,9 @@ fn is_rolled_out(model: &Model) -> bool {
 
 /// Whether a member has been given other options, and has yet to prove that it serves with them.
 fn is_trying_new_options(slot: &Slot) -> bool {
-    let updating = slot.wish.updating.as_ref();
+    let updating = slot.updating();
     updating.is_some_and(|updating| {
-        updating.moves || updating.from != slot.wish.launch_config
+        slot.is_moved_by_update() || updating.previous_config != slot.wish.launch_config
     })
 }
 

@@ -137,7 +137,7 @@ pub(super) fn target_of_members(
         .values()
         .filter(|slot| slot.wish.launch_config.is_some() && slot.placement.is_some())
         .min_by_key(|slot| {
-            slot.wish.updating.is_some() || slot.wish.kept_back.is_some()
+            slot.updating().is_some() || slot.update_failure().is_some()
         })?;
     let (launch_config, placement) = slot
         .wish

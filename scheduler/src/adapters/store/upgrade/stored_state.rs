@@ -1,17 +1,16 @@
-//! Reads a state of formats 1 to 4. The steps that need no options are the planner's.
-
-use std::collections::BTreeMap;
+//! Reads the state of an earlier release, together with the targets that its conversion needs.
 
 use etcd_planner::PersistedState;
-use etcd_planner::model::state::upgrade::{self, EarlierSlots};
 use serde::Deserialize;
+use serde_json::Value;
 
+use super::state::{self, Targets};
 use crate::adapters::store::{Store, StoreError, StoredState, StoredTarget, option_keys};
 
 #[derive(Deserialize)]
-struct Earlier {
-    #[serde(rename = "record")]
-    state: EarlierSlots,
+struct EarlierEntry {
+    version: u64,
+    record: Value,
 }
 
 impl Store {
@@ -20,23 +19,22 @@ impl Store {
         json: &[u8],
     ) -> Result<StoredState, StoreError> {
         let what = "the persisted state";
-        let mut stored: StoredState = self.parse(what, json)?;
-        let earlier: Earlier = self.parse(what, json)?;
-        let state = &mut stored.state;
-        state.slots = earlier.state.into();
-
-        let launches = state.slots.values().filter_map(|slot| slot.launch.as_ref());
-        let mut targets = BTreeMap::new();
-        for id in launches.map(|launch| &launch.target).chain([&state.target]) {
-            if let Some(stored) = self.target(id)? {
-                targets.insert(id.clone(), stored.target);
+        let entry: EarlierEntry = self.parse(what, json)?;
+        let mut targets = Targets::new();
+        for id in self.targets()? {
+            if let Some(stored) = self.target(&id)? {
+                targets.insert(id.0, stored.target);
             }
         }
-        upgrade::convert(state, &targets);
+        let mut state = state::convert(&entry.record, &targets)
+            .map_err(|error| self.damaged(format!("{what} cannot be parsed: {error}")))?;
         if let Some(current) = self.target(&state.target)? {
-            add_roles_and_networks(state, &current);
+            add_roles_and_networks(&mut state, &current);
         }
-        Ok(stored)
+        Ok(StoredState {
+            version: entry.version,
+            state,
+        })
     }
 }
 

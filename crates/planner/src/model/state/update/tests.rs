@@ -7,13 +7,18 @@ use crate::model::offer::{AgentId, ExecutorId, Megabytes, TaskId};
 use crate::model::programs::Programs;
 use crate::model::state::{Enrolled, Launch, Membership};
 
-const STATES: [State; 6] = [
-    State::Idle,
-    State::Restarting,
-    State::Moving,
-    State::Observing,
-    State::RolledBack,
-    State::Halted,
+#[derive(Debug)]
+struct TestPermit;
+
+impl UpdatePermit for TestPermit {}
+
+const STATES: [UpdateStage; 6] = [
+    UpdateStage::Idle,
+    UpdateStage::Restarting,
+    UpdateStage::Moving,
+    UpdateStage::Observing,
+    UpdateStage::RolledBack,
+    UpdateStage::Halted,
 ];
 
 /// A row for each input, and a column for each state. `-` ignores the input.
@@ -51,10 +56,10 @@ fn launch_config(stop_grace_ms: u64) -> LaunchConfig {
     }
 }
 
-fn restart(launch_config: LaunchConfig) -> Input {
-    Input::Restart(
-        TrialPermit::FOR_TESTS,
-        Box::new(Restart {
+fn restart(launch_config: LaunchConfig) -> UpdateInput<'static> {
+    UpdateInput::Restart(
+        &TestPermit,
+        Box::new(UpdateRestart {
             at: Timestamp(1),
             launch_config,
             previous_needs: None,
@@ -62,22 +67,22 @@ fn restart(launch_config: LaunchConfig) -> Input {
     )
 }
 
-fn inputs() -> [Input; 10] {
+fn inputs() -> [UpdateInput<'static>; 10] {
     [
         restart(launch_config(3)),
-        Input::Move(TrialPermit::FOR_TESTS, Timestamp(2)),
-        Input::ResetTimeout(Timestamp(2)),
-        Input::Withdraw,
-        Input::Finish,
-        Input::Revert,
-        Input::Reject(String::new()),
-        Input::RollBack(String::new()),
-        Input::Halt(String::new()),
-        Input::ClearFailure,
+        UpdateInput::Move(&TestPermit, Timestamp(2)),
+        UpdateInput::ResetTimeout(Timestamp(2)),
+        UpdateInput::Withdraw,
+        UpdateInput::Finish,
+        UpdateInput::Revert,
+        UpdateInput::Reject(FailureCause::Configuration, String::new()),
+        UpdateInput::RollBack(String::new()),
+        UpdateInput::Halt(String::new()),
+        UpdateInput::ClearFailure,
     ]
 }
 
-fn name(input: &Input) -> String {
+fn name(input: &UpdateInput<'_>) -> String {
     format!("{input:?}")
         .chars()
         .take_while(char::is_ascii_alphabetic)
@@ -104,9 +109,9 @@ fn launch(slot: &mut Slot) {
 }
 
 /// A voter that has served with `launch_config(1)`, on its way to `launch_config(2)`.
-fn slot_in(state: State) -> Slot {
+fn slot_in(state: UpdateStage) -> Slot {
     let (mut slot, input) = match state {
-        State::Idle => {
+        UpdateStage::Idle => {
             let voter = Enrolled {
                 member_id: MemberId(1),
                 peer_url: String::new(),
@@ -120,34 +125,40 @@ fn slot_in(state: State) -> Slot {
             slot.wish.launch_config = Some(launch_config(1));
             (slot, None)
         }
-        State::Restarting => (slot_in(State::Idle), Some(restart(launch_config(2)))),
-        State::Moving => (
-            slot_in(State::Idle),
-            Some(Input::Move(TrialPermit::FOR_TESTS, Timestamp(1))),
+        UpdateStage::Restarting => {
+            (slot_in(UpdateStage::Idle), Some(restart(launch_config(2))))
+        }
+        UpdateStage::Moving => (
+            slot_in(UpdateStage::Idle),
+            Some(UpdateInput::Move(&TestPermit, Timestamp(1))),
         ),
-        State::Observing => (slot_in(State::Restarting), None),
-        State::RolledBack => (
-            slot_in(State::Observing),
-            Some(Input::RollBack("first".into())),
+        UpdateStage::Observing => (slot_in(UpdateStage::Restarting), None),
+        UpdateStage::RolledBack => (
+            slot_in(UpdateStage::Observing),
+            Some(UpdateInput::RollBack("first".into())),
         ),
-        State::Halted => (slot_in(State::Observing), Some(Input::Halt("first".into()))),
+        UpdateStage::Halted => (
+            slot_in(UpdateStage::Observing),
+            Some(UpdateInput::Halt("first".into())),
+        ),
     };
     match input {
-        Some(input) => apply(&mut slot, &target(), input),
+        Some(input) => assert!(slot.apply_update(&target(), input)),
         None => launch(&mut slot),
     }
-    assert_eq!(State::of(&slot, &target()), state);
+    assert_eq!(slot.update_stage(&target()), state);
     slot
 }
 
 #[test]
 fn every_state_and_input() {
     let mut rows = vec![STATES.map(|state| format!("{state:?}")).to_vec()];
-    for input in inputs() {
-        let cells = STATES.map(|state| {
-            transition(state, &input).map_or("-".to_owned(), |next| format!("{next:?}"))
+    for (row, input) in inputs().iter().enumerate() {
+        let cells = STATES.map(|stage| {
+            let next = transition(stage, inputs().into_iter().nth(row).unwrap());
+            next.map_or("-".to_owned(), |next| format!("{next:?}"))
         });
-        rows.push([name(&input)].into_iter().chain(cells).collect());
+        rows.push([name(input)].into_iter().chain(cells).collect());
     }
     let expected = TABLE
         .trim()
@@ -156,32 +167,24 @@ fn every_state_and_input() {
     assert_eq!(rows, Vec::from_iter(expected));
 }
 
-#[test]
-fn the_stored_fields_decode_to_the_next_state() {
-    for state in STATES {
-        for input in inputs() {
-            let (context, expected) = (
-                format!("{state:?}, {}", name(&input)),
-                transition(state, &input),
-            );
-            let mut slot = slot_in(state);
-            apply(&mut slot, &target(), input);
-            match expected {
-                Some(next) => assert_eq!(State::of(&slot, &target()), next, "{context}"),
-                None => assert_eq!(slot, slot_in(state), "{context}"),
-            }
-        }
+/// The stage after an input, or `None` if it does not apply.
+fn transition(stage: UpdateStage, input: UpdateInput<'_>) -> Option<UpdateStage> {
+    let mut slot = slot_in(stage);
+    if slot.apply_update(&target(), input) {
+        return Some(slot.update_stage(&target()));
     }
+    assert_eq!(slot, slot_in(stage));
+    None
 }
 
 #[test]
 fn a_rollback_skips_a_configuration_that_has_not_proved_healthy() {
-    let mut slot = slot_in(State::Observing);
-    apply(&mut slot, &target(), restart(launch_config(3)));
+    let mut slot = slot_in(UpdateStage::Observing);
+    slot.apply_update(&target(), restart(launch_config(3)));
     launch(&mut slot);
-    apply(&mut slot, &target(), Input::RollBack(String::new()));
+    slot.apply_update(&target(), UpdateInput::RollBack(String::new()));
     assert_eq!(slot.wish.launch_config, Some(launch_config(1)));
-    assert_eq!(State::of(&slot, &TargetId("t3".into())), State::Idle);
+    assert_eq!(slot.update_stage(&TargetId("t3".into())), UpdateStage::Idle);
 }
 
 #[test]
@@ -201,8 +204,9 @@ fn the_diagram_has_exactly_the_transitions() {
     let mut actual = BTreeSet::new();
     for state in STATES {
         for input in inputs() {
-            if let Some(next) = transition(state, &input).filter(|next| *next != state) {
-                actual.insert(format!("{state:?} --> {next:?} : {}", name(&input)));
+            let name = name(&input);
+            if let Some(next) = transition(state, input).filter(|next| *next != state) {
+                actual.insert(format!("{state:?} --> {next:?} : {name}"));
             }
         }
     }

@@ -1,0 +1,130 @@
+//! Frozen copies of the types of formats 1 to 4, as far as format 5 differs from them. Never change what they read.
+//!
+//! Each field `unchanged` has the rest, which format 5 stores in the same way.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_launch::{ClusterId, MemberId, SupersededIdentity};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+pub(super) type Fields = Map<String, Value>;
+
+/// A pod's old member was stored under the pod's number plus this.
+pub(super) const LEAVING: u16 = 10_000;
+
+#[derive(Deserialize)]
+pub(super) struct Record {
+    pub(super) target: String,
+    pub(super) cluster: Cluster,
+    pub(super) pods: BTreeMap<u16, Seat>,
+    #[serde(flatten)]
+    pub(super) unchanged: Fields,
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) enum Cluster {
+    Unborn,
+    Forming(Incarnation),
+    Abandoning {
+        incarnation: Incarnation,
+        why: String,
+    },
+    Formed(Incarnation),
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Incarnation {
+    pub(super) token: String,
+    pub(super) cluster_id: ClusterId,
+    pub(super) since: u64,
+    pub(super) first_raft_index: Option<u64>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Seat {
+    #[serde(default)]
+    pub(super) duty: Duty,
+    pub(super) recipe: Option<Fields>,
+    pub(super) updating: Option<Updating>,
+    pub(super) kept_back: Option<KeptBack>,
+    pub(super) placement: Option<Fields>,
+    pub(super) membership: Membership,
+    pub(super) launch: Option<Fields>,
+    pub(super) superseded: BTreeSet<SupersededIdentity>,
+    pub(super) reached: Option<Reached>,
+
+    // Format 2 has replaced these by `duty`, and by a field of the membership.
+    pub(super) replace: Option<Fields>,
+    pub(super) not_replaced: Option<String>,
+    pub(super) exchange_asked: Option<String>,
+    pub(super) may_return: Option<Enrolled>,
+    pub(super) leaving_since: Option<u64>,
+    #[serde(default)]
+    pub(super) stays: bool,
+
+    #[serde(flatten)]
+    pub(super) unchanged: Fields,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+pub(super) enum Duty {
+    #[default]
+    Serve,
+    ServeOn(String),
+    Replace(Fields),
+    Leave(String, Option<Fields>),
+    HandOver(Fields, u64),
+    Stay(Fields),
+}
+
+#[derive(Deserialize)]
+pub(super) struct Updating {
+    pub(super) since: u64,
+    pub(super) generation: u64,
+    pub(super) from: Option<Fields>,
+    pub(super) needs: Option<Fields>,
+    #[serde(default)]
+    pub(super) moves: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct KeptBack {
+    pub(super) target: String,
+    pub(super) why: String,
+    pub(super) went_back: bool,
+}
+
+/// How the text of an update's failure began if the new member had found no agent.
+pub(super) const NO_AGENT: &str = "no agent can hold the new member";
+
+#[derive(Deserialize, Serialize)]
+pub(super) enum Membership {
+    Absent,
+    Founder(Enrolled),
+    Adding {
+        peer_url: String,
+    },
+    Learner(Enrolled),
+    Voter(Enrolled),
+    Lost {
+        member_id: MemberId,
+        why: String,
+        may_return: Option<Enrolled>,
+    },
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Enrolled {
+    pub(super) member_id: MemberId,
+    pub(super) peer_url: String,
+    pub(super) launched: bool,
+    pub(super) started: bool,
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct Reached {
+    pub(super) member_id: MemberId,
+    #[serde(flatten)]
+    pub(super) unchanged: Fields,
+}

@@ -1,0 +1,41 @@
+//! Converts the planner's state from formats 1 to 4. The planner's simulation includes this module, so it uses nothing
+//! else of the scheduler.
+
+mod format4;
+mod repairs;
+mod slots;
+
+use std::collections::BTreeMap;
+
+use etcd_planner::model::state::STATE_FORMAT;
+use etcd_planner::{PersistedState, Target};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::format4::{Fields, Record};
+
+/// The stored targets, by their IDs.
+pub(crate) type Targets = BTreeMap<String, Target>;
+
+/// The state in the current format.
+pub(crate) fn convert(
+    stored: &Value,
+    targets: &Targets,
+) -> serde_json::Result<PersistedState> {
+    let mut record = Record::deserialize(stored)?;
+    repairs::apply(&mut record, targets)?;
+    let changed = json!({
+        "format": STATE_FORMAT,
+        "target": record.target,
+        "cluster": record.cluster,
+        "pods": slots::convert(record.pods),
+    });
+    serde_json::from_value(merge(record.unchanged, changed))
+}
+
+fn merge(mut unchanged: Fields, changed: Value) -> Value {
+    if let Value::Object(changed) = changed {
+        unchanged.extend(changed);
+    }
+    Value::Object(unchanged)
+}

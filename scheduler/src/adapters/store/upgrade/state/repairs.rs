@@ -1,0 +1,125 @@
+//! Adds what the first releases did not store, and corrects what they could store wrongly.
+
+use etcd_launch::{MemberId, SupersededIdentity, TlsStage};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Targets;
+use super::format4::{Cluster, Duty, Enrolled, LEAVING, Membership, Record, Seat};
+
+pub(super) fn apply(record: &mut Record, targets: &Targets) -> serde_json::Result<()> {
+    for (number, seat) in &mut record.pods {
+        convert_format_1(seat, *number >= LEAVING)?;
+        add_launch_config(seat, targets)?;
+    }
+    reinstate_members(record, targets)
+}
+
+fn convert_format_1(seat: &mut Seat, is_leaving: bool) -> serde_json::Result<()> {
+    if let Membership::Lost { may_return, .. } = &mut seat.membership
+        && may_return.is_none()
+    {
+        *may_return = seat.may_return.take();
+    }
+    if seat.duty != Duty::Serve {
+        return Ok(());
+    }
+    let since = seat.leaving_since.unwrap_or_default();
+    let mut request = seat.replace.take();
+    if is_leaving && request.is_none() {
+        let how = json!({"place": "Any", "force": false});
+        request = serde_json::from_value(
+            json!({"since": since, "how": how, "cause": "Operator"}),
+        )?;
+    }
+    seat.duty = match (request, seat.exchange_asked.take()) {
+        (Some(request), _) if is_leaving && seat.stays => Duty::Stay(request),
+        (Some(request), _) if is_leaving => Duty::HandOver(request, since),
+        (request, Some(method)) => Duty::Leave(method, request),
+        (Some(request), None) => Duty::Replace(request),
+        (None, None) => seat.not_replaced.take().map_or(Duty::Serve, Duty::ServeOn),
+    };
+    Ok(())
+}
+
+/// Without a launch configuration, a member would be restarted although nothing has changed.
+fn add_launch_config(seat: &mut Seat, targets: &Targets) -> serde_json::Result<()> {
+    let launched_with = seat
+        .launch
+        .as_ref()
+        .and_then(|launch| launch.get("target")?.as_str());
+    if seat.recipe.is_none()
+        && let Some(target) = launched_with.and_then(|id| targets.get(id))
+    {
+        seat.recipe = serde_json::from_value(json!(target.launch_config(target.tls)))?;
+    }
+    Ok(())
+}
+
+/// Releases before 1.5.0 could give up all members of a formed cluster, after a member list from another etcd.
+///
+/// etcd never removes its last voter, so that state is wrong. The members start again on their own data, as after
+/// a power cut. One that really was removed can neither vote nor lead, and their list then shows that.
+fn reinstate_members(record: &mut Record, targets: &Targets) -> serde_json::Result<()> {
+    let has_voter = record.pods.values().any(|seat| {
+        matches!(
+            seat.membership,
+            Membership::Founder(_) | Membership::Voter(_) | Membership::Lost { .. }
+        )
+    });
+    let Cluster::Formed(cluster) = &record.cluster else {
+        return Ok(());
+    };
+    if has_voter {
+        return Ok(());
+    }
+    let tls_of_target = targets.get(&record.target).map(|target| target.tls);
+    for seat in record.pods.values_mut() {
+        // Only a voter confirms its position.
+        let voter_id = seat.reached.as_ref().map(|reached| reached.member_id);
+        let launched_id = match seat
+            .launch
+            .as_ref()
+            .and_then(|launch| launch.get("member_id"))
+        {
+            Some(id) => Option::<MemberId>::deserialize(id)?,
+            None => None,
+        };
+        let tls = match seat.recipe.as_ref().and_then(|recipe| recipe.get("scheme")) {
+            Some(tls) => Some(TlsStage::deserialize(tls)?),
+            None => tls_of_target,
+        };
+        let (Some(member_id), Some(tls), Some(placement), Membership::Absent) = (
+            launched_id.or(voter_id),
+            tls,
+            &seat.placement,
+            &seat.membership,
+        ) else {
+            continue;
+        };
+        let identity = SupersededIdentity {
+            cluster_id: cluster.cluster_id,
+            member_id,
+        };
+        if !seat.superseded.remove(&identity) {
+            continue;
+        }
+        let placement = json!(placement);
+        let address = String::deserialize(&placement["address"])?;
+        let port = u16::deserialize(&placement["needs"]["peer_port"])?;
+        let is_voter = voter_id == Some(member_id);
+        let enrolled = Enrolled {
+            member_id,
+            peer_url: format!("{}://{address}:{port}", tls.peer_scheme()),
+            launched: true,
+            started: is_voter,
+        };
+        seat.membership = if is_voter {
+            Membership::Voter(enrolled)
+        } else {
+            Membership::Learner(enrolled)
+        };
+        record.unchanged.remove("unmanaged");
+    }
+    Ok(())
+}
