@@ -1,5 +1,7 @@
 //! Changes the model for one event.
 
+use crate::model::state::Initiator;
+use crate::model::state::RestartRequest;
 use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 
@@ -160,8 +162,12 @@ impl Model {
             Event::Tick => {}
 
             // What operators ask for.
-            Event::RestartAsked { pod } => restart::request(self, pod, false),
-            Event::ForcedRestartAsked { pod } => restart::request(self, pod, true),
+            Event::RestartAsked { pod } => {
+                restart::request(self, pod, RestartRequest::Normal)
+            }
+            Event::ForcedRestartAsked { pod } => {
+                restart::request(self, pod, RestartRequest::Forced)
+            }
             Event::ReplaceAsked { pod, how } => self.change_slot(pod, |slot| {
                 replacement::request(slot, how, ReplaceCause::Operator, now);
             }),
@@ -169,7 +175,7 @@ impl Model {
             Event::AgentGone { host } => agents::note_gone(&mut self.state, &host),
             Event::AgentDrained { host, by } => agents::drain(self, &host, &by, now),
             Event::PauseAsked { pod, by } => {
-                self.change_slot(pod, |slot| agents::stop(slot, &by, now))
+                self.change_slot(pod, |slot| slot.pause(Initiator::Operator(by), now))
             }
             Event::ResumeAsked { pod } => self.change_slot(pod, pause::resume),
             Event::PlanCommand(command) => plan_commands::carry_out(self, &command, now),
@@ -305,7 +311,7 @@ impl Model {
     /// short time.
     fn note_room(&mut self, offers: &[Offer]) {
         let slots = self.state.slots.values();
-        for placement in slots.filter_map(|slot| slot.placement.as_ref()) {
+        for placement in slots.filter_map(|slot| slot.placement()) {
             let of_agent = offers.iter().filter(|it| it.agent_id == placement.agent_id);
             for seen in of_agent.filter_map(|it| RoomSeen::of(it, placement)) {
                 let id = placement.reservation_id.clone();
@@ -327,7 +333,7 @@ impl Model {
             OperationVerdict::Failed => {}
         }
         for slot in self.state.slots.values_mut() {
-            let Some(placement) = &mut slot.placement else {
+            let Some(placement) = slot.placement_mut() else {
                 continue;
             };
             if let Some(Resize {
@@ -456,11 +462,7 @@ impl Model {
         self.observed.unknown_reservations = decision.unknown_reservations;
         let is_of_slot = |id: &ReservationId| {
             let mut slots = self.state.slots.values();
-            slots.any(|it| {
-                it.placement
-                    .as_ref()
-                    .is_some_and(|it| it.reservation_id == *id)
-            })
+            slots.any(|it| it.placement().is_some_and(|it| it.reservation_id == *id))
         };
         self.observed.slots.retain(|id, _| is_of_slot(id));
         self.observed.volumes_seen.retain(|id, _| is_of_slot(id));

@@ -32,7 +32,7 @@ use crate::model::observed::MesosLink;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
-use crate::model::state::{HowToReplace, Lifecycle, NewPlace};
+use crate::model::state::{Lifecycle, NewPlace, ReplaceOptions};
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, other_clusters, risks};
 use crate::words::WaitingReason;
@@ -301,7 +301,7 @@ fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
 pub fn command_for(action: &Action) -> Option<Command> {
     let replace = |pod: &Pod, place| Command::ReplacePod {
         pod: pod.0,
-        how: HowToReplace {
+        how: ReplaceOptions {
             place,
             force: false,
         },

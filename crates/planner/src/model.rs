@@ -143,7 +143,7 @@ impl Model {
     /// The task of a pod's newest launch, as reported in the present subscription.
     pub fn task(&self, pod: SlotName) -> Option<&TaskSeen> {
         let seen = self.seen(pod).task.as_ref()?;
-        let launch = self.state.slots.get(pod)?.launch.as_ref()?;
+        let launch = self.state.slots.get(pod)?.launch()?;
         // What is known of an earlier task says nothing about this one.
         let is_newest = seen.task_id == launch.task_id;
         (is_newest && seen.epoch == self.session()?.epoch).then_some(seen)
@@ -168,7 +168,7 @@ impl Model {
         };
         is_starting
             && matches!(self.phase(pod), None | Some(Phase::Preparing))
-            && self.state.slots[pod].failures.in_a_row > 0
+            && self.state.slots[pod].failures().in_a_row > 0
     }
 
     pub(crate) fn pods(&self) -> impl Iterator<Item = SlotName> + Clone {
@@ -176,7 +176,7 @@ impl Model {
     }
 
     pub(crate) fn placement(&self, pod: SlotName) -> Option<&Placement> {
-        self.state.slots.get(pod)?.placement.as_ref()
+        self.state.slots.get(pod)?.placement()
     }
 
     pub(crate) fn running(&self, pod: SlotName) -> Option<&Launch> {

@@ -169,7 +169,7 @@ fn appetite(draft: &Draft<'_>) -> Appetite {
             {
                 Appetite::AnyAgent
             } else if launching::is_to_be_launched(draft, index) {
-                let failures = &draft.slot(index).failures;
+                let failures = draft.slot(index).failures();
                 match failures.retry_at {
                     Some(retry_at) if retry_at > draft.now() => Appetite::Soon,
                     _ => Appetite::OwnResources,

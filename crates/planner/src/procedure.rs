@@ -7,7 +7,7 @@ use etcd_launch::SlotName;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal};
-use crate::model::state::{Failures, PersistedState, Slot, Slots};
+use crate::model::state::{PersistedState, Slot, Slots};
 use crate::model::target::{LaunchConfig, Target};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -90,8 +90,8 @@ pub(crate) trait Procedure {
     /// Does the step of a pod again.
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
         if let Some(slot) = slots.get_mut(step) {
-            slot.failures = Failures::default();
-            slot.wish.restart_asked = slot.runs();
+            slot.clear_failures();
+            slot.repeat_restart();
         }
     }
 

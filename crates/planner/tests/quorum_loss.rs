@@ -8,6 +8,7 @@
 mod agents;
 mod observing;
 
+use etcd_planner::model::state::SlotFields;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,7 +41,10 @@ fn check(voters: &str, expected: &str) {
         since: Timestamp(1),
     });
     for (index, known) in (0..).zip(voters.split_whitespace()) {
-        model.state.slots.insert(SlotName::of(index), voter(index));
+        model
+            .state
+            .slots
+            .insert(etcd_launch::PodIndex(index), voter(index));
         learn(&mut model, index, known);
     }
     let now = T0.plus(Duration::from_secs(10));
@@ -102,21 +106,22 @@ fn learn(model: &mut Model, index: u16, known: &str) {
         // Its last launch has failed, and Mesos has not told of the next one yet.
         "tried-again" => {
             let pod = model.state.slots.get_mut(SlotName::of(index)).unwrap();
-            pod.failures.in_a_row = 4;
-            pod.launch.as_mut().unwrap().seen = false;
+            pod.edit_failures().in_a_row = 4;
+            pod.edit_launch().as_mut().unwrap().seen = false;
         }
         "ended" => {
-            model
+            *model
                 .state
                 .slots
                 .get_mut(SlotName::of(index))
                 .unwrap()
-                .launch = None
+                .edit_launch() = None
         }
         "lost" => {
             let pod = model.state.slots.get_mut(SlotName::of(index)).unwrap();
-            pod.launch = None;
-            pod.membership = Membership::lost(MemberId(index.into()), "agent given up");
+            *pod.edit_launch() = None;
+            *pod.edit_membership() =
+                Membership::lost(MemberId(index.into()), "agent given up");
         }
         other => panic!("{other}"),
     }
@@ -204,7 +209,7 @@ fn told(index: u16, etcd: EtcdSigns) -> RoomReport {
 fn voter(index: u16) -> Slot {
     let address = format!("10.0.0.{index}");
     let agent_id = AgentId(format!("agent-{index}"));
-    Slot {
+    SlotFields {
         membership: Membership::Voter(Enrolled {
             member_id: MemberId(index.into()),
             peer_url: format!("http://{address}:2380"),
@@ -246,8 +251,9 @@ fn voter(index: u16) -> Slot {
             end: None,
         }),
         deployed: true,
-        ..Slot::default()
+        ..SlotFields::default()
     }
+    .into_slot()
 }
 
 fn answer(index: u16, has_leader: bool, linearizable: bool) -> MemberAnswer {

@@ -36,7 +36,7 @@ fn launched() -> Model {
     let mut model = subscribed(target);
     model.apply(Event::Offers(vec![offer("a")]), T0);
     let _ = carry_out(&mut model, T0);
-    assert!(model.state.slots[POD].launch.is_some());
+    assert!(model.state.slots[POD].launch().is_some());
     model
 }
 
@@ -80,9 +80,9 @@ fn probed(model: &mut Model, seconds: u64, answer: MemberAnswer) {
 
 fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
     let pod = &model.state.slots[POD];
-    let launch = pod.launch.clone().unwrap();
-    let report =
-        refusal.map(|refusal| Report::new(POD, pod.generation, Phase::Refused(refusal)));
+    let launch = pod.launch().cloned().unwrap();
+    let report = refusal
+        .map(|refusal| Report::new(POD, pod.generation(), Phase::Refused(refusal)));
     let status = TaskStatus {
         task_id: launch.task_id,
         agent_id: Some(launch.agent_id),
@@ -164,7 +164,7 @@ fn what_is_not_believed() {
     // What one member had says nothing about the next one in its place.
     probed(&mut model, 4, answer(1, 2, 10, true));
     let pod = model.state.slots.get_mut(POD).unwrap();
-    pod.membership.enrolled_mut().unwrap().member_id = MemberId(7);
+    pod.edit_membership().enrolled_mut().unwrap().member_id = MemberId(7);
     assert_eq!(recorded(&model), "nothing");
     probed(&mut model, 5, answer(7, 1, 3, true));
     assert_eq!(recorded(&model), "term 1 index 3");
@@ -183,7 +183,7 @@ fn at_rest_nothing_is_written() {
 
 /// The pod's own resources, offered once more, and the launch that follows.
 fn relaunched(model: &mut Model, seconds: u64) -> Option<LaunchSpec> {
-    let placement = model.state.slots[POD].placement.clone().unwrap();
+    let placement = model.state.slots[POD].placement().cloned().unwrap();
     let mut offer = offer("a");
     offer.id = OfferId(format!("again-{seconds}"));
     offer.received = after(seconds);
@@ -232,18 +232,15 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
     for times in 1..=3 {
         ended(&mut model, at, Some(refusal.clone()));
         let pod = &model.state.slots[POD];
-        assert_eq!(
-            pod.launch.as_ref().unwrap().end.as_ref().unwrap().kind,
-            kind
-        );
+        assert_eq!(pod.launch().unwrap().end.as_ref().unwrap().kind, kind);
         // The member stays who it is: an operator decides.
-        assert_eq!(pod.membership.member_id(), Some(MemberId(1)));
+        assert_eq!(pod.membership().member_id(), Some(MemberId(1)));
         assert_eq!(recorded(&model), reached);
         let decision = carry_out(&mut model, after(at));
         let waiting = &decision.waiting[&POD];
         assert_eq!(waiting.code(), code);
         let why = "TASK_FAILED: so said the executor";
-        assert_eq!(model.state.slots[POD].failures.in_a_row, times);
+        assert_eq!(model.state.slots[POD].failures().in_a_row, times);
         let expected = format!("{text}, and no quorum to copy it from: {why}");
         assert_eq!(waiting.to_string(), expected);
         at += 60;

@@ -33,7 +33,7 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     let persisted = &published.state;
     let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
     let pods = persisted.slots.iter();
-    let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement.as_ref()?, None)));
+    let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement()?, None)));
     let kept = persisted
         .abandoned
         .iter()

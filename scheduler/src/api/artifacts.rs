@@ -40,7 +40,7 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     let has_formed = published.state.cluster.is_formed();
     let mut pods = published.state.slots.values();
     let is_needed = published.state.staging.is_some() || pods.any(
-        |pod| matches!(&pod.membership, Membership::InitialMember(enrolled) if !enrolled.started),
+        |pod| matches!(pod.membership(), Membership::InitialMember(enrolled) if !enrolled.started),
     );
     (wanted == path && (!has_formed || is_needed)).then_some(id)
 }

@@ -15,7 +15,7 @@ use super::pods::newest_launch;
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer};
-use crate::adapters::mesos::framework::places;
+
 use crate::state::published::Published;
 
 pub(crate) fn routes() -> Routes {
@@ -113,7 +113,7 @@ async fn task_statuses(
 
 async fn reservations(State(state): State<ApiState>) -> Response {
     let mut by_host = Reservations::new();
-    for placement in places(&state.published().state) {
+    for placement in state.published().state.placements() {
         by_host
             .entry(placement.hostname.0.clone())
             .or_default()

@@ -74,7 +74,7 @@ fn open_steps<'a>(
             .state
             .slots
             .get(pod)
-            .is_some_and(|slot| slot.deployed)
+            .is_some_and(|slot| slot.is_deployed())
     };
     rollout
         .phases

@@ -47,7 +47,7 @@ pub(crate) async fn scraped(State(state): State<ApiState>) -> Response {
     let published = state.published();
     let voters = published.state.slots.iter().filter(|(_, pod)| votes(pod));
     let targets = voters.filter_map(|(index, pod)| {
-        let placement = pod.placement.as_ref()?;
+        let placement = pod.placement()?;
         let port = placement.needs.client_port;
         let labels = [
             ("__scheme__", published.client_scheme(pod).to_owned()),
@@ -64,7 +64,7 @@ pub(crate) async fn scraped(State(state): State<ApiState>) -> Response {
 }
 
 fn votes(pod: &Slot) -> bool {
-    let membership = &pod.membership;
+    let membership = pod.membership();
     matches!(
         membership,
         Membership::InitialMember(_) | Membership::Voter(_)
@@ -86,7 +86,7 @@ pub(crate) fn endpoint(published: &Published, options: &Options) -> Endpoint {
         ),
     };
     for (index, pod) in published.state.slots.iter() {
-        if let (true, Some(placement)) = (votes(pod), &pod.placement) {
+        if let (true, Some(placement)) = (votes(pod), pod.placement()) {
             let port = placement.needs.client_port;
             let domain = match &placement.network {
                 Some(Network::Virtual(network)) => &network.dns_domain,

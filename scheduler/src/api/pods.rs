@@ -77,16 +77,16 @@ pub(crate) fn known_pod(published: &Published, name: &str) -> Result<SlotName, R
 }
 
 pub(crate) fn newest_launch(published: &Published, pod: SlotName) -> Option<&Launch> {
-    published.state.slots.get(pod)?.launch.as_ref()
+    published.state.slots.get(pod)?.launch()
 }
 
 /// The task's state as the SDK writes it, which has words of its own for pauses.
 fn sdk_state(published: &Published, pod: SlotName) -> Option<&'static str> {
     let state = published.task_state(pod)?.trim_start_matches("TASK_");
     let recorded = published.state.slots.get(pod)?;
-    let launch = recorded.launch.as_ref()?;
+    let launch = recorded.launch()?;
     let running = recorded.runs() && state == "RUNNING";
-    Some(match (recorded.wish.paused.is_some(), launch.paused) {
+    Some(match (recorded.paused().is_some(), launch.paused) {
         (true, true) if running => "PAUSED",
         (true, _) => "PAUSING",
         (false, true) => "STARTING",
@@ -114,7 +114,7 @@ fn task_records(published: &Published, pod: SlotName) -> Vec<TaskRecord> {
         .state
         .slots
         .get(pod)
-        .and_then(|pod| pod.placement.as_ref());
+        .and_then(|pod| pod.placement());
     let info = TaskInfo {
         name: pod.task_name(),
         task_id: wrapped(&launch.task_id.0),

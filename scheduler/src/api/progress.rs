@@ -13,7 +13,7 @@ pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
         .state
         .slots
         .values()
-        .filter_map(|slot| slot.launched_launch_config());
+        .filter_map(|slot| slot.launched_config());
     let left = launch_configs
         .map(|launch_config| {
             (launch_config.tls as usize).abs_diff(published.target.tls as usize)
@@ -24,7 +24,7 @@ pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
 
 pub(super) fn transfer_percent(published: &Published, pod: SlotName) -> Option<u8> {
     if !matches!(
-        published.state.slots.get(pod)?.membership,
+        published.state.slots.get(pod)?.membership(),
         Membership::Learner(_)
     ) {
         return published.transfers.get(&pod).copied();

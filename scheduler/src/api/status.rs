@@ -134,15 +134,15 @@ fn cluster_status(cluster: &Cluster) -> ClusterStatus {
 /// The pod that has this member.
 pub(crate) fn pod_of(published: &Published, member_id: MemberId) -> Option<SlotName> {
     let mut pods = published.state.slots.iter();
-    pods.find(|(_, pod)| pod.membership.member_id() == Some(member_id))
+    pods.find(|(_, pod)| pod.membership().member_id() == Some(member_id))
         .map(|(index, _)| index)
 }
 
 fn pod_status(published: &Published, index: SlotName) -> PodStatus {
     let nobody = Slot::default();
     let pod = published.state.slots.get(index).unwrap_or(&nobody);
-    let placement = pod.placement.as_ref();
-    let member_id = pod.membership.member_id();
+    let placement = pod.placement();
+    let member_id = pod.membership().member_id();
     let probe = published.probes.get(&index);
     let report = published.tasks.get(&index);
     let report = report.and_then(|seen| seen.report.as_ref());
@@ -160,11 +160,11 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
                 placement.needs.client_port
             )
         }),
-        task_id: pod.launch.as_ref().map(|launch| launch.task_id.0.clone()),
+        task_id: pod.launch().map(|launch| launch.task_id.0.clone()),
         task_state: published.task_state(index).map(str::to_owned),
         executor: report.map(|report| report.phase.to_string()),
         member_id: member_id.map(|id| id.to_string()),
-        role: role(&pod.membership, &published.state.cluster),
+        role: role(pod.membership(), &published.state.cluster),
         healthy: published.healthy.contains(&index),
         serves: published.serving.get(&index).and_then(serves),
         leader: member_id.is_some() && member_id == published.leader,
@@ -191,11 +191,11 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
             .cloned()
             .unwrap_or_default(),
         failures: PodFailures {
-            in_a_row: pod.failures.in_a_row,
-            last: pod.failures.last.clone(),
-            retry_at_ms: pod.failures.retry_at.map(|at| at.0),
+            in_a_row: pod.failures().in_a_row,
+            last: pod.failures().last.clone(),
+            retry_at_ms: pod.failures().retry_at.map(|at| at.0),
         },
-        down_since_ms: pod.down_since.map(|since| since.0),
+        down_since_ms: pod.down_since().map(|since| since.0),
         replaced_from_ms: published
             .members
             .get(&index)

@@ -213,7 +213,13 @@ fn deploying() -> Service {
 fn recovering() -> Model {
     let mut model = samples::healthy_model();
     let pod = SlotName::of(1);
-    let launch = model.state.slots.get_mut(pod).unwrap().launch.as_mut();
+    let launch = model
+        .state
+        .slots
+        .get_mut(pod)
+        .unwrap()
+        .edit_launch()
+        .as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: samples::NOW,
         kind: EndKind::Failed,

@@ -7,8 +7,8 @@ use etcd_api::sealed;
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::PersistedState;
 use etcd_planner::model::state::{
-    Cluster, Duty, Exchange, Fate, Membership, ReplaceCause, RestoreSource, RestoreStage,
-    TargetId,
+    Cluster, Fate, Membership, ReplaceCause, ReplaceMethod, Replacement, RestoreSource,
+    RestoreStage, TargetId,
 };
 
 use crate::release_1_7_0::{
@@ -71,10 +71,10 @@ fn an_idle_service() {
 
     assert!(state.slots.names().eq([SlotName::of(0)]));
     let slot = state.slots.get(SlotName::of(0)).unwrap();
-    assert!(matches!(slot.membership, Membership::Voter(_)) && slot.runs());
-    assert_eq!(slot.placement.as_ref().unwrap().hostname.0, "127.0.0.5");
+    assert!(matches!(slot.membership(), Membership::Voter(_)) && slot.runs());
+    assert_eq!(slot.placement().unwrap().hostname.0, "127.0.0.5");
     assert_eq!(slot.reached().unwrap().index, 179_916_187_687_497);
-    assert_eq!(slot.superseded.len(), 2);
+    assert_eq!(slot.superseded().len(), 2);
     let identity = state.identity_of(SlotName::of(0)).unwrap();
     assert_eq!(identity.member_id.to_string(), "ae49a49a1ac8a214");
 }
@@ -102,12 +102,16 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
 #[test]
 fn a_replacement_in_format_2() {
     let state = record("entries/current.replacing.json");
-    let duty = |pod| &state.slots.get(SlotName::of(pod)).unwrap().duty;
-    let Duty::Leave(Exchange::LeaveFirst, Some(replace)) = duty(0) else {
-        panic!("{:?}", duty(0));
+    let replacement = |pod| state.slots.get(SlotName::of(pod)).unwrap().replacement();
+    let Replacement::Leaving(ReplaceMethod::LeaveFirst, Some(replace)) = replacement(0)
+    else {
+        panic!("{:?}", replacement(0));
     };
     assert_eq!(replace.cause, ReplaceCause::Operator);
-    assert_eq!((duty(1), duty(2)), (&Duty::Serve, &Duty::Serve));
+    assert_eq!(
+        (replacement(1), replacement(2)),
+        (&Replacement::Idle, &Replacement::Idle)
+    );
 }
 
 #[test]

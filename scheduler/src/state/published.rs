@@ -119,7 +119,7 @@ fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
     let known = model.observed.agents.as_ref()?;
     let pods = model.state.slots.values();
     let kept = model.state.abandoned.iter().map(|old| &old.placement);
-    let places = pods.filter_map(|pod| pod.placement.as_ref()).chain(kept);
+    let places = pods.filter_map(|pod| pod.placement()).chain(kept);
     let ids = places.map(|place| &place.agent_id);
     let facts = ids.filter_map(|id| Some((id.clone(), known.get(id)?.clone())));
     Some(facts.collect())
@@ -308,7 +308,7 @@ impl Published {
 
     /// The scheme of a pod's port for clients.
     pub(crate) fn client_scheme(&self, pod: &Slot) -> &'static str {
-        let launch_config = pod.launched_launch_config();
+        let launch_config = pod.launched_config();
         launch_config
             .map_or(self.target.tls, |it| it.tls)
             .client_scheme()
@@ -322,7 +322,7 @@ impl Published {
     /// Mesos' newest word on a pod's task. None when there is no launch, or when
     /// this scheduler has not heard of it (yet).
     pub(crate) fn task_state(&self, pod: SlotName) -> Option<&'static str> {
-        let launch = self.state.slots.get(pod)?.launch.as_ref()?;
+        let launch = self.state.slots.get(pod)?.launch()?;
         if let Some(end) = &launch.end {
             return Some(match end.kind {
                 EndKind::Asked => "TASK_KILLED",

@@ -85,7 +85,7 @@ fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
                 true => (does("keep", "Keep the old member")),
                 false => { (does("replace", "Replace")) (does("reset", "Reset")) }
             }
-            @match recorded.wish.paused.is_some() {
+            @match recorded.paused().is_some() {
                 true => (does("resume", "Resume")),
                 false => (does("pause", "Pause")),
             }
@@ -116,7 +116,7 @@ fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Mark
     let size = pod.db_size_bytes;
     let needs = published.state.slots.iter();
     let needs = needs.filter(|(index, _)| index.to_string() == pod.name);
-    let needs = needs.filter_map(|(_, pod)| Some(pod.placement.as_ref()?.needs));
+    let needs = needs.filter_map(|(_, pod)| Some(pod.placement()?.needs));
     let days = members::certificate_days(published, pod);
     let failures = &pod.failures;
     html! {

@@ -268,7 +268,7 @@ fn is_reserved(model: &Model, attempts: &Attempts) -> bool {
 
 fn has_grown(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod);
-    let resize = slot.and_then(|slot| slot.placement.as_ref()?.resize.as_ref());
+    let resize = slot.and_then(|slot| slot.placement()?.resize.as_ref());
     resize.is_some_and(|resize| {
         matches!(
             resize.stage,
@@ -285,7 +285,7 @@ fn is_unfinished(
     attempts: &Attempts,
 ) -> bool {
     let slot = model.state.slots.get(pod);
-    let placement = slot.and_then(|slot| slot.placement.as_ref());
+    let placement = slot.and_then(|slot| slot.placement());
     let is_attempted = |placement: &&Placement| {
         attempts.reservations.contains(&placement.reservation_id)
     };

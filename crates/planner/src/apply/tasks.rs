@@ -15,7 +15,7 @@ use crate::model::offer::{
     AgentFacts, AgentId, Attributes, Domain, ExecutorId, Hostname, Offer, TaskId,
 };
 use crate::model::state::{
-    EndKind, Failures, Launch, LaunchEnd, Placement, PlacementStage, Slot, VolumeFault,
+    EndKind, Launch, LaunchEnd, Placement, PlacementStage, Slot, VolumeFault,
 };
 use crate::model::target::Network;
 use crate::model::time::Timestamp;
@@ -171,7 +171,7 @@ impl Model {
                 .get(&slot.name())
                 .is_some_and(|it| it.is_out_of_reach());
             let is_reached = slot.runs() && !is_out_of_reach;
-            let Some(placement) = &mut slot.placement else {
+            let Some(placement) = slot.placement_mut() else {
                 continue;
             };
             if find(placement, is_reached).is_some_and(|host| host.has(placement))
@@ -216,7 +216,7 @@ impl Model {
         }
         for index in left {
             let slot = self.state.slots.get_mut(index);
-            if let Some(placement) = slot.and_then(|slot| slot.placement.as_mut()) {
+            if let Some(placement) = slot.and_then(|slot| slot.placement_mut()) {
                 placement.stage = PlacementStage::GivenUp;
             }
         }
@@ -224,7 +224,7 @@ impl Model {
 
     /// Whether the master still lists the agent of a pod's place.
     fn lists_agent_of(&self, slot: &Slot) -> bool {
-        let (agents, placement) = (&self.observed.agents, &slot.placement);
+        let (agents, placement) = (&self.observed.agents, slot.placement());
         let listed = agents.as_ref().zip(placement.as_ref());
         listed.is_some_and(|(agents, place)| agents.contains_key(&place.agent_id))
     }
@@ -260,7 +260,7 @@ impl Model {
     /// The master has answered about a placement that its agent is gone for good.
     fn note_agent_given_up(&mut self, inquiry: &TaskId) {
         for slot in self.state.slots.values_mut() {
-            if let Some(placement) = &mut slot.placement
+            if let Some(placement) = slot.placement_mut()
                 && placement.inquiry() == *inquiry
             {
                 placement.stage = PlacementStage::GivenUp;
@@ -306,10 +306,10 @@ impl Model {
         let Some(slot) = self.state.slots.get_mut(index) else {
             return;
         };
-        if let (Some(launch), false) = (&mut slot.launch, state.is_out_of_reach()) {
-            launch.seen = true;
+        if !state.is_out_of_reach() {
+            slot.confirm_launch();
         }
-        if let Some(placement) = &mut slot.placement {
+        if let Some(placement) = slot.placement_mut() {
             // A task runs on the place, so Mesos has granted the reservation.
             if matches!(state, TaskState::Starting | TaskState::Running) {
                 placement.stage = PlacementStage::Confirmed;
@@ -398,14 +398,14 @@ impl Model {
         // shows whether etcd ever started. Only the master's own message that a task is
         // gone can come before that status.
         let is_masters_word = matches!(end, TaskEnd::Gone | TaskEnd::GoneByOperator);
-        if is_masters_word && slot.launch.as_ref().is_some_and(|launch| launch.seen) {
+        if is_masters_word && slot.launch().is_some_and(|launch| launch.seen) {
             slot.note_started();
         }
         // Records of older releases have this fact with the member, not with the place.
         let place_was_used = slot.notes().was_used
-            || slot.membership.enrolled().is_some_and(|it| it.started);
+            || slot.membership().enrolled().is_some_and(|it| it.started);
         let was_never_seen = self.state.adopted.is_some() && slot.reached().is_none();
-        let Some(launch) = slot.launch.as_mut() else {
+        let Some(launch) = slot.launch() else {
             return;
         };
         let kind = end_kind(end, launch, refusal, place_was_used);
@@ -415,16 +415,16 @@ impl Model {
             Some(Refusal::ForeignData { .. }) if was_never_seen => EndKind::DataMissing,
             _ => kind,
         };
-        launch.end = Some(LaunchEnd {
+        slot.end_launch(LaunchEnd {
             at: now,
             kind,
             why: status.words.clone(),
         });
         if let Some(Refusal::DataBehind { reached, .. }) = refusal {
-            reached::raise(slot, *reached, now);
+            slot.raise_reached(*reached, now);
         }
         match kind {
-            EndKind::Asked => slot.failures = Failures::default(),
+            EndKind::Asked => slot.clear_failures(),
             // If Mesos drops a launch at once, the next one needs a back-off. A launch
             // that had run for some time needs none.
             EndKind::Gone if now.since(issued) >= STEADY_AFTER => {}
@@ -438,7 +438,7 @@ impl Model {
             | EndKind::DataBehind
             | EndKind::DataDamaged
             | EndKind::Gone => {
-                slot.failures.note(&status.words, now);
+                slot.record_failure(&status.words, now);
             }
             EndKind::AgentGivenUp => {}
         }

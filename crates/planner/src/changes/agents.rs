@@ -8,6 +8,7 @@ mod deletion;
 
 pub use deletion::{HostNeeded, judge_deletion};
 
+use crate::model::state::Initiator;
 use etcd_launch::SlotName;
 
 use crate::changes::replacement::ReplaceRefusal;
@@ -16,8 +17,8 @@ use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::state::{
-    AbandonedPlacement, Fate, HowToReplace, Lifecycle, NewPlace, Paused, PersistedState,
-    Placement, PlacementStage, Replace, ReplaceCause, Slot,
+    AbandonedPlacement, Fate, Lifecycle, NewPlace, PersistedState, Placement,
+    PlacementStage, ReplaceCause, ReplaceOptions, ReplaceRequest, Slot,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -65,7 +66,7 @@ fn is_on(placement: &Placement, host: &Hostname) -> bool {
 /// The pods with a place on this agent.
 fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
     let is_there = |slot: &Slot| {
-        let placement = slot.placement.as_ref();
+        let placement = slot.placement();
         placement.is_some_and(|placement| is_on(placement, host))
     };
     let slots = state.slots.iter().filter(|(_, slot)| is_there(slot));
@@ -151,7 +152,7 @@ pub(crate) fn is_given_up(model: &Model, index: SlotName) -> bool {
     };
     let is_formed = state.cluster.is_formed();
     let others = quorum::count_without(&assess(model), state, index);
-    !is_formed || !slot.membership.has_vote() || others.is_majority()
+    !is_formed || !slot.membership().has_vote() || others.is_majority()
 }
 
 /// What becomes of each pod if the agent is drained.
@@ -196,7 +197,7 @@ pub fn judge_drain(
 /// not count.
 fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
     let at_work = |(index, slot): &(SlotName, &Slot)| {
-        let is_there = slot.placement.as_ref().is_some_and(|it| is_on(it, host));
+        let is_there = slot.placement().is_some_and(|it| is_on(it, host));
         is_on_its_way(*index, slot) && !(is_there && leaves_agent(*index, slot))
     };
     if let Some((busy, _)) = state.slots.iter().find(at_work) {
@@ -210,17 +211,22 @@ fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
 
 /// Whether a pod's member joins, leaves, or is to be replaced.
 fn is_on_its_way(index: SlotName, slot: &Slot) -> bool {
-    let changes = slot.membership.joins() || slot.membership.is_lost();
+    let changes = slot.membership().joins() || slot.membership().is_lost();
     index.is_leaving() || changes || slot.is_to_be_replaced()
 }
 
 /// Whether a pod's member goes to another agent, or its successor does.
 pub(super) fn leaves_agent(index: SlotName, slot: &Slot) -> bool {
-    let is_elsewhere = |it: &Replace| it.how.place == NewPlace::Elsewhere;
-    index.is_leaving() || slot.duty.request().as_ref().is_some_and(is_elsewhere)
+    let is_elsewhere = |it: &ReplaceRequest| it.how.place == NewPlace::Elsewhere;
+    index.is_leaving()
+        || slot
+            .replacement()
+            .request()
+            .as_ref()
+            .is_some_and(is_elsewhere)
 }
 
-pub(super) const HOW_TO_DRAIN: HowToReplace = HowToReplace {
+pub(super) const HOW_TO_DRAIN: ReplaceOptions = ReplaceOptions {
     place: NewPlace::Elsewhere,
     force: false,
 };
@@ -244,13 +250,7 @@ pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp
             Drained::Moves => {
                 replacement::request(slot, HOW_TO_DRAIN, ReplaceCause::Drain, now)
             }
-            Drained::Stops => stop(slot, by, now),
+            Drained::Stops => slot.pause(Initiator::Operator(by.to_owned()), now),
         }
     }
-}
-
-/// Stops a pod until an operator resumes it.
-pub(crate) fn stop(slot: &mut Slot, by: &str, since: Timestamp) {
-    let by = by.to_owned();
-    slot.wish.paused.get_or_insert(Paused { by, since });
 }

@@ -102,7 +102,7 @@ fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
         .slots
         .values()
         .filter(|it| it.votes())
-        .filter_map(|it| it.launched_launch_config());
+        .filter_map(|it| it.launched_config());
     let mut voters = quorum::voters(&draft.state).into_iter();
     // A voter that is down has served with authentication before, so a repair needs only the quorum.
     let are_up = if is_repair {

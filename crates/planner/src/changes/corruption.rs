@@ -17,7 +17,7 @@ use crate::health::{alarms, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
 use crate::model::observed::HashRound;
-use crate::model::state::{Exchange, HowToReplace, NewPlace, ReplaceCause};
+use crate::model::state::{NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -31,7 +31,7 @@ pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
         let mut slots = model.state.slots.iter();
         // Alarms of former members are cleared elsewhere.
         if let Some((index, _)) =
-            slots.find(|(_, slot)| slot.membership.member_id() == Some(member_id))
+            slots.find(|(_, slot)| slot.membership().member_id() == Some(member_id))
         {
             exchange(draft, index);
         }
@@ -65,11 +65,11 @@ pub(crate) fn difference(model: &Model) -> Option<Condition> {
 
 fn exchange(draft: &mut Draft<'_>, index: SlotName) {
     let slot = draft.slot(index);
-    if slot.is_to_be_replaced() || slot.membership.enrolled().is_none() {
+    if slot.is_to_be_replaced() || slot.membership().enrolled().is_none() {
         return;
     }
     let agree = others_agree(draft.model, index);
-    let how = HowToReplace {
+    let how = ReplaceOptions {
         place: NewPlace::InPlace,
         force: false,
     };
@@ -89,7 +89,7 @@ fn exchange(draft: &mut Draft<'_>, index: SlotName) {
         .into();
         draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
     } else {
-        replacement::repair(draft.slot_mut(index), Exchange::InPlace);
+        replacement::repair(draft.slot_mut(index), ReplaceMethod::InPlace);
     }
 }
 
@@ -113,8 +113,8 @@ fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<SlotName
     for (index, seen) in &round.hashes {
         let slot = model.state.slots.get(*index);
         let is_its_own = slot.is_some_and(|slot| {
-            slot.membership.has_vote()
-                && slot.membership.member_id() == Some(seen.member_id)
+            slot.membership().has_vote()
+                && slot.membership().member_id() == Some(seen.member_id)
         });
         if is_its_own {
             let group = groups

@@ -30,7 +30,7 @@ pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
         if !giving_up::has_left(draft, index) {
             continue;
         }
-        let had_place = draft.slot(index).placement.is_some();
+        let had_place = draft.slot(index).placement().is_some();
         giving_up::abandon_placement(draft, index, removal::DECOMMISSIONED);
         draft.state.slots.remove(index);
         let left = draft.state.abandoned.last_mut();

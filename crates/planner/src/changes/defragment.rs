@@ -214,7 +214,7 @@ fn choose(draft: &Draft<'_>, pending: &[SlotName]) -> Option<SlotName> {
 }
 
 fn member_id(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
-    draft.slot(index).membership.member_id()
+    draft.slot(index).membership().member_id()
 }
 
 fn wait_for(draft: &mut Draft<'_>, busy: SlotName) {

@@ -35,7 +35,7 @@ impl Procedure for Plan {
 
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
         if let Some(slot) = slots.get_mut(step) {
-            slot.deployed = false;
+            slot.repeat_deployment();
         }
         Recovery.repeat(slots, step);
     }

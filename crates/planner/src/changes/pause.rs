@@ -5,6 +5,7 @@
 //! again without etcd. Resuming works the same way. The pause is recorded, so it survives
 //! a restart of the scheduler.
 
+use crate::model::state::Initiator;
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::SlotName;
 
@@ -51,7 +52,7 @@ pub fn judge(model: &Model, index: SlotName) -> Result<(), PauseRefusal> {
 /// Lets a pod go on.
 pub(crate) fn resume(slot: &mut Slot) {
     if !slot.is_being_compared() {
-        slot.wish.paused = None;
+        slot.resume();
     }
 }
 
@@ -59,7 +60,7 @@ pub(crate) fn resume(slot: &mut Slot) {
 pub(crate) fn stop_paused_and_resumed(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let slot = draft.slot(index);
-        let wanted = slot.wish.paused.is_some();
+        let wanted = slot.paused().is_some();
         if slot.running().is_some_and(|launch| launch.paused != wanted) {
             stopping::stop(draft, index, StopCause::Pause);
         }
@@ -83,19 +84,19 @@ pub(crate) fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason
 
 /// Why a pod is paused, if it is.
 pub(crate) fn why_paused(slot: &Slot) -> Option<WaitingReason> {
-    let by = slot.wish.paused.as_ref()?.by.clone();
+    let by = &slot.paused()?.by;
     Some(match slot.is_being_compared() {
         true => waits!(
             ComparingVolumes,
             "finding out which volumes have the newest data. The members with it \
              start first"
         ),
-        false => paused(slot, &by).into(),
+        false => paused(slot, by).into(),
     })
 }
 
 /// An operator's pause. A leaving member's task has the same name, so only the ID is safe.
-pub(crate) fn paused(slot: &Slot, by: &str) -> Condition {
+pub(crate) fn paused(slot: &Slot, by: &Initiator) -> Condition {
     let enter = slot.running().filter(|launch| launch.paused).map(|launch| {
         let command = format!("dcos task exec -it {} bash", launch.task_id.0);
         Remedy::command("Enter it with", Action::Shell { command })

@@ -28,7 +28,7 @@ pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
     let agents = draft.model.observed.agents.iter().flatten();
     let agents: Vec<&AgentFacts> = agents.map(|(_, agent)| agent).collect();
     for index in draft.slot_names() {
-        let placement = draft.slot(index).placement.as_ref();
+        let placement = draft.slot(index).placement();
         let id = placement.map(|placement| &placement.agent_id);
         // Mesos does not list an agent that is off.
         let Some(agent) = agents.iter().find(|agent| Some(&agent.id) == id) else {
@@ -58,22 +58,22 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
         return false;
     };
     let is_there = |slot: &&Slot| {
-        slot.placement
-            .as_ref()
+        slot.placement()
             .is_some_and(|placement| placement.agent_id == agent.id)
     };
     model.state.slots.values().filter(is_there).all(|slot| {
         let is_held = plan_order::obstacle_to_repair(&model.state, slot.name()).is_some();
-        let is_moving = agents::leaves_agent(slot.name(), slot) && !slot.duty.stays();
+        let is_moving =
+            agents::leaves_agent(slot.name(), slot) && !slot.replacement().is_cancelled();
         let was_resumed = slot.notes().left_for == agent.unavailable_from
-            && slot.duty.given_up().is_none();
+            && slot.replacement().given_up().is_none();
         let calendar = model.to_calendar(model.clock);
         let is_ahead =
             agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
         let will_leave = is_ahead
             && !was_resumed
             && agents::judge_drain(model, &agent.hostname).is_ok();
-        slot.wish.paused.is_some() || !is_held && (is_moving || will_leave)
+        slot.paused().is_some() || !is_held && (is_moving || will_leave)
     })
 }
 
@@ -81,8 +81,8 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
 fn come_back(draft: &mut Draft<'_>, index: SlotName) {
     let slot = draft.slot_mut(index);
     slot.note(|place| place.left_for = None);
-    if slot.is_paused_by(Initiator::MaintenanceWindow) {
-        slot.wish.paused = None;
+    if slot.is_paused_by(&Initiator::MaintenanceWindow) {
+        slot.resume();
     }
 }
 
@@ -92,7 +92,7 @@ fn may_leave(draft: &Draft<'_>, index: SlotName) -> bool {
         || state.slots.has(index.leaving())
         || slot.is_to_be_replaced();
     let is_held = plan_order::obstacle_to_repair(state, index).is_some();
-    slot.votes() && slot.wish.paused.is_none() && !is_being_replaced && !is_held
+    slot.votes() && slot.paused().is_none() && !is_being_replaced && !is_held
 }
 
 /// Moves or stops a member, if that is possible and due. Returns whether it does.
@@ -117,13 +117,14 @@ fn leave(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
         return true;
     }
     // An operator has resumed it.
-    let is_wanted_back = has_tried && draft.slot(index).duty.given_up().is_none();
+    let is_wanted_back =
+        has_tried && draft.slot(index).replacement().given_up().is_none();
     let is_due = !agent.is_drained && draft.calendar().plus(STOPS_BEFORE) >= begins;
     if is_wanted_back || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }
     let slot = draft.slot_mut(index);
     slot.note(|place| place.left_for = Some(begins));
-    replacement::pause_instead(slot, Initiator::MaintenanceWindow.as_str(), now);
+    replacement::pause_instead(slot, Initiator::MaintenanceWindow, now);
     true
 }

@@ -1,6 +1,7 @@
 //! Restarts that an operator asked for: one pod at a time, never at the cost of quorum. A
 //! leader hands over the leadership first.
 
+use crate::model::state::RestartRequest;
 use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::SlotName;
 
@@ -9,7 +10,7 @@ use crate::health::{assess, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::retries::{Call, OperationKind};
-use crate::model::state::{Cluster, Failures, HowToReplace, ReplaceCause, StopCause};
+use crate::model::state::{Cluster, ReplaceCause, ReplaceOptions, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
@@ -46,7 +47,7 @@ pub(crate) fn validate(
             && super::replacement::validate(
                 model,
                 pod,
-                HowToReplace::default(),
+                ReplaceOptions::default(),
                 ReplaceCause::Operator,
             )
             .is_ok()
@@ -104,10 +105,9 @@ fn obstacle(model: &Assessment<'_>, pod: SlotName) -> Option<(String, String)> {
 }
 
 /// Records an operator's request. The next launch has no backoff.
-pub(crate) fn request(model: &mut Model, pod: SlotName, is_forced: bool) {
+pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestartRequest) {
     if let Some(slot) = model.state.slots.get_mut(pod) {
-        slot.wish.restart_asked = true;
-        slot.wish.restart_forced |= is_forced;
+        slot.request_restart(request);
     }
     model
         .retries
@@ -141,7 +141,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
     let asked: Vec<SlotName> = draft
         .slot_names()
         .into_iter()
-        .filter(|index| draft.slot(*index).wish.restart_asked)
+        .filter(|index| draft.slot(*index).restart().is_some())
         .collect();
     // One that cannot end does not hold up the others.
     let (stuck, asked): (Vec<SlotName>, Vec<SlotName>) = without_held(draft, asked)
@@ -177,7 +177,7 @@ fn without_held(draft: &mut Draft<'_>, asked: Vec<SlotName>) -> Vec<SlotName> {
         .into_iter()
         .filter(|index| {
             let slot = draft.slot(*index);
-            if slot.is_told_to_stop() || slot.deployed {
+            if slot.is_told_to_stop() || slot.is_deployed() {
                 return true;
             }
             let Some(reason) = plan_order::obstacle_to_repair(&draft.state, *index)
@@ -194,10 +194,9 @@ fn without_held(draft: &mut Draft<'_>, asked: Vec<SlotName>) -> Vec<SlotName> {
 fn forget_restarts_of_stopped_pods(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let slot = draft.slot_mut(index);
-        if slot.wish.restart_asked && !slot.runs() {
-            slot.wish.restart_asked = false;
-            slot.failures = Failures::default();
+        if slot.restart().is_some() && !slot.runs() {
+            slot.clear_restart();
+            slot.clear_failures();
         }
-        slot.wish.restart_forced &= slot.wish.restart_asked;
     }
 }

@@ -110,10 +110,9 @@ pub(crate) fn lacks_data(
     let restore = state.restore.as_ref().filter(|it| it.is_under_way());
     restore.is_some_and(|_| {
         // A pod that growth has yet to add belongs to the plan `deploy`.
-        let is_member = state
-            .slots
-            .get(pod)
-            .is_some_and(|slot| slot.deployed || slot.membership.enrolled().is_some());
+        let is_member = state.slots.get(pod).is_some_and(|slot| {
+            slot.is_deployed() || slot.membership().enrolled().is_some()
+        });
         state.lifecycle() != Lifecycle::Joining
             || is_member && !model.status(pod).is_serving()
     })

@@ -95,13 +95,13 @@ impl Procedure for Plan {
     /// A restarted member trusts other CAs. The next one waits until the peers have connected to it.
     fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
         let (model, state) = (draft.model, &draft.state);
-        let mut restarted = state
+        let unconfirmed = state
             .slots
             .values()
-            .filter(|slot| !self.is_due(model, state, slot));
+            .filter(|slot| !self.is_due(model, state, slot))
+            .find_map(|slot| links::unconfirmed(model, slot.name()));
         if model.status(index).is_serving()
-            && let Some(why) =
-                restarted.find_map(|slot| links::unconfirmed(model, slot.name()))
+            && let Some(why) = unconfirmed
         {
             draft.wait(index, WaitingReason::WaitingForOthers { why });
             return Next::Wait;
@@ -190,9 +190,7 @@ pub fn next_authorities(model: &Model, command: &PlanCommand) -> Option<Authorit
 /// peers.
 fn has_old_certificate(model: &Model, index: SlotName, slot: &Slot) -> bool {
     let has_some = slot
-        .wish
-        .launch_config
-        .as_ref()
+        .launch_config()
         .is_some_and(|it| it.tls.has_certificates());
     let seen = model.seen(index).certificates.as_ref();
     let peers = seen.and_then(|seen| seen.peers.as_ref());

@@ -29,8 +29,8 @@ pub(crate) struct Plan;
 impl Procedure for Plan {
     /// Other changes of the options come first.
     fn is_due(&self, model: &Model, state: &PersistedState, slot: &Slot) -> bool {
-        let own = slot.wish.launch_config.as_ref();
-        let own = own.filter(|_| slot.votes() && slot.launch.is_some());
+        let own = slot.launch_config();
+        let own = own.filter(|_| slot.votes() && slot.launch().is_some());
         own.is_some_and(|own| next_stage(model, state).is_some_and(|it| it != own.tls))
             && launch_config::update_failure(model, slot).is_none()
             && !has_to_prove_stage(model, slot)
@@ -47,7 +47,7 @@ impl Procedure for Plan {
         index: SlotName,
     ) -> Option<bool> {
         let slot = state.slots.get(index)?;
-        let own = slot.wish.launch_config.as_ref();
+        let own = slot.launch_config();
         let is_other = own.is_some_and(|own| own.tls != model.target.tls);
         Some(is_other || launch_config::is_switching_tls(slot))
     }
@@ -59,7 +59,7 @@ impl Procedure for Plan {
         slot: &Slot,
     ) -> Option<LaunchConfig> {
         let tls = next_stage(model, state)?;
-        let own = slot.wish.launch_config.clone()?;
+        let own = slot.launch_config().cloned()?;
         Some(LaunchConfig { tls, ..own })
     }
 
@@ -118,8 +118,7 @@ impl Procedure for Plan {
 /// The last member of a round may begin the next with the same restart, because a rollback undoes both. Without
 /// rollbacks, a member that failed there could return only through the stage that it has skipped.
 fn has_to_prove_stage(model: &Model, slot: &Slot) -> bool {
-    let (Some(proven), Some(own)) =
-        (launch_config::proven(slot), &slot.wish.launch_config)
+    let (Some(proven), Some(own)) = (launch_config::proven(slot), slot.launch_config())
     else {
         return false;
     };
@@ -156,7 +155,7 @@ fn next_stage(model: &Model, state: &PersistedState) -> Option<TlsStage> {
     // An only voter gets its new URL after its start. Until then, a learner could not call it.
     if next.peer_scheme() != reached.peer_scheme()
         && quorum::voters(state).len() == 1
-        && state.slots.values().any(|it| it.membership.is_learner())
+        && state.slots.values().any(|it| it.membership().is_learner())
     {
         return None;
     }
@@ -167,9 +166,9 @@ fn next_stage(model: &Model, state: &PersistedState) -> Option<TlsStage> {
 /// go on: they are restarted once they vote.
 fn is_even(state: &PersistedState, stage: TlsStage) -> bool {
     let calls =
-        |slot: &&Slot| slot.votes() || slot.membership.is_learner() && slot.runs();
+        |slot: &&Slot| slot.votes() || slot.membership().is_learner() && slot.runs();
     let members = state.slots.values().filter(calls);
-    let mut launch_configs = members.filter_map(|slot| slot.wish.launch_config.as_ref());
+    let mut launch_configs = members.filter_map(|slot| slot.launch_config());
     launch_configs.all(|launch_config| launch_config.tls == stage)
 }
 

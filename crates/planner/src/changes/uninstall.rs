@@ -72,7 +72,7 @@ pub(crate) fn note_framework_removed(state: &mut PersistedState) {
         return;
     };
     let slots = std::mem::take(&mut state.slots);
-    let of_pods = slots.values().filter_map(|slot| slot.placement.clone());
+    let of_pods = slots.values().filter_map(|slot| slot.placement().cloned());
     let abandoned = std::mem::take(&mut state.abandoned).into_iter();
     let places = of_pods.chain(abandoned.map(|place| place.placement));
     let hosts = places.map(|place| place.hostname);
@@ -147,7 +147,7 @@ fn is_lost(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
 
 fn reason(draft: &Draft<'_>) -> WaitingReason {
     let of_pods = draft.state.slots.values();
-    let of_pods = of_pods.filter_map(|slot| slot.placement.as_ref());
+    let of_pods = of_pods.filter_map(|slot| slot.placement());
     let abandoned = draft.state.abandoned.iter().map(|place| &place.placement);
     let places = of_pods.chain(abandoned);
     let (lost, present): (Vec<_>, Vec<_>) =

@@ -35,12 +35,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingR
         let why = forms_first(draft, next)?;
         return Some(WaitingReason::BeforeAnotherEtcd { why });
     }
-    let own = draft
-        .slot(next)
-        .wish
-        .launch_config
-        .as_ref()
-        .map(|it| &it.program);
+    let own = draft.slot(next).launch_config().map(|it| &it.program);
     if own.is_some_and(|own| own.has_same_etcd(target)) {
         return None;
     }
@@ -98,7 +93,7 @@ pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: SlotName) -> Option<LaunchC
     if draft.status(index).is_serving() {
         return None;
     }
-    let own = draft.slot(index).wish.launch_config.as_ref()?;
+    let own = draft.slot(index).launch_config()?;
     let rest = LaunchConfig {
         program: own.program.clone(),
         ..draft.model.target.launch_config_for(draft.slot(index))
@@ -109,12 +104,7 @@ pub(crate) fn all_but_etcd(draft: &Draft<'_>, index: SlotName) -> Option<LaunchC
 /// Whether an upgrade cannot begin before an operator has resolved an alarm.
 pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: SlotName) -> bool {
     let target = &draft.model.target.program;
-    let own = draft
-        .slot(index)
-        .wish
-        .launch_config
-        .as_ref()
-        .map(|it| &it.program);
+    let own = draft.slot(index).launch_config().map(|it| &it.program);
     own.is_some_and(|own| !own.has_same_etcd(target))
         && !launch_config::has_begun(&draft.state, target)
         && !alarms::raised(draft.model).is_empty()
@@ -125,10 +115,10 @@ pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: SlotName) -> bool {
 /// newer version.
 fn forms_first(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let slot = draft.slot(next);
-    let own = slot.wish.launch_config.as_ref()?.program.version?;
+    let own = slot.launch_config()?.program.version?;
     let to = draft.model.target.program.version?;
     let is_older = (to.major, to.minor) < (own.major, own.minor);
-    (is_older && slot.launch.is_some()).then(|| {
+    (is_older && slot.launch().is_some()).then(|| {
         let (own, to) = (own.minor_version(), to.minor_version());
         cause!(
             "the cluster has to form with etcd {own} first, whose data etcd {to} \
@@ -145,13 +135,7 @@ pub(crate) fn may_be_given_again(
     index: SlotName,
     before: &Programs,
 ) -> bool {
-    let Some(own) = draft
-        .slot(index)
-        .wish
-        .launch_config
-        .as_ref()
-        .map(|it| &it.program)
-    else {
+    let Some(own) = draft.slot(index).launch_config().map(|it| &it.program) else {
         return true;
     };
     let Some(to) = before.version.filter(|_| !own.has_same_etcd(before)) else {
@@ -179,7 +163,7 @@ fn running_versions(draft: &Draft<'_>) -> Vec<EtcdVersion> {
 fn running_version(draft: &Draft<'_>, voter: SlotName) -> Option<EtcdVersion> {
     let answer = draft.model.readings(voter);
     let said = answer.and_then(|answer| EtcdVersion::parse(answer.version()));
-    said.or_else(|| draft.slot(voter).launched_launch_config()?.program.version)
+    said.or_else(|| draft.slot(voter).launched_config()?.program.version)
 }
 
 /// Why the upgrade cannot begin yet.
@@ -199,7 +183,7 @@ fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         ));
     }
     let mut slots = draft.state.slots.iter();
-    let is_joining = slots.find(|(_, slot)| slot.membership.joins());
+    let is_joining = slots.find(|(_, slot)| slot.membership().joins());
     if let Some((index, _)) = is_joining {
         return Some(Cause::NotVoter(index));
     }
@@ -237,13 +221,7 @@ fn has_quorum(draft: &Draft<'_>) -> bool {
 /// keeps crashing, or cannot be downloaded any more, or is left over from a failed
 /// upgrade and no other member has it.
 fn can_only_go_on(draft: &Draft<'_>, index: SlotName) -> bool {
-    let Some(own) = draft
-        .slot(index)
-        .wish
-        .launch_config
-        .as_ref()
-        .map(|it| &it.program)
-    else {
+    let Some(own) = draft.slot(index).launch_config().map(|it| &it.program) else {
         return false;
     };
     let mut others = launch_config::with_launch_configs(&draft.state)

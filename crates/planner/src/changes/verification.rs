@@ -32,7 +32,7 @@ pub(crate) fn launch(draft: &mut Draft<'_>) {
     let with_room = offers.filter(|it| it.base.is_empty() && it.free.covers(&needed));
     // It writes the whole database, and members on the same disk would notice that.
     let others = draft.state.slots.values();
-    let others = others.filter_map(|slot| Some(&slot.placement.as_ref()?.agent_id));
+    let others = others.filter_map(|slot| Some(&slot.placement()?.agent_id));
     let others: BTreeSet<&AgentId> = others.collect();
     let best = |offer: &&Offer| (!others.contains(&offer.agent_id), offer.free.mem);
     if let Some(offer) = with_room.max_by_key(best) {

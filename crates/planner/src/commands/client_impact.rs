@@ -9,7 +9,7 @@ use crate::model::target::Network;
 
 /// Where clients reach a voter, unless that is a name which moves with the pod.
 fn address(slot: &Slot) -> Option<String> {
-    let place = slot.placement.as_ref().filter(|_| slot.votes())?;
+    let place = slot.placement().filter(|_| slot.votes())?;
     let is_of_host = !matches!(place.network, Some(Network::Virtual(_)));
     // That of a member that was found on an unreachable agent is not known.
     (is_of_host && !place.address.is_empty())

@@ -58,11 +58,11 @@ pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     let forced = &mut draft.state.overrides.forced;
     forced.retain(|step| is_there(&step.pod));
     let is_well = |draft: &Draft<'_>, index: SlotName| {
-        draft.status(index).is_serving() && !draft.slot(index).wish.restart_asked
+        draft.status(index).is_serving() && draft.slot(index).restart().is_none()
     };
     let mut recovered = true;
     for index in draft.slot_names() {
-        let (well, deployed) = (is_well(draft, index), draft.slot(index).deployed);
+        let (well, deployed) = (is_well(draft, index), draft.slot(index).is_deployed());
         let overrides = &mut draft.state.overrides;
         if deployed {
             overrides.step_completed(PlanName::Deploy, index);

@@ -22,7 +22,7 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::{
-    HowToReplace, MaintenanceRequest, NewPlace, ReplaceCause, TargetId,
+    MaintenanceRequest, NewPlace, ReplaceCause, ReplaceOptions, TargetId,
 };
 use crate::model::target::Target;
 use crate::words::WouldLoseQuorum;
@@ -40,7 +40,7 @@ pub enum Command {
         /// Which.
         pod: SlotName,
         /// In which way.
-        how: HowToReplace,
+        how: ReplaceOptions,
         /// Only say what would be done.
         dry_run: bool,
     },
@@ -287,7 +287,7 @@ impl Command {
 pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> {
     let replace = |place| Command::ReplacePod {
         pod,
-        how: HowToReplace {
+        how: ReplaceOptions {
             place,
             force: false,
         },

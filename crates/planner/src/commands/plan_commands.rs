@@ -165,7 +165,7 @@ fn is_to_be_done(state: &PersistedState, step: &StepView) -> bool {
     let failed = state
         .slots
         .get(step.pod)
-        .is_some_and(|slot| slot.failures.in_a_row > 0);
+        .is_some_and(|slot| slot.failures().in_a_row > 0);
     step.status == Status::Pending && !failed
 }
 
@@ -247,8 +247,10 @@ fn force(state: &mut PersistedState, plan: PlanName, pods: &[SlotName]) {
             .insert(ForcedStep { plan, pod: *pod });
         // A forced restart that has not begun is dropped. Maintenance restarts no pod.
         let is_for_restart = plan != PlanName::Maintenance;
-        if let Some(slot) = state.slots.get_mut(*pod).filter(|_| is_for_restart) {
-            slot.wish.restart_asked &= slot.is_told_to_stop();
+        if let Some(slot) = state.slots.get_mut(*pod).filter(|_| is_for_restart)
+            && !slot.is_told_to_stop()
+        {
+            slot.clear_restart();
         }
     }
 }

@@ -196,12 +196,12 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
         symptom,
         Some(Symptom::Recovering(Operation::Join | Operation::Removal))
     );
-    if model.is_unreachable(pod) || is_at_work || slot.wish.paused.is_some() {
+    if model.is_unreachable(pod) || is_at_work || slot.paused().is_some() {
         return Vec::new();
     }
     let Some(launch) = slot.running() else {
         let awaits_offer =
-            slot.failures.in_a_row == 0 && slot.membership.enrolled().is_some();
+            slot.failures().in_a_row == 0 && slot.membership().enrolled().is_some();
         let is_overdue = symptom == Some(Symptom::NotRunning) || !slot.is_told_to_stop();
         return if awaits_offer && is_overdue {
             members::bring_back_host(model, pod, slot)
@@ -216,10 +216,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     if let Some(updating) =
         updating.filter(|updating| launch.generation > updating.generation)
     {
-        let launch_configs = updating
-            .previous_config
-            .as_ref()
-            .zip(slot.wish.launch_config.as_ref());
+        let launch_configs = updating.previous_config.as_ref().zip(slot.launch_config());
         let change = launch_configs.and_then(|(old, new)| {
             crate::members::launch_config::describe_change(old, new)
         });
@@ -271,12 +268,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
 fn correct_extra_flags(model: &Model, pod: SlotName) -> Option<Remedy> {
     let state = &model.state;
     let is_installation = !state.cluster.is_formed() && !state.is_restoring();
-    let flags = &state.slots[pod]
-        .wish
-        .launch_config
-        .as_ref()?
-        .tuning
-        .extra_flags;
+    let flags = &state.slots[pod].launch_config()?.tuning.extra_flags;
     if !is_installation || flags.is_empty() || !has_not_served_since_crash(model, pod) {
         return None;
     }
@@ -303,7 +295,7 @@ fn waits_for_majority(model: &Assessment<'_>, pod: SlotName) -> bool {
 /// What to look at on the member's host, where the symptom points to something.
 fn on_host(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let (slot, status) = (&model.state.slots[pod], model.status(pod));
-    let placement = slot.placement.as_ref()?;
+    let placement = slot.placement()?;
     let (host, needs) = (&placement.hostname, &placement.needs);
     let network = |text: String| Some(Remedy::new(text, [Action::CheckNetwork]));
     let diagnostics = diagnostics(model, pod);

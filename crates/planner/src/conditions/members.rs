@@ -161,7 +161,7 @@ fn unreachable_agent(
     pod: SlotName,
     slot: &Slot,
 ) -> Option<Condition> {
-    let placement = slot.placement.as_ref()?;
+    let placement = slot.placement()?;
     let host = &placement.hostname;
     let cause = if slot.runs() && model.is_unreachable(pod) {
         let etcd = if model.status(pod).is_serving() {
@@ -191,17 +191,15 @@ pub(super) fn is_agent_away(model: &Assessment<'_>, pod: SlotName) -> bool {
 fn is_unlisted(model: &Model, slot: &Slot) -> bool {
     // The list may be older than a new agent.
     let offered = slot
-        .placement
-        .as_ref()
+        .placement()
         .and_then(|placement| model.observed.volumes_seen.get(&placement.reservation_id));
-    let is_new = slot.launch.is_none()
+    let is_new = slot.launch().is_none()
         && offered.is_none_or(|volume| model.clock.since(volume.newest) < ADVISED_AFTER);
-    let agents =
-        model.observed.agents.as_ref().filter(|_| {
-            !is_new || offered.is_none() && slot.membership.enrolled().is_some()
-        });
+    let agents = model.observed.agents.as_ref().filter(|_| {
+        !is_new || offered.is_none() && slot.membership().enrolled().is_some()
+    });
     agents
-        .zip(slot.placement.as_ref())
+        .zip(slot.placement())
         .is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
 }
 
@@ -227,7 +225,7 @@ pub(super) fn bring_back_host(
         return vec![Remedy::new(check, [Action::CheckNetwork])];
     }
     // The member has no vote yet, so the scheduler needs no permission to give it up.
-    if model.has_quorum() && slot.membership.joins() {
+    if model.has_quorum() && slot.membership().joins() {
         let text = format!(
             "Bring back agent {host}. Otherwise the scheduler gives this new member up after about 1 min, and tries another agent"
         );
@@ -254,7 +252,7 @@ pub(super) fn bring_back_host(
 fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let fault = quorum_loss::volume_fault(model, pod)?;
     let slot = &model.state.slots[pod];
-    let cause = match &slot.failures.last {
+    let cause = match &slot.failures().last {
         Some(last) if fault == VolumeFault::Unusable => {
             format!("{}: {last}", fault.as_str())
         }
@@ -265,7 +263,7 @@ fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
         VolumeFault::Missing => {
             condition(Code::DataMissing).with(quorum_loss::repairs(model, [pod]))
         }
-        _ if slot.is_to_be_replaced() || slot.membership.enrolled().is_none() => {
+        _ if slot.is_to_be_replaced() || slot.membership().enrolled().is_none() => {
             return None;
         }
         VolumeFault::Damaged => {

@@ -10,7 +10,7 @@ use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
 use crate::model::state::{
-    AbandonedPlacement, Fate, HowToReplace, NewPlace, PlacementStage, ReplaceCause,
+    AbandonedPlacement, Fate, NewPlace, PlacementStage, ReplaceCause, ReplaceOptions,
 };
 use crate::places::{exclusion, placing};
 use crate::view::kept_volumes;
@@ -53,7 +53,7 @@ fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
         "{pod} is on {}, which the placement constraint {constraint} excludes",
         slot.hostname()?
     );
-    let how = HowToReplace::default();
+    let how = ReplaceOptions::default();
     let remedy = match replacement::validate(model, pod, how, ReplaceCause::Operator) {
         Ok(NewPlace::Elsewhere) => {
             Some(Remedy::command("To move it, run", Action::replace(pod)))

@@ -10,7 +10,7 @@ use crate::health::history;
 use crate::health::member_status::DOWN_AFTER;
 use crate::model::assessment::Assessment;
 use crate::model::finding::{Doubt, Standing, Witness};
-use crate::model::state::{HowToReplace, ReplaceCause};
+use crate::model::state::{ReplaceCause, ReplaceOptions};
 
 /// One condition for each reason, since an outage gives all members the same one.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
@@ -60,7 +60,7 @@ fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
         Standing::Down(_) if !history::counts_for_replacement(model, pod) => {
             "the scheduler sees no majority of the voters serve"
         }
-        Standing::Down(_) if slot.down_since.is_none() => {
+        Standing::Down(_) if slot.down_since().is_none() => {
             "the member is being restarted or defragmented"
         }
         Standing::Down(_) => return obstacle_when_due(model, pod),
@@ -73,7 +73,7 @@ fn obstacle_when_due(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
         return None;
     }
     if let Err(refusal) =
-        replacement::validate(model, pod, HowToReplace::default(), ReplaceCause::Policy)
+        replacement::validate(model, pod, ReplaceOptions::default(), ReplaceCause::Policy)
     {
         return Some(refusal.to_string());
     }

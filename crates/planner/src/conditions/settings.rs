@@ -66,7 +66,7 @@ fn peer_urls(model: &Assessment<'_>) -> Vec<Condition> {
     let listed = member_list::members_now(model).unwrap_or_default();
     let mut conditions = Vec::new();
     for (pod, slot) in model.state.slots.iter() {
-        let Some(recorded) = slot.membership.enrolled().filter(|_| !slot.has_moved())
+        let Some(recorded) = slot.membership().enrolled().filter(|_| !slot.has_moved())
         else {
             continue;
         };

@@ -1,5 +1,6 @@
 //! Waiting reasons as conditions, with the remedies that depend on the pod and the cluster.
 
+use crate::model::state::Initiator;
 use etcd_conditions::{
     Action, Code, Condition, Pod, Precondition, Remedy, Report, Subject,
 };
@@ -76,12 +77,8 @@ pub(super) fn of_plans<'a>(
 }
 
 /// The operator who has paused a pod.
-pub(super) fn paused_by(slot: &Slot) -> Option<&str> {
-    let paused = slot
-        .wish
-        .paused
-        .as_ref()
-        .filter(|_| !slot.is_being_compared())?;
+pub(super) fn paused_by(slot: &Slot) -> Option<&Initiator> {
+    let paused = slot.paused().filter(|_| !slot.is_being_compared())?;
     Some(&paused.by)
 }
 
@@ -236,7 +233,7 @@ pub(super) fn with_remedies(
 /// A launch after a failure usually repairs it, as after a killed executor. Two ends in a row can still be an accident.
 fn may_recover_by_itself(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod);
-    slot.is_some_and(|slot| slot.failures.in_a_row <= 2)
+    slot.is_some_and(|slot| slot.failures().in_a_row <= 2)
         && !model.status(pod).has_failed_for(ADVISED_AFTER, model.clock)
 }
 
@@ -245,7 +242,7 @@ fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
         .state
         .slots
         .get(pod)
-        .and_then(|slot| slot.duty.request());
+        .and_then(|slot| slot.replacement().request());
     request.is_some_and(|request| request.how.place == NewPlace::InPlace)
 }
 

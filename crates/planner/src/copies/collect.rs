@@ -112,7 +112,7 @@ fn has_no_wal(model: &Model, pod: SlotName) -> bool {
 fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let (state, pod) = (&model.state, slot.name());
     let ids = state.ids_of(pod).filter(|_| slot.votes())?;
-    let location = Location::InPlace(volume(pod, slot.placement.as_ref()?, false));
+    let location = Location::InPlace(volume(pod, slot.placement()?, false));
     let is_away = model
         .task(pod)
         .is_none_or(|task| task.state.is_out_of_reach());
@@ -139,8 +139,8 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
 /// The data in a member slot while the state does not know the cluster.
 fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let pod = slot.name();
-    slot.membership.enrolled()?;
-    let location = Location::InPlace(volume(pod, slot.placement.as_ref()?, false));
+    slot.membership().enrolled()?;
+    let location = Location::InPlace(volume(pod, slot.placement()?, false));
     let reported = match model.phase(pod) {
         Some(Phase::Holds { member_id, .. }) => Some(*member_id),
         _ => None,
@@ -175,7 +175,7 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
 
 fn runs_etcd(model: &Model, slot: &Slot) -> bool {
     let is_unpaused = slot.running().is_some_and(|launch| !launch.paused);
-    is_unpaused && slot.wish.paused.is_none() && model.task(slot.name()).is_some()
+    is_unpaused && slot.paused().is_none() && model.task(slot.name()).is_some()
 }
 
 /// The access to a volume on a listed agent that no executor has reported.
@@ -191,7 +191,8 @@ fn unread(model: &Model, wanted_since: Timestamp) -> Access {
 /// What the executor in a member slot has reported of former members.
 fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
     let pod = slot.name();
-    let (Some(placement), Some((_, report))) = (&slot.placement, &model.seen(pod).volume)
+    let (Some(placement), Some((_, report))) =
+        (slot.placement(), &model.seen(pod).volume)
     else {
         return Vec::new();
     };
@@ -312,7 +313,7 @@ fn in_ledger(model: &Model) -> Vec<KnownCopy> {
             else {
                 continue;
             };
-            if let Some(placement) = &slot.placement
+            if let Some(placement) = slot.placement()
                 && !is_read(&copy.reservation_id)
             {
                 let volume = volume(slot.name(), placement, false);

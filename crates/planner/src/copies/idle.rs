@@ -31,7 +31,7 @@ pub(crate) fn volumes<'r>(
     let in_slots = in_slots.filter_map(|slot| {
         Some(IdleVolume {
             pod: slot.name(),
-            placement: slot.placement.as_ref()?,
+            placement: slot.placement()?,
             is_retained: false,
         })
     });
@@ -51,7 +51,7 @@ pub(crate) fn volumes<'r>(
 }
 
 fn is_idle(slot: &Slot) -> bool {
-    slot.notes().was_used && slot.membership.enrolled().is_none() && !slot.runs()
+    slot.notes().was_used && slot.membership().enrolled().is_none() && !slot.runs()
 }
 
 /// Whether the next cluster may have to start from an idle volume, since no voter has its data.

@@ -1,6 +1,7 @@
 //! The quorum guard. A task is killed only with a [`StopPermit`], and a member is removed only with a
 //! [`RemovalPermit`]. Only this module can create them.
 
+use crate::model::state::RestartRequest;
 use etcd_launch::{MemberId, SlotName};
 
 use super::relaunch;
@@ -54,7 +55,7 @@ pub(super) struct StopPermit {
 
 impl StopPermit {
     fn for_pod(draft: &Draft<'_>, pod: SlotName, ground: StopGround) -> Option<Self> {
-        let launch = draft.slot(pod).launch.as_ref()?;
+        let launch = draft.slot(pod).launch()?;
         Some(StopPermit {
             pod: Some(pod),
             task_id: launch.task_id.clone(),
@@ -100,7 +101,7 @@ pub(crate) fn request_removal_permit(
     members: &[MemberSeen],
 ) -> Result<RemovalPermit, Cause> {
     let (slots, target) = (&draft.state.slots, &draft.model.target);
-    let member_id = slots[pod].membership.member_id();
+    let member_id = slots[pod].membership().member_id();
     let member_id = member_id.ok_or(Cause::NoMemberList)?;
     let voters = members.iter().filter(|member| !member.is_learner).count();
     let others = draft.count_without(pod).serving;
@@ -112,7 +113,7 @@ pub(crate) fn request_removal_permit(
     }
     // A pod's two members become one.
     let pairs = slots.iter().filter(|(name, old)| {
-        name.is_leaving() && old.votes() && draft.status(old.pod.slot()).is_serving()
+        name.is_leaving() && old.votes() && draft.status(old.pod().slot()).is_serving()
     });
     if serves
         && !target.wants(pod)
@@ -231,7 +232,7 @@ pub(super) fn request_permit(
         ground
     } else if has_failed && is_idle_without_quorum(draft, pod) {
         StopGround::NobodyIsServed
-    } else if draft.slot(pod).wish.restart_forced {
+    } else if draft.slot(pod).restart() == Some(RestartRequest::Forced) {
         quorum_ground(draft, pod, Witnesses::AlsoExecutors)?
     } else {
         quorum_ground(draft, pod, Witnesses::Scheduler)?
@@ -315,9 +316,9 @@ fn is_being_worked_on(
     slot: &Slot,
     witnesses: Witnesses,
 ) -> bool {
-    let is_restarting = slot.launch.as_ref().is_some_and(|launch| {
+    let is_restarting = slot.launch().is_some_and(|launch| {
         let is_relaunch = launch.follows_stop
-            && slot.failures.in_a_row == 0
+            && slot.failures().in_a_row == 0
             && !slot.is_to_be_replaced();
         launch.stop_asked.is_some() || is_relaunch && !witnesses.see_serving(model, pod)
     });
@@ -328,8 +329,8 @@ fn is_being_worked_on(
             && operation(status).is_none()
             && status.has_failed_for(member_status::DOWN_AFTER, model.clock)
     };
-    (is_restarting || slot.membership.joins())
-        && slot.wish.paused.is_none()
+    (is_restarting || slot.membership().joins())
+        && slot.paused().is_none()
         && !model.is_unreachable(pod)
         && !planned::is_stop_overdue(model, pod)
         && !has_fault_of_its_own()

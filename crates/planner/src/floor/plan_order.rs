@@ -23,7 +23,10 @@ pub(crate) fn plan_of(state: &PersistedState, index: SlotName) -> PlanName {
 /// Whether the pod's step of the deploy plan is complete: the pod was a healthy voter, or
 /// an operator forced the step to complete.
 pub(crate) fn is_deployed(state: &PersistedState, index: SlotName) -> bool {
-    state.slots.get(index).is_some_and(|slot| slot.deployed)
+    state
+        .slots
+        .get(index)
+        .is_some_and(|slot| slot.is_deployed())
         || state.overrides.is_forced(PlanName::Deploy, index)
 }
 
@@ -82,7 +85,7 @@ pub(crate) fn awaits_approval(state: &PersistedState, target: &Target) -> bool {
 fn lets_others_begin(state: &PersistedState, index: SlotName) -> bool {
     let slot = state.slots.get(index);
     let is_to_be_restarted =
-        slot.is_some_and(|slot| slot.wish.restart_asked && slot.votes());
+        slot.is_some_and(|slot| slot.restart().is_some() && slot.votes());
     is_to_be_restarted || is_deployed(state, index)
 }
 

@@ -20,12 +20,13 @@ impl Priority {
     pub(crate) fn of(draft: &Draft<'_>, pod: SlotName) -> Priority {
         let slot = draft.slot(pod);
         let has_old_member = !pod.is_leaving() && draft.state.slots.has(pod.leaving());
-        let is_missing = slot.deployed && !has_old_member && !slot.votes();
-        let is_voter_down = slot.membership.has_vote() && draft.model.health(pod).is_down;
-        let is_joining = !slot.votes() && slot.membership != Membership::Absent;
+        let is_missing = slot.is_deployed() && !has_old_member && !slot.votes();
+        let is_voter_down =
+            slot.membership().has_vote() && draft.model.health(pod).is_down;
+        let is_joining = !slot.votes() && *slot.membership() != Membership::Absent;
         if is_missing || is_voter_down {
             Priority::Repair
-        } else if has_old_member || is_joining || slot.duty.way().is_some() {
+        } else if has_old_member || is_joining || slot.replacement().method().is_some() {
             Priority::InProgress
         } else {
             Priority::New

@@ -15,17 +15,14 @@ pub(crate) fn obstacle(
     is_unresponsive: bool,
 ) -> Option<WaitingReason> {
     let slot = model.state.slots.get(pod)?;
-    let placement = slot
-        .placement
-        .as_ref()
-        .filter(|_| cause != StopCause::Replace)?;
+    let placement = slot.placement().filter(|_| cause != StopCause::Replace)?;
     if links::is_data_deleted(model, pod) && !is_unresponsive {
         return Some(waits!(
             DataDeleted,
             "the member could not start again, since its data files were deleted"
         ));
     }
-    let launch_config = slot.wish.launch_config.as_ref();
+    let launch_config = slot.launch_config();
     let needs_signature = launch_config
         .is_some_and(|launch_config| launch_config.tls.has_certificates())
         && !model.target.members_sign;

@@ -37,7 +37,7 @@ pub(crate) fn judge(
     index: SlotName,
 ) -> Result<(), WouldLoseQuorum> {
     let slots = model.state.slots.iter();
-    let slots = slots.filter(|(index, slot)| !index.is_leaving() && slot.deployed);
+    let slots = slots.filter(|(index, slot)| !index.is_leaving() && slot.is_deployed());
     let (mut voters, mut left) = (0, 0);
     let (mut paused, mut down) = (Vec::new(), Vec::new());
     for (other, slot) in slots {
@@ -47,7 +47,7 @@ pub(crate) fn judge(
         }
         // The pod's member is being replaced.
         let is_replaced =
-            slot.is_to_be_replaced() || !slot.votes() && slot.placement.is_some();
+            slot.is_to_be_replaced() || !slot.votes() && slot.placement().is_some();
         let status = model.status(other);
         let is_up = match status {
             MemberStatus::Serving => true,
@@ -59,7 +59,7 @@ pub(crate) fn judge(
             MemberStatus::Unobserved { gap, .. } => gap.is_transient(),
             MemberStatus::OutOfService { .. } | MemberStatus::Failing { .. } => false,
         } || model.state.slots.has(other.leaving());
-        if slot.wish.paused.is_some() {
+        if slot.paused().is_some() {
             paused.push(other);
         } else if is_up || is_replaced || guard::returns_by_itself(model, other, slot) {
             left += 1;
@@ -125,9 +125,7 @@ fn record_and_kill(
     cause: StopCause,
     permit: StopPermit,
 ) {
-    if let Some(launch) = &mut draft.slot_mut(index).launch {
-        launch.stop_asked.get_or_insert(cause);
-    }
+    draft.slot_mut(index).begin_stop(cause);
     kill(draft, permit);
     let reason = match draft.is_reachable(index) {
         true => WaitingReason::Stopping,
@@ -159,9 +157,7 @@ pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
                 && draft.count_without(index).allows_stop().is_err()
         };
         if is_unheard(draft, &launch.task_id) && (is_withdrawn || is_needed()) {
-            if let Some(launch) = &mut draft.slot_mut(index).launch {
-                launch.stop_asked = None;
-            }
+            draft.slot_mut(index).withdraw_stop();
         } else if !is_withdrawn
             && let Some(permit) = guard::unconditional_permit(draft, index)
         {
@@ -212,7 +208,7 @@ pub(crate) fn move_leader_away(draft: &mut Draft<'_>, index: SlotName) -> bool {
 /// The healthy voter that has applied most of the log, if the pod leads and there is
 /// still time to move the leadership.
 fn leader_to_move_to(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
-    let own_id = draft.slot(index).membership.member_id()?;
+    let own_id = draft.slot(index).membership().member_id()?;
     if quorum::leader(draft.model)? != own_id {
         return None;
     }

@@ -93,7 +93,7 @@ pub(crate) fn of_members(model: &Model, kind: &AlarmKind) -> Vec<Alarm> {
 fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
     let mut slots = model.state.slots.iter();
     slots
-        .find(|(_, slot)| slot.membership.member_id() == Some(alarm.member_id))
+        .find(|(_, slot)| slot.membership().member_id() == Some(alarm.member_id))
         .map(|(index, _)| index)
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     }
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
     let has_room = |index: SlotName| {
-        let launch_config = draft.slot(index).launched_launch_config();
+        let launch_config = draft.slot(index).launched_config();
         let probe = draft.model.seen(index).last_probe();
         let answer = answers::current(draft.model, index);
         let is_new = probe.is_some_and(|probe| probe.at > asked);
@@ -167,8 +167,8 @@ pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<SlotName> {
     }
     let absent = model.state.slots.iter().filter(|(pod, slot)| {
         model.status(*pod).is_fault()
-            || slot.wish.paused.is_some()
-            || slot.placement.is_none()
+            || slot.paused().is_some()
+            || slot.placement().is_none()
     });
     absent.map(|(pod, _)| pod).collect()
 }
@@ -215,7 +215,7 @@ pub(crate) fn full_databases(
     if let Some(pod) = blocking_member(model).filter(|_| is_mended) {
         let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
         let slot = &model.state.slots[pod];
-        if !slot.votes() || slot.is_to_be_replaced() || slot.wish.paused.is_some() {
+        if !slot.votes() || slot.is_to_be_replaced() || slot.paused().is_some() {
             return Some(Condition::of_service(Code::NoSpace, cause));
         }
         let remedy = if model.finding(pod).is_only_cut_off() {
@@ -266,7 +266,7 @@ fn said_of(model: &Model, state: &PersistedState, index: SlotName) -> String {
 
 /// The quota in bytes that a pod's member runs with.
 pub fn quota(slot: &Slot) -> Option<u64> {
-    let launch_config = slot.wish.launch_config.as_ref()?;
+    let launch_config = slot.launch_config()?;
     Some(launch_config.tuning.quota_backend_bytes)
 }
 

@@ -93,7 +93,7 @@ pub(super) fn is_repeated(model: &Model, pod: SlotName, answer: &MemberAnswer) -
 fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<SlotName> {
     let slots = model.state.slots.iter();
     let missing = slots.filter(|(pod, slot)| {
-        slot.membership
+        slot.membership()
             .enrolled()
             .is_some_and(|own| !lists(answer, own.member_id))
             && !planned::is_being_removed(model, *pod)

@@ -44,7 +44,7 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
         || status.is_fault() && slot.is_to_be_replaced() && has_waited(model, pod);
     let is_out = is_unreachable
         || !slot.runs()
-        || !slot.membership.has_vote()
+        || !slot.membership().has_vote()
         || status.symptom() == Some(Symptom::Corrupt);
     MemberHealth {
         status,

@@ -185,12 +185,11 @@ pub(crate) fn record_task_end(
 /// Whether a voter's launch ends before it has served. Of an earlier scheduler's launch, that is not known.
 fn is_start_abandoned(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots.get(pod).filter(|slot| slot.votes());
-    slot.and_then(|slot| slot.launch.as_ref())
-        .is_some_and(|launch| {
-            !launch.paused
-                && model.started.is_some_and(|started| started < launch.issued)
-                && model.history(pod).served_in != Some(launch.generation)
-        })
+    slot.and_then(|slot| slot.launch()).is_some_and(|launch| {
+        !launch.paused
+            && model.started.is_some_and(|started| started < launch.issued)
+            && model.history(pod).served_in != Some(launch.generation)
+    })
 }
 
 fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
@@ -220,7 +219,7 @@ fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
 pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
     let is_replaced_in_next = |pod, slot: &Slot| {
         next.slots.get(pod).is_some_and(|new| {
-            new.membership.member_id() != slot.membership.member_id()
+            new.membership().member_id() != slot.membership().member_id()
                 && next.reservation_of(pod) == model.state.reservation_of(pod)
         })
     };
@@ -242,7 +241,7 @@ pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
 pub(crate) fn record_member_list(model: &mut Model, next: &PersistedState) {
     let member_ids = |state: &PersistedState| -> BTreeSet<MemberId> {
         let slots = state.slots.values();
-        let managed = slots.filter_map(|slot| slot.membership.member_id());
+        let managed = slots.filter_map(|slot| slot.membership().member_id());
         let unmanaged = state.unmanaged.iter().map(|member| member.member_id);
         managed.chain(unmanaged).collect()
     };
@@ -289,7 +288,7 @@ pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: SlotName) -> b
 fn count_downtime(model: &mut Model, pod: SlotName, counts: bool) {
     let (now, is_unreachable) = (model.clock, model.is_unreachable(pod));
     let is_reported = model.task(pod).is_some();
-    let is_down = model.state.slots[pod].down_since.is_some();
+    let is_down = model.state.slots[pod].down_since().is_some();
     let Some(history) = model.history_mut(pod) else {
         return;
     };
@@ -343,17 +342,17 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
         // On a lost agent, the task cannot be told to stop.
-        let is_stopped = (slot.wish.restart_asked || slot.is_told_to_stop())
+        let is_stopped = (slot.restart().is_some() || slot.is_told_to_stop())
             && draft.is_reachable(pod);
-        let counts = (slot.deployed || draft.state.cluster.is_formed())
+        let counts = (slot.is_deployed() || draft.state.cluster.is_formed())
             && slot.votes()
-            && slot.wish.paused.is_none()
+            && slot.paused().is_none()
             && !is_stopped
             && !model.finding(pod).is_up()
             && defragmenting::busy(model, &draft.state, now) != Some(pod);
         let is_down = model.health(pod).is_down && model.is_witnessed_down(pod);
         if !counts || is_down && !planned::was_never_sent(slot) {
-            track(&mut draft.slot_mut(pod).down_since, counts, now);
+            draft.slot_mut(pod).track_downtime(counts, now);
         }
     }
 }

@@ -56,7 +56,7 @@ fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
         .state
         .slots
         .get(to)
-        .and_then(|slot| slot.membership.member_id());
+        .and_then(|slot| slot.membership().member_id());
     let Some(lost) = member_id.and_then(|id| model.observed.links_lost.get(&(from, id)))
     else {
         return true;
@@ -101,7 +101,7 @@ fn state(
     report
         .links
         .outgoing
-        .get(&model.state.slots.get(to)?.membership.member_id()?)
+        .get(&model.state.slots.get(to)?.membership().member_id()?)
 }
 
 fn error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
@@ -159,9 +159,9 @@ fn failed_link(
     )?;
     // A member that hangs, or still loads its data, neither answers nor complains. A learner
     // cannot answer before it has got the data through this link.
-    let awaits_data = model.state.slots.get(to)?.membership.is_learner()
+    let awaits_data = model.state.slots.get(to)?.membership().is_learner()
         && model.state.slots[from]
-            .membership
+            .membership()
             .member_id()
             .is_some_and(|id| is_up(model, to, id));
     let is_alive =
@@ -174,7 +174,7 @@ fn failed_link(
         .slots
         .get(to)
         .filter(|slot| !slot.is_told_to_stop() && !slot.has_moved())?;
-    let url = &slot.membership.enrolled()?.peer_url;
+    let url = &slot.membership().enrolled()?.peer_url;
     let mut cause = format!("{from} cannot connect to {to} at {url} ({error})");
     if let Some(rejected) =
         report(model, to).and_then(|(_, report)| report.links.rejected.as_ref())

@@ -128,7 +128,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
     let has_peers = voters.len() > 1;
     for voter in voters {
         if !draft.status(voter).is_serving() {
-            let is_paused = draft.slot(voter).wish.paused.is_some();
+            let is_paused = draft.slot(voter).paused().is_some();
             return Some(match is_paused {
                 true => Cause::Paused(voter),
                 false => Cause::NotHealthy(voter),
@@ -147,7 +147,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
 pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: SlotName) -> bool {
     let model = draft.model;
     let pod = model.state.slots.get(index);
-    let member_id = pod.and_then(|slot| slot.membership.member_id());
+    let member_id = pod.and_then(|slot| slot.membership().member_id());
     let is_promotion =
         |effect: &Effect| matches!(effect, Effect::Promote { pod, .. } if *pod == index);
     if model.is_in_flight(is_promotion) || draft.effects.iter().any(is_promotion) {
@@ -169,7 +169,7 @@ pub(crate) fn is_settled(draft: &Draft<'_>, index: SlotName) -> bool {
 /// The voter that is furthest behind, if it is too far behind the others.
 pub(crate) fn lagging(model: &Model) -> Option<Cause> {
     let answers = answers::all(model)
-        .filter(|(pod, _)| model.state.slots[*pod].membership.has_vote())
+        .filter(|(pod, _)| model.state.slots[*pod].membership().has_vote())
         .map(|(pod, answer)| (pod, answer.raft_applied_index));
     let newest = answers.clone().map(|(_, applied)| applied).max()?;
     let (pod, applied) = answers.min_by_key(|(_, applied)| *applied)?;
@@ -183,7 +183,7 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
 pub(crate) fn unfinished(model: &Assessment<'_>) -> Option<Cause> {
     let slots = model.state.slots.values();
     let is_ours = |member: &MemberSeen| {
-        slots.clone().any(|slot| match &slot.membership {
+        slots.clone().any(|slot| match slot.membership() {
             Membership::Adding { peer_url } => member.peer_urls.contains(peer_url),
             known => known.member_id() == Some(member.member_id),
         })

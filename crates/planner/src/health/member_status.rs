@@ -42,7 +42,7 @@ pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> Memb
         return MemberStatus::Serving;
     }
     let since = finding.since;
-    let since = slot.down_since.map_or(since, |down| down.min(since));
+    let since = slot.down_since().map_or(since, |down| down.min(since));
     match planned::operation(model, pod, slot) {
         Some(operation @ (Operation::Bootstrap | Operation::Pause)) => {
             MemberStatus::OutOfService { operation }
@@ -118,12 +118,12 @@ fn has_failed_before(
 ) -> bool {
     // The state remembers this across a restart of the scheduler.
     let was_down_at_launch = || {
-        let launch = slot.running().zip(slot.down_since);
+        let launch = slot.running().zip(slot.down_since());
         launch.is_some_and(|(launch, since)| since <= launch.issued)
             && !planned::is_new_cluster(model)
     };
     let is_relaunch = matches!(operation, Operation::Start | Operation::Join)
-        && (slot.failures.in_a_row > 0 || was_down_at_launch());
+        && (slot.failures().in_a_row > 0 || was_down_at_launch());
     is_relaunch || model.observed.failed_pods.contains(&pod)
 }
 
@@ -151,7 +151,7 @@ fn unplanned(
         let since = finding.since.max(last_excuse);
         model.clock.since(since) < grace && !model.observed.failed_pods.contains(&pod)
     };
-    if slot.membership.is_lost() {
+    if slot.membership().is_lost() {
         return failing(Symptom::DataLost);
     }
     if !slot.runs() || model.state.volume_fault(pod).is_some() {
@@ -183,7 +183,7 @@ fn unplanned(
     }
     // A start that is overdue has had its time.
     let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
-        || evidence.served_in == Some(slot.generation);
+        || evidence.served_in == Some(slot.generation());
     match finding.reason {
         Reason::RejectsScheduler => unobserved(Gap::NoAnswer),
         _ if has_answered && is_within(MISSED_PROBE) => unobserved(Gap::MissedProbe),
@@ -191,7 +191,7 @@ fn unplanned(
         _ => failing(match phase {
             None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,
             Some(Phase::EtcdStarted)
-                if slot.membership.is_learner() && quorum::leader(model).is_some() =>
+                if slot.membership().is_learner() && quorum::leader(model).is_some() =>
             {
                 Symptom::ReceivesNoData
             }

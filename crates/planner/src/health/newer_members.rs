@@ -48,7 +48,7 @@ pub(crate) fn awaits_tasks(model: &Model) -> bool {
 /// Whether the scheduler should ask this task's etcd for its member list.
 #[must_use]
 pub fn is_unknown_member_task(state: &PersistedState, task: &LabelledTask) -> bool {
-    let mut launches = state.slots.values().filter_map(|slot| slot.launch.as_ref());
+    let mut launches = state.slots.values().filter_map(|slot| slot.launch());
     state.known_cluster() == Some(task.cluster_id)
         && !launches.any(|launch| launch.task_id == task.task_id)
 }
@@ -97,9 +97,9 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
 /// Whether the state names this member, as a current one or as a former one.
 fn has_had(state: &PersistedState, member: MemberId) -> bool {
     let mut current = state.slots.values();
-    let in_slots = state.slots.values().map(|slot| &slot.superseded);
+    let in_slots = state.slots.values().map(|slot| slot.superseded());
     let on_volumes = state.abandoned.iter().map(|former| &former.superseded);
     let mut former = in_slots.chain(on_volumes).flatten();
-    current.any(|slot| slot.membership.member_id() == Some(member))
+    current.any(|slot| slot.membership().member_id() == Some(member))
         || former.any(|former| former.member_id == member)
 }

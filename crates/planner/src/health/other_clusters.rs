@@ -108,7 +108,7 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
         .incarnation()
         .is_some_and(|current| current.cluster_id == cluster);
     let is_in_slot = state.slots.values().any(|slot| {
-        slot.superseded.iter().any(names_it)
+        slot.superseded().iter().any(names_it)
             || slot
                 .notes()
                 .holds

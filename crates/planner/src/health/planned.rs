@@ -41,20 +41,23 @@ pub fn is_being_removed(model: &Model, pod: SlotName) -> bool {
     };
     let is_requested = |cause| cause != ReplaceCause::Policy;
     let successor_votes = slots.get(pod.current()).is_some_and(Slot::votes);
-    let is_cancelled =
-        !pod.is_leaving() && slots.get(pod.leaving()).is_some_and(|old| old.duty.stays());
-    slot.duty.way().is_some() && slot.duty.cause().is_some_and(is_requested)
-        || pod.is_leaving() && !slot.duty.stays() && successor_votes
+    let is_cancelled = !pod.is_leaving()
+        && slots
+            .get(pod.leaving())
+            .is_some_and(|old| old.replacement().is_cancelled());
+    slot.replacement().method().is_some()
+        && slot.replacement().cause().is_some_and(is_requested)
+        || pod.is_leaving() && !slot.replacement().is_cancelled() && successor_votes
         || is_cancelled
-        || slot.membership.replace_cause().is_some_and(is_requested)
+        || slot.membership().replace_cause().is_some_and(is_requested)
         || !model.target.wants(pod)
 }
 
 /// Whether the pod's launch got lost with a scheduler that ended. That counts as no failure.
 pub(crate) fn was_never_sent(slot: &Slot) -> bool {
-    let unseen = slot.launch.as_ref().filter(|launch| !launch.seen);
+    let unseen = slot.launch().filter(|launch| !launch.seen);
     let end = unseen.and_then(|launch| launch.end.as_ref());
-    end.is_some_and(|end| end.kind == EndKind::Gone) && slot.failures.in_a_row == 0
+    end.is_some_and(|end| end.kind == EndKind::Gone) && slot.failures().in_a_row == 0
 }
 
 /// Whether the scheduler has just started, and has not had the time to subscribe.
@@ -93,7 +96,7 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
     if model.is_unreachable(pod) || state.volume_fault(pod).is_some() {
         return None;
     }
-    if slot.wish.paused.is_some() || slot.running().is_some_and(|launch| launch.paused) {
+    if slot.paused().is_some() || slot.running().is_some_and(|launch| launch.paused) {
         return Some(Operation::Pause);
     }
     if defragmenting::busy(model, state, model.clock) == Some(pod) {
@@ -101,16 +104,16 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
     }
     let has_just_left =
         |limit| is_recent(model, witness_table::unavailable_since(model, pod), limit);
-    if slot.membership.is_lost() {
+    if slot.membership().is_lost() {
         // An initial member whose reservation was never made had no data to lose.
-        let is_planned =
-            is_being_removed(model, pod) || !slot.deployed && slot.failures.in_a_row == 0;
+        let is_planned = is_being_removed(model, pod)
+            || !slot.is_deployed() && slot.failures().in_a_row == 0;
         return is_planned.then_some(Operation::Removal);
     }
     if is_being_removed(model, pod) && has_just_left(SETTLES_WITHIN) {
         return Some(Operation::Removal);
     }
-    let starting = if slot.membership.has_vote() {
+    let starting = if slot.membership().has_vote() {
         Operation::Start
     } else {
         Operation::Join
@@ -123,7 +126,7 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
     }
     // Without a member, the task is that of a former one, and is about to be stopped.
     let is_expected =
-        slot.membership.enrolled().is_none() || is_starting(model, pod, launch);
+        slot.membership().enrolled().is_none() || is_starting(model, pod, launch);
     is_expected.then_some(starting)
 }
 
@@ -135,16 +138,16 @@ pub(crate) fn is_stop_overdue(model: &Model, pod: SlotName) -> bool {
 }
 
 fn awaits_launch(model: &Model, slot: &Slot) -> bool {
-    if !slot.membership.has_vote() {
-        return slot.failures.in_a_row == 0;
+    if !slot.membership().has_vote() {
+        return slot.failures().in_a_row == 0;
     }
     let Some(end) = slot.last_end() else {
         return slot
-            .down_since
+            .down_since()
             .is_none_or(|since| is_recent(model, since, LAUNCHED_WITHIN));
     };
     let is_expected = end.kind == EndKind::Asked
-        || was_never_sent(slot) && (is_new_cluster(model) || slot.down_since.is_none());
+        || was_never_sent(slot) && (is_new_cluster(model) || slot.down_since().is_none());
     // A resize takes several rounds of offers.
     let limit = if slot.updating().is_some() {
         STARTS_WITHIN
@@ -163,7 +166,7 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     {
         return false;
     }
-    let is_learner = model.state.slots[pod].membership.is_learner();
+    let is_learner = model.state.slots[pod].membership().is_learner();
     let received = seen
         .learner
         .filter(|_| is_learner)

@@ -36,7 +36,7 @@ pub fn voters(state: &PersistedState) -> Vec<SlotName> {
     state
         .slots
         .iter()
-        .filter(|(_, slot)| slot.membership.has_vote())
+        .filter(|(_, slot)| slot.membership().has_vote())
         .map(|(index, _)| index)
         .collect()
 }
@@ -102,7 +102,7 @@ impl Draft<'_> {
 /// Whether a pod's member was told to stop, or an operator has paused it.
 pub(crate) fn is_going_down(state: &PersistedState, index: SlotName) -> bool {
     let slot = state.slots.get(index);
-    slot.is_some_and(|slot| slot.wish.paused.is_some() || slot.is_told_to_stop())
+    slot.is_some_and(|slot| slot.paused().is_some() || slot.is_told_to_stop())
 }
 
 /// Whether the cluster still accepts writes while this pod is stopped.
@@ -120,7 +120,7 @@ pub fn may_stop(
 /// Whether a pod's member leads.
 pub(crate) fn leads(model: &Model, state: &PersistedState, index: SlotName) -> bool {
     let slot = state.slots.get(index);
-    let member_id = slot.and_then(|slot| slot.membership.member_id());
+    let member_id = slot.and_then(|slot| slot.membership().member_id());
     member_id.is_some() && leader(model) == member_id
 }
 

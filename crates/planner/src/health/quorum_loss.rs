@@ -98,13 +98,13 @@ pub(crate) fn unplanned_outage(
 ) -> Option<Outage> {
     let outage = outage(model, recovery)?;
     let is_planned = |(pod, slot): (SlotName, &Slot)| {
-        slot.wish.paused.is_none() && !model.status(pod).is_fault()
+        slot.paused().is_none() && !model.status(pod).is_fault()
     };
     let mut voters = model
         .state
         .slots
         .iter()
-        .filter(|(_, slot)| slot.membership.has_vote());
+        .filter(|(_, slot)| slot.membership().has_vote());
     let has_cause = matches!(outage, Outage::Rejected(_))
         || is_deadlocked(model)
         || model.state.unmanaged_voters().next().is_some()
@@ -116,7 +116,7 @@ pub(crate) fn unplanned_outage(
 /// No host has to be brought back if no member has data there.
 pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
     let state = &model.state;
-    let has_lost_all = state.slots.values().any(|slot| slot.membership.is_lost())
+    let has_lost_all = state.slots.values().any(|slot| slot.membership().is_lost())
         && !state.slots.values().any(Slot::votes);
     (has_lost_all && !state.is_restoring() && state.cluster.is_formed()).then(|| {
         no_quorum(
@@ -399,13 +399,13 @@ pub(crate) fn repairs(
 fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
     let may_vote = |slot: &&Slot| {
         let has_started = slot
-            .membership
+            .membership()
             .enrolled()
             .is_some_and(|member| member.started);
         !slot.notes().host_gone && (slot.votes() || has_started)
     };
     let slot = model.state.slots.get(pod).filter(may_vote);
-    slot?.placement.as_ref()
+    slot?.placement()
 }
 
 fn repair(model: &Model, pod: SlotName, host: &Hostname, task: &str) -> Remedy {
@@ -472,7 +472,7 @@ fn do_not_meet(model: &Assessment<'_>, voters: &[SlotName]) -> bool {
         // Its learner may have become a voter unseen.
         let mut slots = model.state.slots.values();
         return model.state.slots[*only].has_moved()
-            && slots.any(|slot| slot.membership.is_learner() && slot.has_moved())
+            && slots.any(|slot| slot.membership().is_learner() && slot.has_moved())
             && model
                 .status(*only)
                 .has_failed_for(member_status::DOWN_AFTER, model.clock)

@@ -10,9 +10,7 @@ use crate::floor::stopping;
 use crate::health::member_list;
 use crate::members::joining;
 use crate::model::observed::MemberSeen;
-use crate::model::state::{
-    Enrolled, Failures, Membership, Slot, StopCause, UnmanagedMember,
-};
+use crate::model::state::{Enrolled, Membership, Slot, StopCause, UnmanagedMember};
 use crate::turn::draft::Draft;
 
 /// Updates a pod's record from a member list that is newer than the scheduler's last
@@ -20,7 +18,7 @@ use crate::turn::draft::Draft;
 pub(crate) fn take_note(draft: &mut Draft<'_>, index: SlotName, members: &[MemberSeen]) {
     let own = draft
         .slot(index)
-        .membership
+        .membership()
         .enrolled()
         .map(|it| it.member_id);
     if members.iter().any(|member| Some(member.member_id) == own) {
@@ -31,18 +29,18 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: SlotName, members: &[Membe
         .as_ref()
         .and_then(|url| joining::new_member_at(draft, index, members, url));
     let was_added =
-        draft.slot(index).membership == Membership::Absent && successor.is_some();
+        *draft.slot(index).membership() == Membership::Absent && successor.is_some();
     if own.is_none() && !was_added {
         return;
     }
     let superseded = draft.state.ids_of(index);
     let slot = draft.slot_mut(index);
-    slot.superseded.extend(superseded);
-    slot.failures = Failures::default();
-    slot.membership = match (successor, peer_url) {
+    slot.supersede(superseded);
+    slot.clear_failures();
+    slot.observe_membership(match (successor, peer_url) {
         (Some(member), Some(peer_url)) => membership_of(member, peer_url),
         _ => Membership::Absent,
-    };
+    });
 }
 
 /// Records the members of etcd's list that belong to no pod.
@@ -60,12 +58,12 @@ pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
         return;
     };
     let is_of = |slot: &Slot, member: &MemberSeen| {
-        slot.membership.member_id() == Some(member.member_id)
+        slot.membership().member_id() == Some(member.member_id)
             || slot
-                .superseded
+                .superseded()
                 .iter()
                 .any(|former| former.member_id == member.member_id)
-            || matches!(&slot.membership, Membership::Adding { peer_url } if member.peer_urls.contains(peer_url))
+            || matches!(slot.membership(), Membership::Adding { peer_url } if member.peer_urls.contains(peer_url))
     };
     let unmanaged = members
         .iter()

@@ -7,7 +7,7 @@ use etcd_launch::SlotName;
 
 use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
-use crate::model::state::{Clearance, EndKind, Failures, PlacementStage};
+use crate::model::state::{Clearance, EndKind, PlacementStage};
 use crate::turn::draft::Draft;
 
 /// After a member has been healthy for this long, its failures are forgotten.
@@ -18,11 +18,10 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let slot = draft.slot_mut(index);
         if slot
-            .placement
-            .as_ref()
+            .placement()
             .is_some_and(|placement| placement.stage == PlacementStage::GivenUp)
         {
-            slot.launch = None;
+            slot.forget_launch();
             let why = &cause!("an operator marked the agent as gone").to_string();
             abandon_placement(draft, index, why);
             lose_member(draft, index, why);
@@ -41,7 +40,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             EndKind::DataMissing => give_up_missing_data(draft, index, &end.why),
             EndKind::PlaceUnusable => leave_unusable_place(draft, index, &end.why),
             EndKind::AgentGivenUp => {
-                slot.launch = None;
+                slot.forget_launch();
                 let why = cause!("the agent is gone: {}", end.why).to_string();
                 abandon_placement(draft, index, &why);
                 lose_member(draft, index, &why);
@@ -56,16 +55,16 @@ fn give_up_missing_data(draft: &mut Draft<'_>, index: SlotName, why: &str) {
         return;
     }
     let slot = draft.slot_mut(index);
-    slot.launch = None;
-    slot.failures = Failures::default();
+    slot.forget_launch();
+    slot.clear_failures();
     super::giving_up::lose_member_revocably(draft, index, why);
 }
 
 /// Leaves a place where nothing was started. The pod tries other agents first.
 fn leave_unusable_place(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     let slot = draft.slot_mut(index);
-    slot.launch = None;
-    if let Some(placement) = &slot.placement {
+    slot.forget_launch();
+    if let Some(placement) = slot.placement() {
         let agent_id = placement.agent_id.clone();
         avoid(draft, agent_id, why);
     }
@@ -82,10 +81,9 @@ pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
         }
         let steady = quorum::has_answered_for(draft, index, STEADY_AFTER);
         let slot = draft.slot_mut(index);
-        // The deployment is not complete while a restart is requested.
-        slot.deployed |= !slot.wish.restart_asked;
+        slot.complete_deployment();
         if steady {
-            slot.failures = Failures::default();
+            slot.clear_failures();
             // The executor of 1.0.0 keeps no data, and does not answer.
             if let Some(id) = draft.state.reservation_of(index).cloned() {
                 draft.state.clear_unread(&id, Clearance::Serving);

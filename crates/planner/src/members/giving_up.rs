@@ -1,5 +1,6 @@
 //! Gives up places and members that are lost, or that a procedure no longer needs.
 
+use crate::model::state::LossCause;
 use etcd_launch::SlotName;
 
 use crate::floor::stopping;
@@ -18,7 +19,7 @@ const AVOID_FROM_STEP: u32 = 4;
 
 /// Gives up a place that the pod never got, or has lost.
 pub(crate) fn placement_vanished(draft: &mut Draft<'_>, index: SlotName, why: &str) {
-    let Some(placement) = draft.slot(index).placement.clone() else {
+    let Some(placement) = draft.slot(index).placement().cloned() else {
         return;
     };
     let was_confirmed = placement.stage == PlacementStage::Confirmed;
@@ -40,7 +41,7 @@ pub(crate) fn is_data_needed(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let may_vote = slot.votes()
         || slot
-            .membership
+            .membership()
             .enrolled()
             .is_some_and(|learner| learner.started);
     let others = draft.count_without(index);
@@ -77,8 +78,8 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
         draft.status(index).is_fault() && draft.slot(index).is_to_be_replaced();
     let is_hung = stopping::does_not_stop(draft, index);
     let slot = draft.slot_mut(index);
-    let superseded = slot.superseded.iter().copied().chain(present).collect();
-    let has_voted = match &slot.membership {
+    let superseded = slot.superseded().iter().copied().chain(present).collect();
+    let has_voted = match slot.membership() {
         Membership::InitialMember(enrolled) => enrolled.started,
         Membership::Voter(_) | Membership::Lost { .. } => true,
         // A member without a vote has confirmed no writes.
@@ -91,9 +92,8 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
     } else {
         release_guard::fate_on_leaving(has_voted || slot.notes().was_used)
     };
-    let is_drained = slot.duty.cause() == Some(ReplaceCause::Drain);
-    if let Some(mut placement) = slot.placement.take() {
-        slot.generation = slot.generation.next();
+    let is_drained = slot.replacement().cause() == Some(ReplaceCause::Drain);
+    if let Some(mut placement) = slot.vacate() {
         // Without a cluster, a recovery would wait for this volume.
         if !draft.state.cluster.is_formed() {
             placement.keep_host_gone();
@@ -122,42 +122,48 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
 
 /// Records that a pod's member is lost for good. What follows depends on whether the
 /// cluster has formed.
-pub(crate) fn lose_member(draft: &mut Draft<'_>, index: SlotName, why: &str) {
+pub(crate) fn lose_member(
+    draft: &mut Draft<'_>,
+    index: SlotName,
+    why: impl Into<LossCause>,
+) {
     match draft.state.cluster {
         // No pod has a member id, or all ids are being cleared.
         Cluster::Unborn | Cluster::Abandoning { .. } => {}
         // The pod stays an initial member without a place. `bootstrap::review_attempt` decides
         // what follows.
         Cluster::Forming(_) => {
-            draft.slot_mut(index).launch = None;
-            abandon_placement(draft, index, why);
+            draft.slot_mut(index).forget_launch();
+            abandon_placement(draft, index, &why.into().to_string());
         }
         Cluster::Formed(_) => {
             let slot = draft.slot_mut(index);
-            if let Some(member_id) = slot
-                .membership
-                .enrolled()
-                .map(|enrolled| enrolled.member_id)
-            {
-                slot.membership = Membership::lost(member_id, why);
+            if slot.membership().enrolled().is_some() {
+                slot.lose_member(why);
             }
         }
     }
 }
 
 /// The same, but a voter returns if the others lose their quorum before its removal.
-pub(crate) fn lose_member_revocably(draft: &mut Draft<'_>, pod: SlotName, why: &str) {
+pub(crate) fn lose_member_revocably(
+    draft: &mut Draft<'_>,
+    pod: SlotName,
+    why: impl Into<LossCause>,
+) {
     let slot = draft.slot(pod);
-    let voter = slot.membership.enrolled().filter(|_| slot.votes()).cloned();
+    let voter = slot
+        .membership()
+        .enrolled()
+        .filter(|_| slot.votes())
+        .cloned();
     lose_member(draft, pod, why);
-    if let Membership::Lost { may_return, .. } = &mut draft.slot_mut(pod).membership {
-        *may_return = voter;
-    }
+    draft.slot_mut(pod).allow_return(voter);
 }
 
 /// Whether a slot has no member, and no task or data to wait for.
 pub(crate) fn has_left(draft: &Draft<'_>, pod: SlotName) -> bool {
-    draft.slot(pod).membership == Membership::Absent
+    *draft.slot(pod).membership() == Membership::Absent
         && (!draft.has_task_to_stop(pod) || stopping::does_not_stop(draft, pod))
         && !draft.state.is_reseed_source(pod)
 }

@@ -69,8 +69,10 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
-    match draft.slot(index).membership.clone() {
-        Membership::Lost { why, .. } => removal::remove(draft, index, &why, members),
+    match draft.slot(index).membership().clone() {
+        Membership::Lost { why, .. } => {
+            removal::remove(draft, index, &why.to_string(), members)
+        }
         Membership::InitialMember(_) | Membership::Voter(_) | Membership::Learner(_)
             if let Some(why) = due.get(&index) =>
         {
@@ -92,7 +94,7 @@ fn wait_for_member_list(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         if !is_held(draft, index)
             && !matches!(
-                draft.slot(index).membership,
+                draft.slot(index).membership(),
                 Membership::InitialMember(_) | Membership::Voter(_)
             )
         {
@@ -138,14 +140,13 @@ fn needed_change(
 ) -> Option<MembershipChange> {
     let slot = draft.slot(pod);
     let is_placed = slot
-        .placement
-        .as_ref()
+        .placement()
         .is_some_and(|placement| placement.stage == PlacementStage::Confirmed);
     // The task of a former member has to end first.
     let is_vacant = slot.running().is_none_or(|launch| launch.paused);
     // A member that has left does not join again.
     let is_wanted = !pod.is_leaving() && draft.model.target.wants(pod);
-    match slot.membership {
+    match slot.membership() {
         Membership::InitialMember(_) | Membership::Voter(_) if due.contains_key(&pod) => {
             if removal::is_out(draft, pod) {
                 Some(MembershipChange::RemoveDown(Reverse(pod)))
@@ -183,11 +184,11 @@ fn is_agent_away(draft: &Draft<'_>, pod: SlotName) -> bool {
 /// from joining.
 fn is_held(draft: &Draft<'_>, index: SlotName) -> bool {
     let (state, target) = (&draft.state, &draft.model.target);
-    match draft.slot(index).membership {
+    match draft.slot(index).membership() {
         // The operator in a paused container may be about to add it by hand. A pod that has no
         // container yet gets one only as a member.
         Membership::Absent
-            if draft.slot(index).wish.paused.is_some() && draft.slot(index).runs() =>
+            if draft.slot(index).paused().is_some() && draft.slot(index).runs() =>
         {
             true
         }
@@ -196,7 +197,7 @@ fn is_held(draft: &Draft<'_>, index: SlotName) -> bool {
             if state
                 .slots
                 .get(index.leaving())
-                .is_some_and(|old| old.duty.stays()) =>
+                .is_some_and(|old| old.replacement().is_cancelled()) =>
         {
             true
         }
@@ -217,10 +218,10 @@ fn take_note_of_member_list(
     list: member_list::MemberList<'_>,
 ) {
     let members = list.members;
-    match draft.slot(index).membership.clone() {
+    match draft.slot(index).membership().clone() {
         Membership::Adding { peer_url } => {
             if let Some(membership) = after_adding(draft, index, members, peer_url) {
-                draft.slot_mut(index).membership = membership;
+                draft.slot_mut(index).observe_membership(membership);
             }
         }
         Membership::Learner(enrolled) => {
@@ -228,9 +229,7 @@ fn take_note_of_member_list(
                 member.member_id == enrolled.member_id && !member.is_learner
             });
             if promoted {
-                let slot = draft.slot_mut(index);
-                slot.membership = Membership::Voter(enrolled);
-                slot.note(|place| place.was_used = true);
+                draft.slot_mut(index).promote();
             }
         }
         Membership::Lost { member_id, .. } => {
@@ -243,22 +242,20 @@ fn take_note_of_member_list(
                 // so they are requested again.
                 draft.wants_declined_offers = true;
                 let slot = draft.slot_mut(index);
-                slot.superseded.insert(identity);
+                slot.retire_member(identity.cluster_id);
                 // Nobody knows who else was on the volume before the state was lost.
-                slot.superseded
-                    .extend(is_adopted.then_some(SupersededIdentity::ANY));
-                slot.membership = Membership::Absent;
+                slot.supersede(is_adopted.then_some(SupersededIdentity::ANY));
+
                 // A task that does not stop still has the volume.
-                slot.launch.take_if(|launch| {
-                    launch.end.is_some() || launch.stop_asked.is_none()
-                });
-                slot.generation = slot.generation.next();
+                if !(slot.runs() && slot.is_told_to_stop()) {
+                    slot.forget_launch();
+                }
             }
         }
         Membership::InitialMember(_) | Membership::Voter(_) | Membership::Absent => {}
     }
     // The URL of a member changes with TLS, and with the address of its host.
-    if let Some(enrolled) = draft.slot(index).membership.enrolled()
+    if let Some(enrolled) = draft.slot(index).membership().enrolled()
         && let Some(seen) = members
             .iter()
             .find(|seen| seen.member_id == enrolled.member_id)
@@ -266,9 +263,8 @@ fn take_note_of_member_list(
         && *url != enrolled.peer_url
         && (is_same_address(url, &enrolled.peer_url)
             || draft.peer_url(index).as_ref() == Some(url))
-        && let Some(enrolled) = draft.slot_mut(index).membership.enrolled_mut()
     {
-        enrolled.peer_url.clone_from(url);
+        draft.slot_mut(index).observe_peer_url(url.clone());
     }
 }
 
@@ -315,7 +311,7 @@ pub(crate) fn new_member_at<'m>(
     members: &'m [MemberSeen],
     peer_url: &String,
 ) -> Option<&'m MemberSeen> {
-    let superseded = &draft.slot(index).superseded;
+    let superseded = draft.slot(index).superseded();
     let is_old = |id: MemberId| superseded.iter().any(|old| old.member_id == id);
     members
         .iter()
@@ -326,7 +322,7 @@ pub(crate) fn new_member_at<'m>(
 fn missing_third(draft: &Draft<'_>, index: SlotName) -> Option<SlotName> {
     let state = &draft.state;
     // The third may need the agent of an old volume, which is released only after the growth.
-    let grows = !draft.slot(index).deployed
+    let grows = !draft.slot(index).is_deployed()
         && state.abandoned.iter().all(|old| old.fate != Fate::Keep)
         && quorum::voter_count(state) == 1
         && !state.slots.names().any(SlotName::is_leaving);
@@ -338,7 +334,7 @@ fn missing_third(draft: &Draft<'_>, index: SlotName) -> Option<SlotName> {
         // A serial plan places it only after this one.
         let is_later = plan_order::obstacle(state, &draft.model.target, pod).is_some()
             && placing::impossible(draft.model).is_none();
-        draft.slot(pod).placement.is_some()
+        draft.slot(pod).placement().is_some()
             || is_later
             || state.overrides.is_forced(PlanName::Deploy, pod)
     };
@@ -361,9 +357,7 @@ fn begin_adding(draft: &mut Draft<'_>, index: SlotName) {
     let Some(peer_url) = draft.peer_url(index) else {
         return;
     };
-    draft.slot_mut(index).membership = Membership::Adding {
-        peer_url: peer_url.clone(),
-    };
+    draft.slot_mut(index).begin_adding(peer_url.clone());
     add(draft, index, peer_url);
 }
 

@@ -44,10 +44,10 @@ pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
                 "etcd exited {crashes} times in a row: {exit}{quote}"
             ))
         }
-        _ if slot.failures.in_a_row >= FAILED_STARTS && has_failed => Some(cause!(
+        _ if slot.failures().in_a_row >= FAILED_STARTS && has_failed => Some(cause!(
             "{} launches failed in a row: {}",
-            slot.failures.in_a_row,
-            slot.failures.last.clone().unwrap_or_default()
+            slot.failures().in_a_row,
+            slot.failures().last.clone().unwrap_or_default()
         )),
         _ => None,
     }
@@ -56,7 +56,7 @@ pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
 /// Whether a pod is being restarted to switch TLS, and not for other options.
 pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
     let from = slot.updating().and_then(|it| it.previous_config.as_ref());
-    let stages = from.zip(slot.wish.launch_config.as_ref());
+    let stages = from.zip(slot.launch_config());
     stages.is_some_and(|(from, own)| from.tls != own.tls)
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
         .is_some_and(|kept| !kept.is_rolled_back());
     match slot.updating() {
         Some(updating) => updating.previous_config.as_ref(),
-        None => slot.wish.launch_config.as_ref().filter(|_| !has_failed),
+        None => slot.launch_config().filter(|_| !has_failed),
     }
 }
 
@@ -86,17 +86,14 @@ pub(crate) fn describe_change(old: &LaunchConfig, new: &LaunchConfig) -> Option<
 
 /// The launch configuration of a voter with the same resources, for a member that got less than the target has.
 fn of_same_size(draft: &Draft<'_>, index: SlotName) -> Option<LaunchConfig> {
-    let needs = draft.slot(index).placement.as_ref()?.needs;
+    let needs = draft.slot(index).placement()?.needs;
     let mut voters = draft
         .state
         .slots
         .values()
         .filter(|slot| slot.votes() && needs != draft.model.target.needs);
-    let voter = voters.find(|slot| {
-        slot.placement
-            .as_ref()
-            .is_some_and(|place| place.needs == needs)
-    })?;
+    let voter =
+        voters.find(|slot| slot.placement().is_some_and(|place| place.needs == needs))?;
     let tls = tls_of_new_members(draft.model, &draft.state);
     Some(LaunchConfig {
         tls,
@@ -126,33 +123,33 @@ pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: SlotName) {
         .unwrap_or_else(|| launch_config_of_new_members(draft.model, &draft.state));
     let target_fails = failed(draft.model, &draft.state).is_some();
     let slot = draft.slot(index);
-    let has_run = slot.membership.enrolled().is_some_and(|it| it.started);
+    let has_run = slot.membership().enrolled().is_some_and(|it| it.started);
     // Members that restore the same backup must not differ.
     let restores = !has_run && draft.state.restore_source().is_some();
     let slots = || draft.state.slots.values();
     let first = slots()
         .find_map(proven)
-        .or_else(|| slots().find_map(|slot| slot.wish.launch_config.as_ref()))
+        .or_else(|| slots().find_map(|slot| slot.launch_config()))
         .cloned();
     let own = if restores {
         first
     } else if !has_run && let Some(previous) = before_failed_update(draft, index) {
         Some(previous)
     } else {
-        slot.wish.launch_config.clone()
+        slot.launch_config().cloned()
     };
     let launch_config = match own {
         Some(own) if has_run => own,
         Some(own) if target_fails => not_older_than_others(&draft.state, index, own),
         _ => not_older_than_others(&draft.state, index, wanted),
     };
-    let url = slot.membership.enrolled().map(|it| it.peer_url.as_str());
+    let url = slot.membership().enrolled().map(|it| it.peer_url.as_str());
     let url = url.filter(|_| !has_run);
     let tls = url.map_or(launch_config.tls, |url| launch_config.tls.at_peer_url(url));
-    draft.slot_mut(index).wish.launch_config = Some(LaunchConfig {
+    draft.slot_mut(index).set_launch_config(Some(LaunchConfig {
         tls,
         ..launch_config
-    });
+    }));
 }
 
 /// The pod on which the update has failed, and why.
@@ -162,7 +159,11 @@ pub(crate) fn failed<'r>(
 ) -> Option<(SlotName, &'r str)> {
     let slots = state.slots.iter();
     slots
-        .filter(|(_, slot)| !state.overrides.is_forced(PlanName::Update, slot.pod.slot()))
+        .filter(|(_, slot)| {
+            !state
+                .overrides
+                .is_forced(PlanName::Update, slot.pod().slot())
+        })
         .find_map(|(index, slot)| {
             Some((index, update_failure(model, slot)?.why.as_str()))
         })
@@ -185,7 +186,7 @@ pub(crate) fn with_launch_configs(
     state: &PersistedState,
 ) -> impl Iterator<Item = (SlotName, &LaunchConfig)> {
     let voters = state.slots.iter().filter(|(_, slot)| slot.votes());
-    voters.filter_map(|(index, slot)| Some((index, slot.wish.launch_config.as_ref()?)))
+    voters.filter_map(|(index, slot)| Some((index, slot.launch_config()?)))
 }
 
 /// The launch configuration for a member that has never run. Its etcd's minor version must not be older

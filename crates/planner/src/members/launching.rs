@@ -53,7 +53,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
         {
             continue;
         }
-        let resizes = draft.slot(index).placement.as_ref();
+        let resizes = draft.slot(index).placement();
         let resizes = resizes.is_some_and(Placement::next_launch_resizes);
         match own_resources(draft, index, Placement::needs_of_next_launch) {
             Some((offer_id, _)) => {
@@ -72,7 +72,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                 }
                 if let Some(reason) = data_at_fault(draft, index) {
                     draft.wait(index, reason);
-                } else if let Some(placement) = &draft.slot(index).placement {
+                } else if let Some(placement) = draft.slot(index).placement() {
                     let hostname = placement.hostname.clone();
                     let agents = draft.model.observed.agents.as_ref();
                     let agent = agents.and_then(|it| it.get(&placement.agent_id));
@@ -111,8 +111,8 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
     // The source of a later restore is not that of the other initial members.
     let is_undecided = draft.state.lifecycle().step() == Some(SwitchStep::Outdated);
     born && !is_undecided
-        && slot.placement.is_some()
-        && slot.membership.enrolled().is_some()
+        && slot.placement().is_some()
+        && slot.membership().enrolled().is_some()
         && !slot.runs()
         && !draft.accept_in_flight(index)
         && !reserving::is_asked(slot)
@@ -120,7 +120,7 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
 }
 
 fn back_off(draft: &mut Draft<'_>, index: SlotName) -> Option<WaitingReason> {
-    let failures = &draft.slot(index).failures;
+    let failures = draft.slot(index).failures();
     let until = failures
         .retry_at
         .filter(|retry_at| *retry_at > draft.now())?;
@@ -139,7 +139,7 @@ fn back_off(draft: &mut Draft<'_>, index: SlotName) -> Option<WaitingReason> {
 pub(crate) fn data_at_fault(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let slot = draft.slot(index);
     let end = slot.last_end()?;
-    let (why, failures) = (end.why.clone(), slot.failures.in_a_row);
+    let (why, failures) = (end.why.clone(), slot.failures().in_a_row);
     let has_quorum = draft.count_without(index).serving > 0;
     match end.kind {
         EndKind::DataMissing => Some(waits!(
@@ -175,7 +175,7 @@ fn own_resources(
     if let Some(accept) = draft.accepts.get(&index) {
         return Some((accept.offer_id.clone(), draft.now()));
     }
-    let placement = draft.slot(index).placement.as_ref()?;
+    let placement = draft.slot(index).placement()?;
     let amounts = needs(placement).beside_volume(placement.takes_ports());
     draft
         .untaken_offers()
@@ -198,7 +198,7 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
         return;
     };
     launch_config::choose_launch_config(draft, index);
-    let launch_config = draft.slot(index).wish.launch_config.as_ref();
+    let launch_config = draft.slot(index).launch_config();
     let Some(programs) = launch_config.map(|it| it.program.clone()) else {
         return;
     };
@@ -216,11 +216,11 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
         return;
     };
     amounts::take_up(draft, index);
-    let last = draft.slot(index).launch.as_ref();
+    let last = draft.slot(index).launch();
     if last.is_some_and(|last| last.lent_mem > lent_mem) {
         surplus::set_over(draft, index, Some(draft.now()));
     }
-    let Some(mut placement) = draft.slot(index).placement.clone() else {
+    let Some(mut placement) = draft.slot(index).placement().cloned() else {
         return;
     };
     placement.needs.mem.0 += lent_mem.0;
@@ -230,8 +230,7 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
     let task_id = TaskId(format!("{service}__{task}__{name}"));
     let executor_id = ExecutorId(format!("{service}__etcd__{}", draft.names.next()));
     let (now, target) = (draft.now(), draft.model.target_id.clone());
-    let slot = draft.slot_mut(index);
-    slot.generation = slot.generation.next();
+    draft.slot_mut(index).next_generation();
     let Some(spec) = launch_spec(draft, index, &placement, peers) else {
         return;
     };
@@ -239,24 +238,21 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
     let follows_stop = slot
         .last_end()
         .is_some_and(|end| end.kind == EndKind::Asked)
-        || slot.launch.as_ref().is_some_and(|last| last.follows_stop);
+        || slot.launch().is_some_and(|last| last.follows_stop);
     let member_id = spec.identity.member_id;
     debug_assert!(
-        !slot.superseded.iter().any(|it| it.member_id == member_id),
+        !slot.superseded().iter().any(|it| it.member_id == member_id),
         "{index} starts as a member that was removed"
     );
-    if let Some(enrolled) = slot.membership.enrolled_mut() {
-        enrolled.launched = true;
-    }
-    slot.launch = Some(Launch {
+    slot.begin_launch(Launch {
         task_id: task_id.clone(),
         executor_id: executor_id.clone(),
         agent_id: placement.agent_id.clone(),
-        generation: slot.generation,
+        generation: slot.generation(),
         issued: now,
         target,
         member_id: Some(member_id),
-        paused: slot.wish.paused.is_some(),
+        paused: slot.paused().is_some(),
         follows_stop,
         seen: false,
         lent_mem,
@@ -287,13 +283,13 @@ fn launch_spec(
     peers: Vec<InitialMember>,
 ) -> Option<LaunchSpec> {
     let slot = draft.slot(index);
-    let launch_config = slot.wish.launch_config.clone()?;
+    let launch_config = slot.launch_config().cloned()?;
     let start = match draft.state.cluster {
         Cluster::Forming(_) => ClusterStart::New,
         // Once the cluster has formed, `new` would start another cluster.
         _ => ClusterStart::Existing,
     };
-    let was_started = slot.membership.enrolled()?.started;
+    let was_started = slot.membership().enrolled()?.started;
     // An initial member may have been called started when it had only begun to restore. It restores nothing
     // if it has a log.
     let is_new = start == ClusterStart::New;
@@ -322,7 +318,7 @@ fn launch_spec(
     Some(LaunchSpec {
         format: FORMAT,
         pod: index,
-        generation: slot.generation,
+        generation: slot.generation(),
         etcd: launch_config.program.etcd(),
         identity: draft.state.identity_of(index)?,
         start,
@@ -335,7 +331,7 @@ fn launch_spec(
         history: DataHistory {
             // Otherwise the volume with the last copy would count as lost.
             was_started: was_started && reseed_from.is_none(),
-            superseded: slot.superseded.iter().copied().collect(),
+            superseded: slot.superseded().iter().copied().collect(),
             superseded_can_go: others_have_all(draft, index) || deletes_old,
             volume_bytes: placement.volume_size().0 << 20,
             reached: slot.reached(),
@@ -353,7 +349,7 @@ fn launch_spec(
         metrics_port: placement.needs.metrics_port,
         tuning: launch_config.tuning,
         stop_grace_ms: launch_config.stop_grace_ms,
-        paused: slot.wish.paused.is_some(),
+        paused: slot.paused().is_some(),
     })
 }
 
@@ -367,7 +363,7 @@ fn launch_spec(
 fn peers(draft: &Draft<'_>, index: SlotName) -> Option<Vec<InitialMember>> {
     // A voter that was added by hand needs the exact list, too.
     let is_new = matches!(
-        &draft.slot(index).membership,
+        draft.slot(index).membership(),
         Membership::Learner(enrolled) | Membership::Voter(enrolled) if !enrolled.started
     );
     if !is_new {
@@ -377,7 +373,7 @@ fn peers(draft: &Draft<'_>, index: SlotName) -> Option<Vec<InitialMember>> {
                 .slots
                 .iter()
                 .filter_map(|(other, slot)| {
-                    let peer_url = slot.membership.enrolled()?.peer_url.clone();
+                    let peer_url = slot.membership().enrolled()?.peer_url.clone();
                     let name = name_among_peers(other, index);
                     Some(InitialMember { name, peer_url })
                 })
@@ -391,7 +387,7 @@ fn peers(draft: &Draft<'_>, index: SlotName) -> Option<Vec<InitialMember>> {
             .state
             .slots
             .iter()
-            .find(|(_, slot)| slot.membership.member_id() == Some(member.member_id))
+            .find(|(_, slot)| slot.membership().member_id() == Some(member.member_id))
             .map(|(other, _)| name_among_peers(other, index));
         // etcd's list has no name for a member that has not started. The state has one.
         let name = recorded.unwrap_or_else(|| member.name.clone());
@@ -409,7 +405,7 @@ fn peers(draft: &Draft<'_>, index: SlotName) -> Option<Vec<InitialMember>> {
 /// Whether a member that does not vote yet may delete the data of a former member on its
 /// volume. All voters must be healthy, and at least two.
 fn others_have_all(draft: &Draft<'_>, index: SlotName) -> bool {
-    let is_learner = draft.slot(index).membership.is_learner();
+    let is_learner = draft.slot(index).membership().is_learner();
     let voters = quorum::voters(&draft.state);
     let is_healthy = |voter: &SlotName| draft.status(*voter).is_serving();
     is_learner && voters.len() >= 2 && voters.iter().all(is_healthy)

@@ -36,7 +36,7 @@ pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
     for offer in draft.untaken_offers() {
         note_unknown_reservations(draft, offer);
         for index in &names {
-            let placement = draft.slot(*index).placement.as_ref();
+            let placement = draft.slot(*index).placement();
             if placement.is_some_and(|placement| placement.would_be_in(offer)) {
                 look_for_volume(draft, offer, *index);
             }
@@ -52,7 +52,7 @@ pub(crate) fn look_for_own_places(draft: &mut Draft<'_>) {
 /// Why the pod has lost its place, if it has.
 fn why_place_is_gone(draft: &Draft<'_>, index: SlotName) -> Option<String> {
     let slot = draft.slot(index);
-    let placement = slot.placement.as_ref()?;
+    let placement = slot.placement()?;
     let now = draft.now();
     let idle = !draft.accept_in_flight(index) && !slot.runs();
     let (patience, why) = match placement.stage {
@@ -82,8 +82,8 @@ fn why_place_is_gone(draft: &Draft<'_>, index: SlotName) -> Option<String> {
     if gone {
         return Some(why.into());
     }
-    let never_used = slot.launch.is_none()
-        && (slot.membership == Membership::Absent && may_be_left(&draft.state)
+    let never_used = slot.launch().is_none()
+        && (*slot.membership() == Membership::Absent && may_be_left(&draft.state)
             || restores_backup(&draft.state, slot));
     let OfferStream::Flowing { begun, .. } = draft.model.session()?.offers else {
         return None;
@@ -109,7 +109,7 @@ fn may_be_left(state: &PersistedState) -> bool {
 fn restores_backup(state: &PersistedState, slot: &Slot) -> bool {
     let source = state.restore_source();
     let is_new =
-        matches!(&slot.membership, Membership::InitialMember(it) if !it.launched);
+        matches!(slot.membership(), Membership::InitialMember(it) if !it.launched);
     is_new && matches!(source, Some(RestoreSource::Backup { .. }))
 }
 
@@ -121,7 +121,7 @@ fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: SlotName) {
         || draft.slot(index).runs()
         || reader.is_some_and(|reader| reader.task.is_some());
     let now = draft.now();
-    let Some(placement) = draft.slot_mut(index).placement.as_mut() else {
+    let Some(placement) = draft.slot_mut(index).placement_mut() else {
         return;
     };
     let present = placement.is_in(offer);

@@ -22,8 +22,8 @@ impl Draft<'_> {
     /// The peer URL of a pod at its present place.
     pub(crate) fn peer_url(&self, index: SlotName) -> Option<String> {
         let slot = self.slot(index);
-        let placement = slot.placement.as_ref()?;
-        let own = slot.wish.launch_config.as_ref().filter(|_| slot.votes());
+        let placement = slot.placement()?;
+        let own = slot.launch_config().filter(|_| slot.votes());
         let tls = own.map_or_else(
             || launch_config::tls_of_new_members(self.model, &self.state),
             |own| own.tls,
@@ -42,7 +42,7 @@ pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
 /// The new peer URL of a member, if etcd's member list must be changed for it.
 fn outdated<'d>(draft: &'d Draft<'_>, index: SlotName) -> Option<(&'d Enrolled, String)> {
     let slot = draft.slot(index);
-    let enrolled = slot.membership.enrolled()?;
+    let enrolled = slot.membership().enrolled()?;
     let wanted = draft.peer_url(index)?;
     let differs = wanted != enrolled.peer_url && (slot.votes() || slot.has_moved());
     let is_formed = draft.state.cluster.is_formed();
@@ -80,7 +80,7 @@ fn changing(peer_url: &str) -> WaitingReason {
 
 /// The peer URL of a pod's member, as the others have it.
 fn known_to_others(draft: &Draft<'_>, index: SlotName) -> Option<String> {
-    let member_id = draft.slot(index).membership.member_id()?;
+    let member_id = draft.slot(index).membership().member_id()?;
     let mut members = member_list::unconfirmed(draft)?.iter();
     let member = members.find(|it| it.member_id == member_id)?;
     member.peer_urls.first().cloned()
@@ -122,22 +122,13 @@ pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: SlotName) -> bool {
         }
         Some((old_url, _)) => {
             let url = known.unwrap_or(old_url);
-            if let Some(launch_config) = &mut draft.slot_mut(index).wish.launch_config {
-                launch_config.tls = launch_config.tls.at_peer_url(&url);
-            }
+            draft.slot_mut(index).match_peer_url(&url);
             false
         }
         // The target has been switched back before the state has recorded the change.
         None if !has_quorum && let Some(url) = known => {
-            let was_changed = draft.model.observed.membership_asked.is_some();
-            if let Some(launch_config) = draft
-                .slot_mut(index)
-                .wish
-                .launch_config
-                .as_mut()
-                .filter(|_| was_changed)
-            {
-                launch_config.tls = launch_config.tls.at_peer_url(&url);
+            if draft.model.observed.membership_asked.is_some() {
+                draft.slot_mut(index).match_peer_url(&url);
             }
             false
         }

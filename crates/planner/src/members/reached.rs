@@ -17,7 +17,7 @@ use etcd_launch::{LogPosition, SlotName};
 use crate::model::Model;
 use crate::model::evidence::RevisionSeen;
 use crate::model::observed::MemberAnswer;
-use crate::model::state::{Reached, Slot};
+use crate::model::state::Reached;
 use crate::model::time::Timestamp;
 
 /// How old the recorded position may become while members write. If the scheduler
@@ -86,7 +86,8 @@ pub(crate) fn note_answer(
     newest.position = newest.position.or_later(position);
     model.see(index, |seen| seen.reached = Some(newest));
     let recorded = model.state.slots.get(index);
-    let due = match recorded.and_then(|slot| Some((slot.reached()?, slot.reached?.at))) {
+    let due = match recorded.and_then(|slot| Some((slot.reached()?, slot.reached_at()?)))
+    {
         None => true,
         Some((recorded, at)) => {
             let later = recorded.or_later(newest.position);
@@ -103,25 +104,9 @@ pub(crate) fn note_answer(
 pub(crate) fn write_down(model: &mut Model, now: Timestamp) {
     for (index, reached) in model.seen_of_all(|seen| seen.reached) {
         if let Some(slot) = model.state.slots.get_mut(index)
-            && slot.membership.member_id() == Some(reached.member_id)
+            && slot.membership().member_id() == Some(reached.member_id)
         {
-            raise(slot, reached.position, now);
+            slot.raise_reached(reached.position, now);
         }
-    }
-}
-
-/// Records that a pod's member has come at least this far.
-pub(crate) fn raise(slot: &mut Slot, position: LogPosition, now: Timestamp) {
-    let Some(member_id) = slot.membership.member_id() else {
-        return;
-    };
-    let before = slot.reached();
-    let later = before.unwrap_or_default().or_later(position);
-    if before != Some(later) {
-        slot.reached = Some(Reached {
-            member_id,
-            position: later,
-            at: now,
-        });
     }
 }

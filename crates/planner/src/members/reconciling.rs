@@ -69,7 +69,7 @@ fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {
             // No task runs there, so only this inquiry shows whether the agent is gone
             // for good.
             None => {
-                let placement = slot.placement.as_ref()?;
+                let placement = slot.placement()?;
                 Some((placement.inquiry(), placement.agent_id.clone()))
             }
         })

@@ -15,7 +15,7 @@ use crate::model::offer::{
 use crate::model::plan_command::PlanCommand;
 use crate::model::programs::Programs;
 use crate::model::state::{
-    HowToReplace, MaintenanceRequest, PersistedState, RestoreSource, SnapshotTaken,
+    MaintenanceRequest, PersistedState, ReplaceOptions, RestoreSource, SnapshotTaken,
     TargetId,
 };
 use crate::model::target::Target;
@@ -126,7 +126,7 @@ pub enum Event {
         /// The pod.
         pod: SlotName,
         /// Where to, and who leaves first.
-        how: HowToReplace,
+        how: ReplaceOptions,
     },
     /// An operator cancels a replacement. `replacement::validate_cancel` has allowed it.
     ReplaceCanceled {

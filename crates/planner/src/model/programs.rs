@@ -96,9 +96,7 @@ impl Programs {
 impl PersistedState {
     /// The launch configurations of all members.
     pub fn launch_configs_in_use(&self) -> impl Iterator<Item = &LaunchConfig> {
-        self.slots
-            .values()
-            .filter_map(|slot| slot.wish.launch_config.as_ref())
+        self.slots.values().filter_map(|slot| slot.launch_config())
     }
 
     /// The launch configurations of all members, and those that a failed update would return to.

@@ -21,29 +21,29 @@ use crate::model::offer::{AgentId, FrameworkId, Hostname, ReservationId};
 use crate::model::overrides::Overrides;
 use crate::model::time::Timestamp;
 mod authority;
-mod duty;
-mod formats;
+mod desired;
+mod initiator;
 mod launch;
 mod ledger;
 mod lifecycle;
 mod maintenance;
 mod membership;
 mod placement;
+mod pods;
 mod reclaim;
 mod replaced;
+mod replacement;
 mod restore;
 mod slot;
-mod slots;
-mod stored_text;
 #[cfg(feature = "test-support")]
 mod test_support;
 mod times;
 mod update;
 mod volume_fault;
-mod wish;
 
 pub use authority::{Authority, Rotation, RotationStage};
-pub use duty::{Duty, Exchange, HowToReplace, NewPlace, Replace, ReplaceCause};
+pub use desired::{Paused, RestartRequest};
+pub use initiator::Initiator;
 pub(crate) use launch::back_off;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
 pub(crate) use ledger::{Clearance, LedgerInput, Protection};
@@ -51,21 +51,25 @@ pub(crate) use lifecycle::{Current, Lifecycle, Source, SwitchStep};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
-pub use membership::{Enrolled, Membership, UnmanagedMember};
+pub use membership::{Enrolled, LossCause, Membership, Reached, UnmanagedMember};
 pub use placement::{
     AbandonedPlacement, AvoidedAgent, Fate, Holds, PlaceNotes, Placement, PlacementStage,
     Resize, ResizeStage,
 };
+pub use pods::{SlotId, Slots};
 pub use reclaim::{AutomaticRound, Compaction, Reclaim};
 pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
+pub(crate) use replacement::ReplaceInput;
+pub use replacement::{
+    NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions, ReplaceRequest, Replacement,
+};
 pub use restore::{Restore, RestoreSource, RestoreStage};
-pub use slot::{Reached, Slot};
-pub use slots::Slots;
-pub(crate) use stored_text::Initiator;
+pub use slot::Slot;
+#[cfg(feature = "test-support")]
+pub use test_support::SlotFields;
 pub use update::{FailureCause, FailureOutcome, Update, UpdateAttempt, UpdateFailure};
 pub(crate) use update::{UpdateInput, UpdatePermit, UpdateRestart, UpdateStage};
 pub use volume_fault::VolumeFault;
-pub use wish::{Paused, Wish};
 
 /// The format of the record that this release writes. The scheduler's state store converts the earlier ones.
 pub const STATE_FORMAT: u32 = 5;
@@ -90,7 +94,6 @@ pub struct PersistedState {
     /// Whether the cluster has formed.
     pub cluster: Cluster,
     /// The slots of all pods.
-    #[serde(rename = "pods")]
     pub slots: Slots,
     /// Old places that no pod uses any more. They are listed here so that they differ
     /// from unknown reservations. Their volumes are destroyed only by the rules of
@@ -197,6 +200,40 @@ impl PersistedState {
         }
     }
 
+    /// Whether initial members may still restore data with a first raft index.
+    pub fn advances_raft_index(&self) -> bool {
+        matches!(&self.cluster, Cluster::Forming(it) if it.first_raft_index.is_some())
+    }
+
+    /// Gives the framework and each reservation without a user this one. A new state has none, and neither has a volume
+    /// that was adopted without a running task.
+    pub fn name_users(&mut self, user: &str) {
+        self.framework_user.get_or_insert_with(|| user.to_owned());
+        for placement in self.placements_mut() {
+            placement.user.get_or_insert_with(|| user.to_owned());
+        }
+    }
+
+    /// The reservations of all slots, and then those that pods have left.
+    pub fn placements(&self) -> impl Iterator<Item = &Placement> {
+        let former = self.abandoned.iter().map(|former| &former.placement);
+        self.slots
+            .values()
+            .filter_map(Slot::placement)
+            .chain(former)
+    }
+
+    pub(crate) fn placements_mut(&mut self) -> impl Iterator<Item = &mut Placement> {
+        let former = self
+            .abandoned
+            .iter_mut()
+            .map(|former| &mut former.placement);
+        self.slots
+            .values_mut()
+            .filter_map(Slot::placement_mut)
+            .chain(former)
+    }
+
     pub(crate) fn unmanaged_voters(&self) -> impl Iterator<Item = &UnmanagedMember> {
         self.unmanaged.iter().filter(|member| member.is_voter)
     }
@@ -218,13 +255,7 @@ impl PersistedState {
 
     /// Whether a pod uses the reservation, or has left it and it is listed for that.
     pub fn has_reservation(&self, id: &ReservationId) -> bool {
-        let of_pods = self
-            .slots
-            .values()
-            .filter_map(|slot| slot.placement.as_ref());
-        let old = self.abandoned.iter().map(|old| &old.placement);
-        let mut places = of_pods.chain(old);
-        places.any(|place| place.reservation_id == *id)
+        self.placements().any(|place| place.reservation_id == *id)
     }
 
     /// Whether anything was ever begun under this state.

@@ -174,17 +174,12 @@ impl Target {
 
     /// The launch configuration for a pod. TLS stays as it is: `changes/switch_tls.rs` switches it in stages.
     pub fn launch_config_for(&self, slot: &Slot) -> LaunchConfig {
-        self.launch_config(
-            slot.wish
-                .launch_config
-                .as_ref()
-                .map_or(self.tls, |own| own.tls),
-        )
+        self.launch_config(slot.launch_config().map_or(self.tls, |own| own.tls))
     }
 
     /// Whether a slot has that launch configuration already.
     pub fn is_launch_config_of(&self, slot: &Slot) -> bool {
-        slot.wish.launch_config.as_ref().is_some_and(|own| {
+        slot.launch_config().is_some_and(|own| {
             let LaunchConfig {
                 tuning,
                 program,

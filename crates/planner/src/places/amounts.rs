@@ -21,12 +21,12 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The amounts that a member should have in its place, if they differ from what it has or
 /// gets at its next launch. The volume's kind of disk and the peer port stay as they are.
 pub(crate) fn wanted(model: &Model, slot: &Slot) -> Option<Needs> {
-    let is_leaving = slot.duty.has_successor();
+    let is_leaving = slot.replacement().has_successor();
     let is_formed = model.state.cluster.is_formed();
     if !is_formed || is_leaving || !slot.votes() {
         return None;
     }
-    let placement = slot.placement.as_ref()?;
+    let placement = slot.placement()?;
     let wants = model.target.needs.volume;
     let volume = match model.resizes_volume(placement) {
         true => wants,
@@ -52,7 +52,7 @@ pub(crate) fn lacking(placement: &Placement, to: &Needs) -> Bundle {
 /// task runs, that is everything in the offer. After the task has ended, it is unknown
 /// until the executor has released the volume.
 pub(crate) fn extra(slot: &Slot, reserved: &Bundle, has_volume: bool) -> Bundle {
-    match &slot.placement {
+    match slot.placement() {
         Some(placement) if has_volume => reserved.without(&placement.amounts()),
         Some(placement) if slot.runs() && !has_ended(placement, reserved) => {
             reserved.clone()
@@ -73,7 +73,7 @@ pub(super) fn has_ended(placement: &Placement, reserved: &Bundle) -> bool {
 
 pub(crate) fn set_resize(draft: &mut Draft<'_>, index: SlotName, resize: Option<Resize>) {
     let now = draft.now();
-    let Some(placement) = &mut draft.slot_mut(index).placement else {
+    let Some(placement) = draft.slot_mut(index).placement_mut() else {
         return;
     };
     let to = |resize: &Option<Resize>| resize.as_ref().map(|resize| resize.to);
@@ -89,7 +89,7 @@ pub(crate) fn set_resize(draft: &mut Draft<'_>, index: SlotName, resize: Option<
 pub(crate) fn begin(draft: &mut Draft<'_>, index: SlotName) -> Option<Needs> {
     let slot = draft.slot(index);
     let to = wanted(draft.model, slot)?;
-    let placement = slot.placement.as_ref()?;
+    let placement = slot.placement()?;
     let is_reserved = placement
         .resize
         .as_ref()
@@ -111,7 +111,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>, index: SlotName) -> Option<Needs> {
 /// Records that the member is launched with its new amounts.
 pub(crate) fn take_up(draft: &mut Draft<'_>, index: SlotName) {
     let now = draft.now();
-    let Some(placement) = &mut draft.slot_mut(index).placement else {
+    let Some(placement) = draft.slot_mut(index).placement_mut() else {
         return;
     };
     let (before, volume) = (placement.amounts(), placement.needs.volume);
@@ -129,7 +129,7 @@ pub(crate) fn take_up(draft: &mut Draft<'_>, index: SlotName) {
 /// the member is launched with its old amounts.
 pub(crate) fn note_missing(draft: &mut Draft<'_>, index: SlotName, offered: Timestamp) {
     let slot = draft.slot_mut(index);
-    let Some(resize) = slot.placement.as_mut().and_then(|at| at.resize.as_mut()) else {
+    let Some(resize) = slot.placement_mut().and_then(|at| at.resize.as_mut()) else {
         return;
     };
     let since = *resize.missing_since.get_or_insert(offered);
@@ -145,7 +145,7 @@ pub(crate) fn note_missing(draft: &mut Draft<'_>, index: SlotName, offered: Time
 /// Records a failed change of amounts, which is tried again later.
 pub(super) fn refuse(draft: &mut Draft<'_>, index: SlotName, why: Cause) {
     let now = draft.now();
-    if let Some(placement) = &mut draft.slot_mut(index).placement {
+    if let Some(placement) = draft.slot_mut(index).placement_mut() {
         note_refused(placement, why.into(), now);
     }
 }

@@ -16,7 +16,7 @@ pub(crate) fn found(model: &Model, state: &PersistedState) -> Option<Condition> 
         return None;
     }
     let known: BTreeSet<&ReservationId> = slots
-        .filter_map(|slot| Some(&slot.placement.as_ref()?.reservation_id))
+        .filter_map(|slot| Some(&slot.placement()?.reservation_id))
         .collect();
     let agents = model.observed.agents.iter().flatten();
     let strange = agents.filter(|(_, agent)| {

@@ -29,7 +29,7 @@ pub(super) fn candidates<'m>(
         return vec![target];
     }
     let failure = failure(model, state);
-    let is_lost = slot.deployed && !slot.votes() && !state.slots.has(pod.leaving());
+    let is_lost = slot.is_deployed() && !slot.votes() && !state.slots.has(pod.leaving());
     if failure.is_none() && !is_lost {
         return vec![target];
     }
@@ -39,7 +39,7 @@ pub(super) fn candidates<'m>(
     let previous = Cow::Owned(model.target.with_settings_of(previous));
     if failure.is_none_or(UpdateFailure::lacks_agent) {
         vec![target, previous]
-    } else if slot.update_failure().is_some() || slot.failures.in_a_row > 0 {
+    } else if slot.update_failure().is_some() || slot.failures().in_a_row > 0 {
         vec![previous]
     } else {
         // The target has failed for another pod, but the free agents may fit nothing else.
@@ -66,7 +66,11 @@ fn failure<'r>(model: &Model, state: &'r PersistedState) -> Option<&'r UpdateFai
     state
         .slots
         .values()
-        .filter(|slot| !state.overrides.is_forced(PlanName::Update, slot.pod.slot()))
+        .filter(|slot| {
+            !state
+                .overrides
+                .is_forced(PlanName::Update, slot.pod().slot())
+        })
         .filter_map(|slot| slot.update_failure())
         .find(|failure| failure.target == model.target_id)
 }
@@ -80,7 +84,11 @@ fn previous_placement<'r>(
     let slot = &state.slots[pod];
     let mut placements: Vec<&Placement> = Vec::new();
     if slot.update_failure().is_some() {
-        placements.extend(slot.placement.iter().filter(|own| own.notes.was_used));
+        placements.extend(
+            slot.placement()
+                .into_iter()
+                .filter(|own| own.notes.was_used),
+        );
         let former = state
             .abandoned
             .iter()
@@ -90,7 +98,7 @@ fn previous_placement<'r>(
         }
     }
     let voters = state.slots.values().filter(|other| other.votes());
-    placements.extend(voters.filter_map(|voter| voter.placement.as_ref()));
+    placements.extend(voters.filter_map(|voter| voter.placement()));
     placements.into_iter().find(|placement| {
         placement.needs != model.target.needs || !model.suits_place(placement)
     })

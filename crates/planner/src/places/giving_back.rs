@@ -196,7 +196,7 @@ fn voters_have_all(draft: &Draft<'_>) -> bool {
         .state
         .slots
         .values()
-        .all(|slot| slot.votes() || slot.membership == Membership::Absent);
+        .all(|slot| slot.votes() || *slot.membership() == Membership::Absent);
     draft.state.cluster.is_formed() && nobody_is_joining && unproved(draft).is_none()
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn lend(
     let Some(EndKind::TooLittleMemory { needed }) = end else {
         return Some(Megabytes(0));
     };
-    let placement = slot.placement.clone()?;
+    let placement = slot.placement().cloned()?;
     let usual = placement.needs_of_next_launch();
     // A larger node.mem counts at once. An update goes on only beside healthy members.
     let wanted = needed.unwrap_or_default().max(draft.model.target.needs.mem);
@@ -59,7 +59,9 @@ pub(crate) fn lend(
     let now = draft.now();
     surplus::set_over(draft, index, Some(now));
     // Mesos may drop the reservation, and offer the same again at once.
-    draft.slot_mut(index).failures.retry_at = Some(now.plus(ASK_AGAIN_AFTER));
+    draft
+        .slot_mut(index)
+        .delay_launch(now.plus(ASK_AGAIN_AFTER));
     None
 }
 
@@ -68,7 +70,7 @@ pub(crate) fn condition(slot: &Slot) -> Option<Condition> {
     let EndKind::TooLittleMemory { needed } = slot.last_end()?.kind else {
         return None;
     };
-    let (placement, lent) = (slot.placement.as_ref()?, slot.launch.as_ref()?.lent_mem.0);
+    let (placement, lent) = (slot.placement()?, slot.launch()?.lent_mem.0);
     let limit = Megabytes(placement.needs.total_mem().0 + lent);
     let why = match needed {
         Some(needed) => {

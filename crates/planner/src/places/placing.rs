@@ -116,10 +116,10 @@ pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<SlotName> {
     draft.wanted_pods().find(|pod| {
         let slot = draft.slot(*pod);
         let may_move = slot
-            .duty
+            .replacement()
             .request()
             .is_some_and(|request| request.how.place != NewPlace::InPlace);
-        let needs_agent = slot.placement.is_none()
+        let needs_agent = slot.placement().is_none()
             || (may_move && quorum_loss::is_host_away(draft.model, *pod));
         needs_agent
             && Priority::of(draft, *pod) == Priority::Repair
@@ -134,10 +134,10 @@ pub(crate) fn wants_place(draft: &Draft<'_>, index: SlotName) -> bool {
     let stage_allows = match draft.state.cluster {
         Cluster::Unborn => true,
         Cluster::Forming(_) | Cluster::Abandoning { .. } => false,
-        Cluster::Formed(_) => slot.membership == Membership::Absent,
+        Cluster::Formed(_) => *slot.membership() == Membership::Absent,
     };
     stage_allows
-        && slot.placement.is_none()
+        && slot.placement().is_none()
         && !draft.accept_in_flight(index)
         && plan_order::obstacle(&draft.state, &draft.model.target, index).is_none()
 }
@@ -244,7 +244,7 @@ fn places_of_others(draft: &Draft<'_>, index: SlotName) -> BTreeMap<SlotName, Pl
         .slots
         .iter()
         .filter(|(other, _)| *other != index)
-        .filter_map(|(other, slot)| Some((other, slot.placement.clone()?)))
+        .filter_map(|(other, slot)| Some((other, slot.placement().cloned()?)))
         .collect()
 }
 
@@ -381,8 +381,7 @@ fn take(
     };
     draft.refusals.remove(&index);
     let slot = draft.slot_mut(index);
-    slot.generation = slot.generation.next();
-    slot.placement = Some(placement.clone());
+    slot.assign(placement.clone());
     let reserve = Operation::Reserve(placement.clone());
     draft.accept(
         index,

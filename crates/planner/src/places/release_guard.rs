@@ -203,7 +203,7 @@ pub(super) fn is_needed(state: &PersistedState, former: &AbandonedPlacement) -> 
     let is_still_member = [former.pod.slot(), SlotName::Leaving(former.pod)]
         .into_iter()
         .filter_map(|pod| state.slots.get(pod))
-        .any(|slot| slot.membership.is_lost());
+        .any(|slot| slot.membership().is_lost());
     !former.fate.is_due()
         || is_still_member
         || state.protection(&former.placement.reservation_id) == Some(Protection::Unsaved)

@@ -42,7 +42,7 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
     let lasts = draft.volume_seen(index).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
     });
-    let Some(placement) = draft.slot(index).placement.clone().filter(|_| lasts) else {
+    let Some(placement) = draft.slot(index).placement().cloned().filter(|_| lasts) else {
         return;
     };
     if draft.waits_to_retry(index, OperationKind::Grow) {
@@ -64,7 +64,7 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
 
 /// Whether a launch has to wait for the result of a reservation.
 pub(crate) fn is_asked(slot: &Slot) -> bool {
-    let resize = slot.placement.as_ref().and_then(|at| at.resize.as_ref());
+    let resize = slot.placement().and_then(|at| at.resize.as_ref());
     resize.is_some_and(|resize| matches!(resize.stage, ResizeStage::Asked(_)))
 }
 
@@ -74,8 +74,7 @@ pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let slot = draft.slot(index);
         let wanted = wanted(draft.model, slot);
-        let Some(resize) = slot.placement.as_ref().and_then(|at| at.resize.clone())
-        else {
+        let Some(resize) = slot.placement().and_then(|at| at.resize.clone()) else {
             continue;
         };
         if resize.stage == ResizeStage::AtNextLaunch {
@@ -102,7 +101,7 @@ fn look_for_one(
     asked: Timestamp,
 ) {
     let slot = draft.slot(index);
-    let Some(placement) = &slot.placement else {
+    let Some(placement) = slot.placement() else {
         return;
     };
     let lacking = lacking(placement, &resize.to);

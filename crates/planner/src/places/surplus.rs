@@ -29,7 +29,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
         {
             continue;
         }
-        let Some(placement) = &draft.slot(index).placement else {
+        let Some(placement) = draft.slot(index).placement() else {
             continue;
         };
         let offers = draft.untaken_offers();
@@ -71,7 +71,7 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
 }
 
 pub(crate) fn set_over(draft: &mut Draft<'_>, index: SlotName, since: Option<Timestamp>) {
-    if let Some(placement) = &mut draft.slot_mut(index).placement {
+    if let Some(placement) = draft.slot_mut(index).placement_mut() {
         placement.over_since = since;
     }
 }
@@ -87,7 +87,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestam
         || slot.updating().is_some()
         || launch.stop_asked.is_some();
     let is_up = matches!(seen.state, TaskState::Starting | TaskState::Running);
-    let resize = slot.placement.as_ref()?.resize.as_ref();
+    let resize = slot.placement()?.resize.as_ref();
     let is_resized =
         resize.is_some_and(|resize| !matches!(resize.stage, ResizeStage::Refused { .. }));
     (is_up && !at_work && !is_resized).then(|| seen.at.max(launch.issued))
@@ -95,7 +95,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestam
 
 /// Whether offers are needed to give back a surplus.
 pub(crate) fn looks_for_surplus(draft: &Draft<'_>, index: SlotName) -> bool {
-    let placement = draft.slot(index).placement.as_ref();
+    let placement = draft.slot(index).placement();
     placement.is_some_and(|placement| placement.over_since.is_some())
         && runs_as_recorded_since(draft, index).is_some()
 }

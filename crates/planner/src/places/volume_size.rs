@@ -18,7 +18,7 @@ pub(crate) fn resize_volume(
     offer_id: &OfferId,
 ) -> bool {
     let offer = draft.model.observed.offers.get(offer_id);
-    let placement = draft.slot(index).placement.clone();
+    let placement = draft.slot(index).placement().cloned();
     let (Some(offer), Some(placement)) = (offer, placement) else {
         return false;
     };
@@ -40,7 +40,7 @@ pub(crate) fn resize_volume(
     let was_tried = placement.resize.as_ref().and_then(|it| it.missing_since);
     if !placement.next_launch_resizes() {
         // An earlier attempt was given up, but succeeded later.
-        if let Some(placement) = &mut draft.slot_mut(index).placement {
+        if let Some(placement) = draft.slot_mut(index).placement_mut() {
             placement.needs.volume = size;
         }
         return false;
@@ -78,7 +78,7 @@ pub(crate) fn resize_volume(
     if draft.backs_off(call).is_some() {
         return true;
     }
-    let place = draft.slot_mut(index).placement.as_mut();
+    let place = draft.slot_mut(index).placement_mut();
     if let Some(resize) = place.and_then(|place| place.resize.as_mut()) {
         resize.missing_since.get_or_insert(offer.received);
     }

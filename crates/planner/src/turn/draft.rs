@@ -101,7 +101,7 @@ impl<'m> Draft<'m> {
     /// The slot, mutable. A pod without one gets one.
     pub(crate) fn slot_mut(&mut self, index: SlotName) -> &mut Slot {
         if !self.state.slots.has(index) && !index.is_leaving() {
-            self.state.slots.insert(index, Slot::default());
+            self.state.slots.insert(index.pod(), Slot::default());
         }
         let slot = self.state.slots.get_mut(index);
         slot.unwrap_or_else(|| panic!("no member slot is called {index}"))
@@ -265,7 +265,7 @@ impl<'m> Draft<'m> {
         );
         let is_in_use = |placement: &Placement| {
             let slots = self.state.slots.values();
-            let mut places = slots.filter_map(|slot| slot.placement.as_ref());
+            let mut places = slots.filter_map(|slot| slot.placement());
             places.any(|place| place.volume_id == placement.volume_id)
         };
         debug_assert!(
@@ -287,7 +287,7 @@ impl<'m> Draft<'m> {
                     .state
                     .slots
                     .get(pod)
-                    .map_or(PodGeneration::default(), |slot| slot.generation),
+                    .map_or(PodGeneration::default(), |slot| slot.generation()),
                 offer_id: accept.offer_id,
                 agent_id: accept.agent_id,
                 operations: accept.operations,

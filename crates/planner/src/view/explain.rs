@@ -77,7 +77,7 @@ fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
         return Some(paused);
     }
     if !slot.runs() {
-        let stage = slot.placement.as_ref()?.stage;
+        let stage = slot.placement()?.stage;
         return hostname.map(|hostname| match stage {
             PlacementStage::Requested(_) => {
                 waits!(
@@ -97,7 +97,7 @@ fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     // A launch's failure stays the cause until a launch works.
     if draft.model.is_retrying_launch(index)
         && draft.state.volume_fault(index).is_none()
-        && let Some(why) = &slot.failures.last
+        && let Some(why) = &slot.failures().last
     {
         return Some(waits!(BackOff, "launching again after a failure: {why}"));
     }
@@ -115,7 +115,7 @@ fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
 /// Why the pod's next step may not begin.
 fn held_back(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let (state, target) = (&draft.state, &draft.model.target);
-    match &draft.slot(index).membership {
+    match draft.slot(index).membership() {
         Membership::Absent => {
             let reason = plan_order::obstacle(state, target, index)?;
             Some(or_cannot_be_placed(draft, index, reason))
@@ -136,7 +136,7 @@ fn or_cannot_be_placed(
     reason: WaitingReason,
 ) -> WaitingReason {
     let comes_later = matches!(reason, WaitingReason::EarlierStep { .. });
-    if !comes_later || draft.slot(index).placement.is_some() {
+    if !comes_later || draft.slot(index).placement().is_some() {
         return reason;
     }
     match placing::impossible(draft.model) {
@@ -205,12 +205,12 @@ fn reason_of_task(
 fn wait_for_initial_members(draft: &Draft<'_>) -> Option<String> {
     let slots = draft.state.slots.values();
     let initial_members: Vec<&Slot> = slots
-        .filter(|slot| matches!(slot.membership, Membership::InitialMember(_)))
+        .filter(|slot| matches!(slot.membership(), Membership::InitialMember(_)))
         .collect();
     let is_failing = |slot: &&&Slot| match draft.model.phase(slot.name()) {
         Some(Phase::EtcdStarted | Phase::Answering { .. }) => false,
         Some(Phase::Crashed { .. }) => true,
-        _ => slot.failures.in_a_row > 0,
+        _ => slot.failures().in_a_row > 0,
     };
     let failing = initial_members.iter().filter(is_failing);
     let failing: Vec<String> = failing.map(|slot| slot.name().to_string()).collect();

@@ -31,7 +31,7 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
     }));
     for (name, slot) in model.state.slots.iter() {
         notes.extend(lost_zone(model, slot));
-        let Some(placement) = &slot.placement else {
+        let Some(placement) = slot.placement() else {
             continue;
         };
         if let Some(launch) = slot.running().filter(|it| it.lent_mem.0 > 0) {
@@ -44,7 +44,7 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
             );
             notes.push(Condition::new(Code::MemberNote, name, cause).with([restart]));
         }
-        if let Some(member) = slot.membership.enrolled().filter(|_| slot.has_moved()) {
+        if let Some(member) = slot.membership().enrolled().filter(|_| slot.has_moved()) {
             let (address, url) = (&placement.address, &member.peer_url);
             let cause = format!(
                 "The host of {name} has moved to {address}. Other members still call it at {url}"
@@ -60,8 +60,7 @@ fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
     let (name, state, target) = (slot.name(), &model.state, &model.target);
     let last = state.abandoned.iter().rfind(|old| old.pod.slot() == name);
     let domain = slot
-        .placement
-        .as_ref()
+        .placement()
         .or(last.map(|old| &old.placement))?
         .domain
         .as_ref()?;
@@ -85,7 +84,7 @@ fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
                 [Action::AddAgent],
             )),
         )
-    } else if slot.placement.is_some() && target.replace_after_ms.is_none() {
+    } else if slot.placement().is_some() && target.replace_after_ms.is_none() {
         let replace = Action::replace(name);
         (
             format!("{name} waits for it, since service.replace_after is not set"),

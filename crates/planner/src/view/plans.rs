@@ -372,7 +372,7 @@ fn step_status(model: &Assessment<'_>, index: SlotName) -> Status {
     };
     // A cancellation does not undo the stop.
     let is_replaced = slot.is_to_be_replaced() || replacement::has_begun(slot);
-    if is_replaced || slot.wish.restart_asked || !slot.runs() {
+    if is_replaced || slot.restart().is_some() || !slot.runs() {
         return Status::Pending;
     }
     if model.status(index).is_serving() {

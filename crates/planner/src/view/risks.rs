@@ -8,7 +8,7 @@ use crate::health::{links, quorum, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::state::{
-    Cluster, HowToReplace, NewPlace, ReplaceCause, UnmanagedMember,
+    Cluster, NewPlace, ReplaceCause, ReplaceOptions, UnmanagedMember,
 };
 
 /// All that hold, the most urgent first.
@@ -37,8 +37,8 @@ fn is_for_paused_pod(model: &Model, member: &UnmanagedMember) -> bool {
         .state
         .slots
         .values()
-        .filter(|slot| slot.wish.paused.is_some());
-    let mut places = paused.filter_map(|slot| slot.placement.as_ref());
+        .filter(|slot| slot.paused().is_some());
+    let mut places = paused.filter_map(|slot| slot.placement());
     !member.is_voter
         && places.any(|place| {
             let authority = format!("//{}:{}", place.address, place.needs.peer_port);
@@ -78,7 +78,7 @@ fn deleted_data(model: &Assessment<'_>, pod: SlotName) -> Condition {
         replacement::validate(
             model,
             pod,
-            HowToReplace {
+            ReplaceOptions {
                 place,
                 force: false,
             },

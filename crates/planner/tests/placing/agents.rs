@@ -208,7 +208,7 @@ pub(crate) fn decide(model: &Model, now: Timestamp) -> Decision {
 pub(crate) fn places(decision: &Decision) -> String {
     let mut words = Vec::new();
     for (index, pod) in decision.state.slots.iter() {
-        match &pod.placement {
+        match pod.placement() {
             Some(placement) => {
                 words.push(format!("{}@{}", index.pod().0, placement.agent_id))
             }

@@ -170,7 +170,7 @@ fn check_disks(wish: DiskRequirement, agents: &[&str], expected: &str) {
     );
     let decision = decide(&model, T0);
     let pod = &decision.state.slots[SlotName::of(0)];
-    let text = match &pod.placement {
+    let text = match pod.placement() {
         Some(placement) => match &placement.disk {
             Some(disk) => format!(
                 "{} {} of {}",
@@ -375,8 +375,8 @@ fn decide_on_offers_again(model: &mut Model, at: Timestamp) -> Decision {
 fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
     let mut model = placed_on_a(2);
     let placement = model.state.slots[SlotName::of(0)]
-        .placement
-        .clone()
+        .placement()
+        .cloned()
         .unwrap();
     model.apply(
         Event::OperationStatus(OperationStatus {
@@ -419,7 +419,10 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
 #[track_caller]
 fn check_refused(refusal: Refusal, etcd_was_started: bool, expected: &str) {
     let mut model = placed_on_a(1);
-    let launch = model.state.slots[SlotName::of(0)].launch.clone().unwrap();
+    let launch = model.state.slots[SlotName::of(0)]
+        .launch()
+        .cloned()
+        .unwrap();
     let status = |verdict, phase| {
         Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),

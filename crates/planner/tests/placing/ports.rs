@@ -155,8 +155,8 @@ fn agents_that_failed_are_named() {
     let known = ["a", "b"].map(|line| facts(&offer(line)));
     model.apply(Event::Agents(known.into()), T0);
     let placement = model.state.slots[SlotName::of(0)]
-        .placement
-        .clone()
+        .placement()
+        .cloned()
         .unwrap();
     let failed = OperationStatus {
         id: placement.create_operation(),

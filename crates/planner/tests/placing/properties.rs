@@ -193,7 +193,7 @@ proptest! {
             .state
             .slots
             .values()
-            .filter_map(|pod| pod.placement.as_ref())
+            .filter_map(|pod| pod.placement())
             .collect();
         prop_assert_eq!(placed.len(), used.len());
         let has_maintenance = lines.iter().any(|line| line.contains(" away"));
@@ -206,7 +206,7 @@ proptest! {
             }
         }
         for (index, pod) in decision.state.slots.iter() {
-            let explained = pod.placement.is_some() || decision.waiting.contains_key(&index);
+            let explained = pod.placement().is_some() || decision.waiting.contains_key(&index);
             prop_assert!(explained, "{index} waits in silence");
         }
     }

@@ -14,7 +14,7 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::programs::{EtcdVersion, ExecutorProgram};
 use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{HowToReplace, Membership, PersistedState, TargetId};
+use etcd_planner::model::state::{Membership, PersistedState, ReplaceOptions, TargetId};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 
 use super::hosts::{Host, Hosts};
@@ -41,7 +41,7 @@ fn found() -> Found {
 
 /// A place of a pod on the agent with this number.
 fn add_place(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
-    let placement = pod(agent).placement.unwrap();
+    let placement = pod(agent).placement().cloned().unwrap();
     if has_task {
         found.tasks.push(TaskFound {
             reservation_id: placement.reservation_id.clone(),
@@ -98,16 +98,16 @@ fn check(change: impl FnOnce(&mut Found), expected: &str) {
 fn in_words(state: &PersistedState) -> String {
     let mut text = String::new();
     for (index, pod) in state.slots.iter() {
-        let what = match &pod.membership {
+        let what = match pod.membership() {
             Membership::Voter(_) => "voter",
             Membership::Learner(_) => "learner",
             Membership::Lost { .. } => "lost",
             _ => "something else",
         };
-        let id = pod.membership.member_id().unwrap();
-        let place = pod.placement.as_ref();
+        let id = pod.membership().member_id().unwrap();
+        let place = pod.placement();
         let place = place.map_or("nowhere", |it| it.address.as_str());
-        let runs = if pod.launch.is_some() {
+        let runs = if pod.launch().is_some() {
             "runs"
         } else {
             "is down"
@@ -229,14 +229,13 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
 fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let mut model = model_that_compares();
     let two = model.state.slots.get_mut(SlotName::of(2)).unwrap();
-    two.launch.as_mut().unwrap().paused = true;
+    two.edit_launch().as_mut().unwrap().paused = true;
     let kill = "kill etcd-2";
     let decision = plan(&model, &turn_at(NOW));
     assert!(!decision.to_string().contains(kill), "{decision}");
     let own = model.state.slots[SlotName::of(2)]
-        .wish
-        .launch_config
-        .clone()
+        .launch_config()
+        .cloned()
         .unwrap();
     let mut target = Box::new(model.target.clone());
     target.tuning.heartbeat_interval_ms += 1;
@@ -248,9 +247,7 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let decision = plan(&model, &turn_at(NOW));
     assert!(decision.to_string().contains(kill), "{decision}");
     let launch_config = decision.state.slots[SlotName::of(2)]
-        .wish
-        .launch_config
-        .as_ref()
+        .launch_config()
         .unwrap();
     assert_eq!(
         launch_config.program.executor,
@@ -282,7 +279,10 @@ fn compare(volumes: &[Volume]) -> Vec<u16> {
     };
     let hosts = Hosts::adopted(&volumes.iter().map(host).collect::<Vec<_>>());
     let state = &hosts.run.model.state;
-    let in_slots = state.slots.values().filter(|slot| slot.placement.is_some());
+    let in_slots = state
+        .slots
+        .values()
+        .filter(|slot| slot.placement().is_some());
     assert_eq!(
         in_slots.count() + state.abandoned.len(),
         volumes.iter().filter(|volume| **volume != SILENT).count(),
@@ -388,14 +388,14 @@ fn a_service_that_was_taken_over_goes_on() {
     let mut before = model.state.slots.clone();
     before
         .values_mut()
-        .for_each(|slot| slot.note(|it| it.was_used = true));
+        .for_each(|slot| slot.edit_notes().was_used = true);
     model.state = PersistedState::new(TargetId("t".into()));
     let state = adopted(&found(), &model.target).unwrap();
     model.apply(Event::Adopted(Box::new(state)), NOW);
     for (index, pod) in before.iter() {
         let now = &model.state.slots[index];
-        assert_eq!(now.placement, pod.placement);
-        assert_eq!(now.membership, pod.membership);
+        assert_eq!(now.placement(), pod.placement());
+        assert_eq!(now.membership(), pod.membership());
     }
     let decision = plan(&model, &turn_at(NOW));
     let effects: Vec<&str> = decision.effects.iter().map(|it| it.name()).collect();
@@ -403,7 +403,7 @@ fn a_service_that_was_taken_over_goes_on() {
     let replaced = replacement::validate(
         &assess(&model),
         SlotName::of(1),
-        HowToReplace::default(),
+        ReplaceOptions::default(),
         ReplaceCause::Operator,
     );
     assert!(replaced.is_ok(), "{replaced:?}");
@@ -422,7 +422,7 @@ fn members_start_again_on_their_volumes() {
     let mut before = model.state.slots.clone();
     before
         .values_mut()
-        .for_each(|slot| slot.note(|it| it.was_used = true));
+        .for_each(|slot| slot.edit_notes().was_used = true);
     let mut found = found();
     found.tasks.clear();
     found.reserved_as = Some(FrameworkId("old".into()));
@@ -431,18 +431,18 @@ fn members_start_again_on_their_volumes() {
     model.state = adopted(&found, &model.target).unwrap();
     for pod in model.state.slots.values_mut() {
         let index = pod.name();
-        assert_eq!(pod.membership.member_id().unwrap().0, 0);
-        pod.launch.clone_from(&before[index].launch);
+        assert_eq!(pod.membership().member_id().unwrap().0, 0);
+        *pod.edit_launch() = before[index].launch().cloned();
     }
     let pod = SlotName::of(0);
     model.observe_at(Observation::Probe(pod, Ok(answer)), NOW);
     for (index, pod) in before.iter() {
         let now = &model.state.slots[index];
-        assert_eq!(now.membership, pod.membership);
-        assert_eq!(now.placement, pod.placement);
-        let launch = now.launch.as_ref().unwrap();
-        assert_eq!(launch.task_id, pod.launch.as_ref().unwrap().task_id);
-        assert_eq!(launch.member_id, pod.membership.member_id());
+        assert_eq!(now.membership(), pod.membership());
+        assert_eq!(now.placement(), pod.placement());
+        let launch = now.launch().unwrap();
+        assert_eq!(launch.task_id, pod.launch().unwrap().task_id);
+        assert_eq!(launch.member_id, pod.membership().member_id());
     }
     let cluster = model.state.cluster.incarnation().unwrap();
     assert_eq!(cluster.cluster_id.0, 1);
@@ -454,11 +454,11 @@ fn members_start_again_on_their_volumes() {
 fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     let place = |model: &mut Model| {
         let pod = model.state.slots.get_mut(SlotName::of(2)).unwrap();
-        pod.placement.clone().unwrap()
+        pod.placement().cloned().unwrap()
     };
     let known = place(&mut model);
     let pod = model.state.slots.get_mut(SlotName::of(2)).unwrap();
-    pod.placement.as_mut().unwrap().volume_id.0.clear();
+    pod.edit_placement().as_mut().unwrap().volume_id.0.clear();
     let shown = ReservedBundle {
         pod: Some(SlotName::of(2)),
         framework_id: None,
@@ -500,6 +500,6 @@ fn what_is_left_is_listed_before_it_is_told() {
     model.apply(Event::Agents(vec![facts(0)]), NOW);
     model.apply(why(), NOW);
     assert!(model.observed.not_adopted.is_some());
-    let left = pod(0).placement.unwrap().reservation_id;
+    let left = pod(0).placement().cloned().unwrap().reservation_id;
     assert_eq!(model.state.shown_as_left, BTreeSet::from([left]));
 }

@@ -25,7 +25,7 @@ fn wanting(version: &str, running: [&str; 3]) -> Model {
     let mut model = service(Parallel, 3);
     for (index, version) in (0..).map(SlotName::of).zip(running) {
         let pod = model.state.slots.get_mut(index).unwrap();
-        pod.wish.launch_config.as_mut().unwrap().program = etcd(version);
+        pod.edit_launch_config().as_mut().unwrap().program = etcd(version);
         says(&mut model, index, |answer| answer.version = version.into());
     }
     let mut target = Box::new(model.target.clone());
@@ -254,7 +254,7 @@ fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
         previous_config: None,
         previous_needs: None,
     });
-    first.launch.as_mut().unwrap().generation = PodGeneration(7);
+    first.edit_launch().as_mut().unwrap().generation = PodGeneration(7);
     let kills = |model: &Model| {
         let effects = plan(model, &turn_at(NOW)).effects;
         let is_kill = |effect: &&Effect| matches!(effect, Effect::Kill { .. });
@@ -324,9 +324,8 @@ fn a_member_that_is_not_well_is_not_kept_from_the_rest() {
     let turn = turn_at(NOW);
     let state = plan(&model, &turn).state;
     let launch_config = state.slots[SlotName::of(2)]
-        .wish
-        .launch_config
-        .clone()
+        .launch_config()
+        .cloned()
         .unwrap();
     assert_eq!(launch_config.tuning, model.target.tuning);
     assert_eq!(launch_config.program, etcd("3.4.23"));
@@ -346,10 +345,10 @@ fn going_back_takes_a_program() {
         model.target.update_timeout_ms = 0;
         let launch_config = Some(model.target.launch_config(model.target.tls));
         let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-        let from = std::mem::replace(&mut pod.wish.launch_config, launch_config);
-        pod.generation = pod.generation.next();
-        pod.launch.as_mut().unwrap().generation = pod.generation;
-        pod.failures.in_a_row = 3;
+        let from = std::mem::replace(pod.edit_launch_config(), launch_config);
+        *pod.edit_generation() = pod.generation().next();
+        pod.edit_launch().as_mut().unwrap().generation = pod.generation();
+        pod.edit_failures().in_a_row = 3;
         *pod.edit_update() = Update::Restarting(UpdateAttempt {
             since: Timestamp(1),
             generation: etcd_launch::PodGeneration::default(),
@@ -360,14 +359,7 @@ fn going_back_takes_a_program() {
         says(&mut model, SlotName::of(1), |answer| answer.leader = None);
         let state = plan(&model, &turn).state;
         let pod = &state.slots[SlotName::of(1)];
-        let version = pod
-            .wish
-            .launch_config
-            .as_ref()
-            .unwrap()
-            .program
-            .version
-            .unwrap();
+        let version = pod.launch_config().unwrap().program.version.unwrap();
         let is_rolled_back = pod.update_failure().unwrap().is_rolled_back();
         (version.to_string(), is_rolled_back)
     };

@@ -5,7 +5,9 @@ use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::Trial;
 use etcd_planner::model::state::FailureCause;
 use etcd_planner::model::state::FailureOutcome;
-use etcd_planner::model::state::{Duty, HowToReplace, Replace, ReplaceCause};
+use etcd_planner::model::state::{
+    ReplaceCause, ReplaceOptions, ReplaceRequest, Replacement,
+};
 
 use super::*;
 use crate::observing::ObserveAt;
@@ -54,7 +56,7 @@ pub(super) fn settle(model: &mut Model) {
         model.see(index, |it| it.set_answering_since(Some(since)));
         model.see(index, |it| it.set_healthy_since(Some(since)));
         let pod = &model.state.slots[index];
-        let launch = pod.launch.as_ref().unwrap();
+        let launch = pod.launch().unwrap();
         let seen = TaskSeen {
             task_id: launch.task_id.clone(),
             epoch: 1,
@@ -183,13 +185,12 @@ fn the_canary_of_an_update() {
     let after_the_first = || {
         let mut model = changed(service(Parallel, 3), SerialCanary);
         let launch_config = Some(model.target.launch_config(model.target.tls));
-        model
+        *model
             .state
             .slots
             .get_mut(SlotName::of(1))
             .unwrap()
-            .wish
-            .launch_config = launch_config;
+            .edit_launch_config() = launch_config;
         model
     };
     check(
@@ -219,12 +220,12 @@ fn an_update_that_fails() {
     let failed = |is_rolled_back: bool| {
         let mut model = changed(service(Parallel, 3), Serial);
         let target = model.target_id.clone();
-        model
+        *model
             .state
             .slots
             .get_mut(SlotName::of(1))
             .unwrap()
-            .update_failure = Some(UpdateFailure {
+            .edit_update_failure() = Some(UpdateFailure {
             target,
             why: "it was not well within 600 s".into(),
             cause: FailureCause::Configuration,
@@ -262,14 +263,17 @@ fn an_update_that_fails() {
 
 /// Gives etcd-1 a second slot.
 fn hand_over(model: &mut Model) {
-    let asked = Replace {
+    let asked = ReplaceRequest {
         since: NOW,
-        how: HowToReplace::default(),
+        how: ReplaceOptions::default(),
         cause: ReplaceCause::Operator,
     };
     let old = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    old.duty = Duty::HandOver(asked, NOW);
-    model.state.slots.insert(SlotName::of(1), Slot::default());
+    *old.edit_replacement() = Replacement::HandingOver(asked, NOW);
+    model
+        .state
+        .slots
+        .insert(etcd_launch::PodIndex(1), Slot::default());
 }
 
 /// As long as the failure counts, its successor would not get the wanted options.

@@ -22,7 +22,7 @@ fn half_way_to_a_replacement() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(60_000);
     service.pass(30, only(ONE, down));
-    assert!(service.slot(ONE).down_since.is_some());
+    assert!(service.slot(ONE).down_since().is_some());
     service
 }
 
@@ -75,11 +75,11 @@ fn the_skew_check_and_stored_times_follow_the_calendar() {
     let stored = model.in_calendar_time(&model.state);
     let (slot, stored) = (&model.state.slots[ONE], &stored.slots[ONE]);
     assert_eq!(
-        stored.down_since,
-        slot.down_since.map(|since| since.plus(DAY))
+        stored.down_since(),
+        slot.down_since().map(|since| since.plus(DAY))
     );
     // An earlier scheduler has stored it by the calendar.
-    assert_eq!(stored.launch, slot.launch);
+    assert_eq!(stored.launch(), slot.launch());
 
     service.clock_step_ms = 0;
     assert_eq!(service.pass(2, |_, _| {}), Verdict::Healthy);
@@ -96,7 +96,7 @@ fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
         why: "its learner did not start".into(),
     };
     service.model.state.avoided.insert(agent.clone(), avoided);
-    service.slot(ONE).launch.as_mut().unwrap().issued = ahead;
+    service.slot(ONE).edit_launch().as_mut().unwrap().issued = ahead;
     service.model.state.rolling_restart = Some(RollingRestart {
         since: ahead.plus(DAY),
         by: "alice".into(),
@@ -106,5 +106,5 @@ fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
     let state = &service.model.state;
     assert!(state.avoided[&agent].until <= now.plus(Duration::from_secs(300)));
     let asked = state.rolling_restart.as_ref().unwrap().since;
-    assert!(state.slots[ONE].launch.as_ref().unwrap().issued < asked && asked < now);
+    assert!(state.slots[ONE].launch().unwrap().issued < asked && asked < now);
 }

@@ -63,7 +63,7 @@ fn a_binary_is_missing() {
 #[test]
 fn a_former_volume_needs_an_operator() {
     let mut run = Run::new(|_| {});
-    let placement = pod(7).placement.unwrap();
+    let placement = pod(7).placement().cloned().unwrap();
     let id = placement.reservation_id.clone();
     run.model.state.abandoned.push(AbandonedPlacement {
         pod: etcd_launch::PodIndex(1),
@@ -88,7 +88,7 @@ fn a_former_volume_needs_an_operator() {
 fn no_advice_releases_an_unwritable_volume_before_its_repair() {
     let (mut run, former) = (Run::new(|target| target.members = 5), SlotName::of(3));
     for agent in [3, 4] {
-        let placement = pod(agent).placement.unwrap();
+        let placement = pod(agent).placement().cloned().unwrap();
         run.model.state.abandoned.push(AbandonedPlacement::new(
             former.pod(),
             placement,
@@ -222,7 +222,7 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
 }
 
 fn report_phase(run: &mut Run, pod: SlotName, phase: Phase) {
-    let launch = run.model.state.slots[pod].launch.as_ref().unwrap();
+    let launch = run.model.state.slots[pod].launch().unwrap();
     let status = TaskStatus {
         task_id: launch.task_id.clone(),
         agent_id: None,
@@ -243,8 +243,8 @@ fn a_slow_bootstrap_is_no_fault() {
     run.model.state.cluster = Cluster::Forming(incarnation);
     for pod in (0..3).map(SlotName::of) {
         let slot = run.model.state.slots.get_mut(pod).unwrap();
-        slot.deployed = false;
-        slot.launch.as_mut().unwrap().issued = run.now;
+        *slot.edit_deployed() = false;
+        slot.edit_launch().as_mut().unwrap().issued = run.now;
         report_phase(&mut run, pod, Phase::EtcdStarted);
         run.model.observe_at(
             Observation::Probe(pod, Err(NoAnswer::from("connection refused".to_owned()))),

@@ -4,7 +4,7 @@
 use etcd_launch::SupersededIdentity;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
-use etcd_planner::model::state::{Cluster, Duty, PlacementStage, StopCause};
+use etcd_planner::model::state::{Cluster, PlacementStage, Replacement, StopCause};
 
 use super::changes::settle;
 use super::*;
@@ -56,7 +56,7 @@ fn a_cluster_with_a_quorum_is_not_given_up_for_a_lost_initial_member() {
     let born = model.state.cluster.incarnation().unwrap().clone();
     model.state.cluster = Cluster::Forming(born.clone());
     let lost = model.state.slots.get_mut(ONE).unwrap();
-    lost.placement.as_mut().unwrap().stage = PlacementStage::GivenUp;
+    lost.edit_placement().as_mut().unwrap().stage = PlacementStage::GivenUp;
     effects(&mut model, NOW);
     assert_eq!(model.state.cluster, Cluster::Formed(born));
 }
@@ -67,13 +67,13 @@ fn a_learner_votes_once_it_is_in_sync() {
         let mut model = service(Parallel, members);
         settle(&mut model);
         let first = model.state.slots.get_mut(SlotName::of(0)).unwrap();
-        let launch = first.launch.as_mut().unwrap();
+        let launch = first.edit_launch().as_mut().unwrap();
         launch.stop_asked = stops.then_some(StopCause::Pause);
         let pod = model.state.slots.get_mut(ONE).unwrap();
-        let Membership::Voter(enrolled) = pod.membership.clone() else {
+        let Membership::Voter(enrolled) = pod.membership().clone() else {
             unreachable!()
         };
-        pod.membership = Membership::Learner(enrolled);
+        *pod.edit_membership() = Membership::Learner(enrolled);
         for (index, probe) in (0..).map(SlotName::of).zip(model.observed.probes_mut()) {
             let answer = probe.answer.as_mut().unwrap();
             answer.raft_index = 20_000;
@@ -99,14 +99,15 @@ fn a_learner_votes_once_it_is_in_sync() {
 #[test]
 fn the_old_of_two_members_with_one_name_is_removed() {
     let mut model = healthy();
-    model.state.slots.get_mut(ONE).unwrap().duty = Duty::handing_over(NOW);
+    *model.state.slots.get_mut(ONE).unwrap().edit_replacement() =
+        Replacement::handing_over(NOW);
     let mut new = pod(3);
-    new.superseded = [SupersededIdentity {
+    *new.edit_superseded() = [SupersededIdentity {
         cluster_id: ClusterId(1),
         member_id: member_id(9),
     }]
     .into();
-    model.state.slots.insert(ONE, new);
+    model.state.slots.insert(ONE.pod(), new);
     let mut members: Vec<MemberSeen> = (0..4).map(member_seen).collect();
     members[3].name = members[1].name.clone();
     for index in [0, 2, 3] {
@@ -139,7 +140,7 @@ fn failures_are_forgotten_after_a_minute_of_health() {
     let check = |healthy_for_s: u64, expected: u32| {
         let mut model = healthy();
         let pod = model.state.slots.get_mut(ONE).unwrap();
-        pod.failures.in_a_row = 3;
+        pod.edit_failures().in_a_row = 3;
         let since = Timestamp(NOW.0 - healthy_for_s * 1_000);
         model.see(ONE, |it| it.set_answering_since(Some(since)));
         effects(&mut model, NOW);
@@ -151,7 +152,7 @@ fn failures_are_forgotten_after_a_minute_of_health() {
             report: None,
         };
         model.apply(Event::TaskStatus(status), NOW);
-        let failures = model.state.slots[ONE].failures.in_a_row;
+        let failures = model.state.slots[ONE].failures().in_a_row;
         assert_eq!(failures, expected, "{healthy_for_s} s");
     };
     check(59, 4);

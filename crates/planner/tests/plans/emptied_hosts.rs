@@ -9,8 +9,8 @@ use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{AgentFacts, Bundle};
 use etcd_planner::model::state::{
-    AbandonedPlacement, AvoidedAgent, Duty, Exchange, Fate, HowToReplace, Membership,
-    NewPlace,
+    AbandonedPlacement, AvoidedAgent, Fate, Membership, NewPlace, ReplaceMethod,
+    ReplaceOptions, Replacement,
 };
 use etcd_planner::words::Cause;
 
@@ -80,7 +80,7 @@ fn one_host_is_drained_after_the_other() {
 #[test]
 fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
     let mut run = on_six_agents();
-    let how = HowToReplace {
+    let how = ReplaceOptions {
         place: NewPlace::InPlace,
         force: false,
     };
@@ -94,7 +94,7 @@ fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
 fn old_place(agent: u16, pod: SlotName) -> AbandonedPlacement {
     AbandonedPlacement {
         pod: pod.pod(),
-        placement: super::pod(agent).placement.unwrap(),
+        placement: super::pod(agent).placement().cloned().unwrap(),
         since: NOW,
         why: String::new(),
         fate: Fate::Keep,
@@ -135,7 +135,12 @@ fn whether_a_host_may_be_deleted() {
         why: why(),
     };
     let stays = |run: &mut Run| {
-        run.model.state.slots.get_mut(ZERO).unwrap().duty = Duty::ServeOn(why());
+        *run.model
+            .state
+            .slots
+            .get_mut(ZERO)
+            .unwrap()
+            .edit_replacement() = Replacement::GivenUp(why());
     };
     check(0, stays, Err(not_moved));
 
@@ -198,9 +203,9 @@ fn with_new_voter() -> Run {
     let mut run = on_six_agents();
     let model = &mut run.model;
     let mut old = model.state.slots.remove(TWO).unwrap();
-    old.duty = Duty::handing_over(NOW);
-    model.state.slots.insert(TWO, old);
-    model.state.slots.insert(TWO, pod(3));
+    *old.edit_replacement() = Replacement::handing_over(NOW);
+    model.state.slots.insert(TWO.pod(), old);
+    model.state.slots.insert(TWO.pod(), pod(3));
     settle(model);
     for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
         answers(&mut run, pod, member, true);
@@ -272,11 +277,12 @@ fn an_old_member_that_stays_down_makes_way() {
         let mut run = with_new_voter();
         let slots = &mut run.model.state.slots;
         let new = slots.get_mut(TWO).unwrap();
-        let peer_url = new.membership.enrolled().unwrap().peer_url.clone();
-        (new.membership, new.launch) = (Membership::Adding { peer_url }, None);
+        let peer_url = new.membership().enrolled().unwrap().peer_url.clone();
+        (*new.edit_membership(), *new.edit_launch()) =
+            (Membership::Adding { peer_url }, None);
         let old = slots.get_mut(TWO.leaving()).unwrap();
-        old.down_since = Some(Timestamp(run.now.0 - 1000 * down_for));
-        old.launch = None;
+        *old.edit_down_since() = Some(Timestamp(run.now.0 - 1000 * down_for));
+        *old.edit_launch() = None;
         run.model.see(TWO.leaving(), |it| it.set_probe(None));
         for probe in run.model.observed.probes_mut() {
             probe
@@ -286,11 +292,11 @@ fn an_old_member_that_stays_down_makes_way() {
         }
         let state = plan(&run.model, &turn_at(run.now)).state;
         assert!(matches!(
-            state.slots[TWO].membership,
+            state.slots[TWO].membership(),
             Membership::Adding { .. }
         ));
         matches!(
-            state.slots[TWO.leaving()].membership,
+            state.slots[TWO.leaving()].membership(),
             Membership::Lost { .. }
         )
     };
@@ -346,7 +352,7 @@ fn another_agent_is_preferred_to_one_that_was_drained() {
     let mut run = on_six_agents();
     drain(&mut run, 0);
     let pod = run.model.state.slots.get_mut(ZERO).unwrap();
-    pod.duty.choose(Exchange::LeaveFirst);
+    pod.choose_method(ReplaceMethod::LeaveFirst);
     fail(&mut run.model, 0);
     take_turn(&mut run);
     let agent = AgentId("agent-0".into());
@@ -378,7 +384,7 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
         };
         run.model.apply(Event::Offers(vec![offer]), run.now);
         let decision = plan(&run.model, &turn_at(run.now));
-        decision.state.slots[ONE].duty.way().is_some()
+        decision.state.slots[ONE].replacement().method().is_some()
     };
     assert!(is_taken_after(1, &[]));
     assert!(!is_taken_after(1, &[3]));
@@ -393,7 +399,7 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
     let mut warned = Vec::new();
     for step in 0..6 {
         let pod = SlotName::of(step % 3);
-        let place = model.state.slots[pod].placement.clone().unwrap();
+        let place = model.state.slots[pod].placement().cloned().unwrap();
         let drain = Command::DrainAgent {
             host: place.hostname,
             dry_run: false,
@@ -404,8 +410,8 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
         warned.push(said.contains("WARNING"));
         model.apply(event, NOW);
         let slot = model.state.slots.get_mut(pod).unwrap();
-        slot.duty = Default::default();
-        slot.placement.as_mut().unwrap().address = format!("10.1.0.{step}");
+        *slot.edit_replacement() = Default::default();
+        slot.edit_placement().as_mut().unwrap().address = format!("10.1.0.{step}");
     }
     assert_eq!(warned, [false, false, true, false, false, true]);
 }

@@ -17,12 +17,10 @@ fn only_one_member_restores_a_snapshot_from_a_url() {
         model.state.restore = restore;
         model.target.restore_from = restore_from.map(str::to_owned);
         for index in 0..3 {
-            let pod = Slot {
-                membership: Membership::Absent,
-                launch: None,
-                ..pod(index)
-            };
-            model.state.slots.insert(SlotName::of(index), pod);
+            let mut pod = pod(index);
+            *pod.edit_membership() = Membership::Absent;
+            *pod.edit_launch() = None;
+            model.state.slots.insert(etcd_launch::PodIndex(index), pod);
         }
         let turn = Turn {
             now: NOW,
@@ -34,7 +32,7 @@ fn only_one_member_restores_a_snapshot_from_a_url() {
         };
         let pods = plan(&model, &turn).state.slots;
         pods.values()
-            .filter(|pod| matches!(pod.membership, Membership::InitialMember(_)))
+            .filter(|pod| matches!(pod.membership(), Membership::InitialMember(_)))
             .count()
     };
     assert_eq!(initial_members(None, None), 3);
@@ -57,10 +55,10 @@ fn initial_members_begin_with_the_same_data() {
             state.slots.remove(SlotName::of(index));
         }
         for pod in state.slots.values_mut() {
-            let mut enrolled = pod.membership.enrolled().unwrap().clone();
+            let mut enrolled = pod.membership().enrolled().unwrap().clone();
             (enrolled.launched, enrolled.started) = (false, false);
-            pod.membership = Membership::InitialMember(enrolled);
-            pod.launch = None;
+            *pod.edit_membership() = Membership::InitialMember(enrolled);
+            *pod.edit_launch() = None;
         }
         run.model
             .observed

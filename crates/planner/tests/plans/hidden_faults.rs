@@ -85,8 +85,8 @@ fn a_learner_is_promoted_by_its_own_index() {
     for (behind, is_promoted) in [(1_000_000, false), (10, true)] {
         let mut run = Run::new(|_| {});
         let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
-        slot.membership =
-            Membership::Learner(slot.membership.enrolled().unwrap().clone());
+        *slot.edit_membership() =
+            Membership::Learner(slot.membership().enrolled().unwrap().clone());
         for probe in run.model.observed.probes_mut() {
             let answer = probe.answer.as_mut().unwrap();
             (answer.members[2].is_learner, answer.is_learner) =
@@ -105,12 +105,12 @@ fn a_learner_is_promoted_by_its_own_index() {
 #[test]
 fn an_update_waits_until_a_new_voter_is_healthy() {
     let mut run = Run::new(|_| {});
-    run.model
+    *run.model
         .state
         .slots
         .get_mut(SlotName::of(2))
         .unwrap()
-        .deployed = false;
+        .edit_deployed() = false;
     let is_active = |run: &Run| {
         plans(&run.model, &BTreeMap::new())
             .iter()

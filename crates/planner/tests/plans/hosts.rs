@@ -92,7 +92,7 @@ impl Host {
 
     /// What the master knows of the volume.
     fn place(self, agent: u16) -> PlaceFound {
-        let mut placement = pod(agent).placement.unwrap();
+        let mut placement = pod(agent).placement().cloned().unwrap();
         if !self.is_up {
             placement.address.clear();
             placement.volume_id.0.clear();

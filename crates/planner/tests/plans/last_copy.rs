@@ -25,7 +25,7 @@ fn beside_volume(fate: Option<Fate>, index: u64) -> Hosts {
             cluster_id: ClusterId(1),
             member_id: member_id(OLD_AGENT),
         };
-        let placement = pod(OLD_AGENT).placement.unwrap();
+        let placement = pod(OLD_AGENT).placement().cloned().unwrap();
         run.model.state.abandoned.push(AbandonedPlacement {
             superseded: [member].into(),
             ..AbandonedPlacement::new(POD.pod(), placement, NOW, "replaced", fate)
@@ -147,7 +147,7 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
     let state = &mut hosts.run.model.state;
     state.cluster = Cluster::Unborn;
     for slot in state.slots.values_mut() {
-        (slot.membership, slot.launch) = (Membership::Absent, None);
+        (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
     }
     let from = RestoreSource::Backup {
         id: "1".into(),
@@ -164,7 +164,7 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
     });
     // No pod has a reservation that fits, so the restore waits.
     for slot in state.slots.values_mut() {
-        slot.placement = None;
+        *slot.edit_placement() = None;
     }
     hosts.run.model.target.needs.mem = Megabytes(1 << 30);
     hosts.power_on(OLD_AGENT);

@@ -3,7 +3,7 @@
 use etcd_launch::{FORMAT, Phase, PodGeneration, Report, RoomReport};
 use etcd_planner::Effect;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
-use etcd_planner::model::state::{Duty, Exchange, StopCause};
+use etcd_planner::model::state::{ReplaceMethod, Replacement, StopCause};
 
 use super::lost_hosts::take_turn;
 use super::resizing::Run;
@@ -30,10 +30,10 @@ fn received(run: &mut Run, bytes: u64) {
 fn with_a_learner() -> Run {
     let mut run = Run::new(|_| {});
     let pod = run.model.state.slots.get_mut(TWO).unwrap();
-    let Membership::Voter(enrolled) = pod.membership.clone() else {
+    let Membership::Voter(enrolled) = pod.membership().clone() else {
         unreachable!()
     };
-    pod.membership = Membership::Learner(enrolled);
+    *pod.edit_membership() = Membership::Learner(enrolled);
     let answers = run.model.observed.probes_mut();
     for answer in answers.filter_map(|probe| probe.answer.as_mut().ok()) {
         answer.members[2].is_learner = true;
@@ -48,7 +48,7 @@ fn a_learner_that_is_told_to_stop_is_not_promoted() {
     for stop in [None, Some(StopCause::Restart), Some(StopCause::Roll)] {
         let mut run = with_a_learner();
         let pod = run.model.state.slots.get_mut(TWO).unwrap();
-        pod.launch.as_mut().unwrap().stop_asked = stop;
+        pod.edit_launch().as_mut().unwrap().stop_asked = stop;
         let effects = plan(&run.model, &turn_at(run.now)).effects;
         let promotes = effects
             .iter()
@@ -63,10 +63,13 @@ fn only_a_voter_that_has_left_may_return() {
     for (mut run, is_voter) in [(Run::new(|_| {}), true), (with_a_learner(), false)] {
         fail(&mut run.model, 2);
         let pod = run.model.state.slots.get_mut(TWO).unwrap();
-        pod.launch.as_mut().unwrap().stop_asked = Some(StopCause::Replace);
-        pod.duty = Duty::Leave(Exchange::InPlace, Duty::handing_over(NOW).request());
+        pod.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Replace);
+        *pod.edit_replacement() = Replacement::Leaving(
+            ReplaceMethod::InPlace,
+            Replacement::handing_over(NOW).request(),
+        );
         take_turn(&mut run);
-        let membership = &run.model.state.slots[TWO].membership;
+        let membership = run.model.state.slots[TWO].membership();
         let Membership::Lost { may_return, .. } = membership else {
             panic!("it has not left: {membership:?}");
         };
@@ -89,7 +92,7 @@ fn only_a_learner_that_receives_nothing_is_replaced() {
         received(&mut run, bytes);
         run.model.apply(Event::Tick, run.now);
         take_turn(&mut run);
-        run.model.state.slots[TWO].duty.way().is_some()
+        run.model.state.slots[TWO].replacement().method().is_some()
     };
     for gigabytes in 1..=8 {
         assert!(!is_replaced(gigabytes << 30), "{gigabytes} GB have arrived");
@@ -114,7 +117,7 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
             // etcd exits when its member is removed.
             run.model.see(SlotName::of(1), |seen| seen.set_probe(None));
         }
-        let launch = run.model.state.slots[TWO].launch.clone().unwrap();
+        let launch = run.model.state.slots[TWO].launch().cloned().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id,
             agent_id: None,
@@ -135,8 +138,8 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
         take_turn(&mut run);
         take_turn(&mut run);
         let is_replaced = matches!(
-            run.model.state.slots[TWO].duty,
-            Duty::Leave(Exchange::InPlace, _)
+            run.model.state.slots[TWO].replacement(),
+            Replacement::Leaving(ReplaceMethod::InPlace, _)
         );
         assert_eq!(is_replaced, has_changed);
     }
@@ -148,7 +151,7 @@ fn no_learner_is_added_on_an_agent_that_is_away() {
     for (agents, is_added) in [(3, true), (2, false)] {
         let mut run = Run::new(|_| {});
         let slot = run.model.state.slots.get_mut(TWO).unwrap();
-        (slot.membership, slot.launch) = (Membership::Absent, None);
+        (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
         run.model.see(TWO, |seen| seen.set_probe(None));
         for probe in run.model.observed.probes_mut() {
             probe.answer.as_mut().unwrap().members.truncate(2);

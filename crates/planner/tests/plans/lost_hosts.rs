@@ -1,5 +1,6 @@
 //! Hosts that are lost for good, or that come back as others, while a member is on them.
 
+use etcd_planner::model::state::SlotFields;
 use std::collections::BTreeSet;
 
 use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
@@ -13,7 +14,7 @@ use etcd_planner::model::offer::{
 use etcd_planner::model::overrides::ForcedStep;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::{
-    AbandonedPlacement, Duty, Fate, HowToReplace, NewPlace,
+    AbandonedPlacement, Fate, NewPlace, ReplaceOptions, Replacement,
 };
 
 use super::resizing::{Run, whole};
@@ -25,12 +26,13 @@ const TWO: SlotName = SlotName::of(2);
 /// Gives etcd-2 a second slot, as in a replacement that joins first.
 fn with_successor(run: &mut Run, new: Slot) {
     let slots = &mut run.model.state.slots;
-    slots.get_mut(TWO).unwrap().duty = Duty::handing_over(Timestamp(1));
-    slots.insert(TWO, new);
+    *slots.get_mut(TWO).unwrap().edit_replacement() =
+        Replacement::handing_over(Timestamp(1));
+    slots.insert(TWO.pod(), new);
 }
 
 pub(super) fn lose_agent_of(run: &mut Run, pod: SlotName) {
-    let launch = run.model.state.slots[pod].launch.as_ref().unwrap();
+    let launch = run.model.state.slots[pod].launch().unwrap();
     let seen = TaskSeen {
         task_id: launch.task_id.clone(),
         epoch: 1,
@@ -44,7 +46,7 @@ pub(super) fn lose_agent_of(run: &mut Run, pod: SlotName) {
 
 /// An agent with nothing free.
 pub(super) fn offer_of(agent: u16, received: Timestamp) -> Offer {
-    let placement = pod(agent).placement.unwrap();
+    let placement = pod(agent).placement().cloned().unwrap();
     Offer {
         id: OfferId(format!("offer-{agent}-{}", received.0)),
         agent_id: placement.agent_id,
@@ -64,7 +66,7 @@ pub(super) fn offer_of(agent: u16, received: Timestamp) -> Offer {
 
 /// The same with the place of its pod.
 pub(super) fn offer_of_place(pod: SlotName, received: Timestamp) -> Offer {
-    let placement = super::pod(pod.pod().0).placement.unwrap();
+    let placement = super::pod(pod.pod().0).placement().cloned().unwrap();
     let ours = ReservedBundle {
         pod: Some(pod),
         framework_id: None,
@@ -79,7 +81,7 @@ pub(super) fn offer_of_place(pod: SlotName, received: Timestamp) -> Offer {
 
 /// What the master lists of an agent: the ports are reserved for the service.
 pub(super) fn facts(agent: u16) -> AgentFacts {
-    let placement = pod(agent).placement.unwrap();
+    let placement = pod(agent).placement().cloned().unwrap();
     let ports = ReservedPorts {
         all: vec![PortRange {
             begin: 2379,
@@ -130,10 +132,10 @@ fn an_agent_returns_with_another_id() {
         run.model.apply(Event::Offers(vec![offer]), run.now);
         take_turn(&mut run);
         let pod = &run.model.state.slots[TWO];
-        assert_eq!(pod.membership, before.membership);
-        let launch = pod.launch.as_ref().unwrap();
+        assert_eq!(pod.membership(), before.membership());
+        let launch = pod.launch().unwrap();
         assert_eq!((&launch.agent_id, &launch.end), (&agent_id, &None));
-        assert_eq!(pod.placement.as_ref().unwrap().agent_id, agent_id);
+        assert_eq!(pod.placement().unwrap().agent_id, agent_id);
         assert_eq!(run.model.state.abandoned, []);
     }
 }
@@ -145,8 +147,8 @@ fn the_agent_of_the_old_member_is_lost_in_the_end() {
     let new = run.model.state.slots[TWO].clone();
     with_successor(&mut run, new);
     let old = run.model.state.slots.get_mut(TWO.leaving()).unwrap();
-    old.membership = Membership::Absent;
-    old.placement = pod(3).placement;
+    *old.edit_membership() = Membership::Absent;
+    *old.edit_placement() = pod(3).placement().cloned();
     take_turn(&mut run);
     assert!(run.model.state.slots.has(TWO.leaving()));
     lose_agent_of(&mut run, TWO.leaving());
@@ -158,7 +160,7 @@ fn the_agent_of_the_old_member_is_lost_in_the_end() {
         replacement::validate(
             &assess(&run.model),
             TWO,
-            HowToReplace::default(),
+            ReplaceOptions::default(),
             ReplaceCause::Operator
         )
         .is_ok()
@@ -170,7 +172,7 @@ fn the_agent_of_the_old_member_is_lost_in_the_end() {
 fn the_agent_of_the_new_member_is_lost_before_it_votes() {
     let mut run = Run::new(|_| {});
     let mut new = pod(3);
-    new.membership = Membership::Learner(Enrolled {
+    *new.edit_membership() = Membership::Learner(Enrolled {
         member_id: member_id(3),
         peer_url: "http://10.0.0.3:2380".into(),
         launched: true,
@@ -188,15 +190,18 @@ fn the_agent_of_the_new_member_is_lost_before_it_votes() {
     run.model.apply(Event::Tick, run.now);
     run.wait(59);
     take_turn(&mut run);
-    assert!(run.model.state.slots[TWO].placement.is_some());
+    assert!(run.model.state.slots[TWO].placement().is_some());
     run.wait(1);
     take_turn(&mut run);
     let pods = &run.model.state.slots;
-    assert!(matches!(pods[TWO].membership, Membership::Lost { .. }));
-    assert_eq!(pods[TWO].placement, None);
+    assert!(matches!(pods[TWO].membership(), Membership::Lost { .. }));
+    assert_eq!(pods[TWO].placement(), None);
     let old = &pods[TWO.leaving()];
-    assert_eq!(old.duty, Duty::handing_over(run.now));
-    assert_eq!(old.duty.request().map(|it| it.since), Some(run.now));
+    assert_eq!(*old.replacement(), Replacement::handing_over(run.now));
+    assert_eq!(
+        old.replacement().request().map(|it| it.since),
+        Some(run.now)
+    );
 }
 
 /// The service had five members. The volumes of two are kept, and hold their ports.
@@ -205,7 +210,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
     let mut run = Run::new(|_| {});
     let kept = |agent: u16| AbandonedPlacement {
         pod: etcd_launch::PodIndex(agent),
-        placement: pod(agent).placement.unwrap(),
+        placement: pod(agent).placement().cloned().unwrap(),
         since: NOW,
         why: "fewer members".into(),
         fate: Fate::KeepForOperator,
@@ -230,7 +235,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
         model: run.model.clone(),
         ..run
     };
-    let how = HowToReplace {
+    let how = ReplaceOptions {
         place: NewPlace::Elsewhere,
         force: false,
     };
@@ -245,17 +250,18 @@ fn kept_volumes_on_all_free_agents_are_named() {
     healthy.wait(60);
     told(&mut healthy);
     let two = &healthy.model.state.slots[TWO];
-    let why = two.duty.given_up().cloned().unwrap();
+    let why = two.replacement().given_up().cloned().unwrap();
     assert!(
-        two.duty.request().is_none() && why.contains(remedy),
+        two.replacement().request().is_none() && why.contains(remedy),
         "{why}"
     );
     // A member whose host was lost has left.
-    let two = Slot {
+    let two = SlotFields {
         deployed: true,
-        ..Slot::default()
-    };
-    run.model.state.slots.insert(TWO, two);
+        ..SlotFields::default()
+    }
+    .into_slot();
+    run.model.state.slots.insert(TWO.pod(), two);
     let why = told(&mut run);
     assert!(
         why.starts_with("no offer is suitable") && why.contains(remedy),
@@ -287,13 +293,16 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     let gone = Event::AgentGone { host: host(TWO) };
     run.model.apply(gone, run.now);
     take_turn(&mut run);
-    assert!(run.model.state.slots[TWO].placement.is_some());
+    assert!(run.model.state.slots[TWO].placement().is_some());
     lose_agent_of(&mut run, TWO);
     run.model.apply(Event::Tick, run.now);
     take_turn(&mut run);
     let two = &run.model.state.slots[TWO];
-    assert!(matches!(two.membership, Membership::Lost { .. }), "{two:?}");
-    assert_eq!((&two.placement, two.notes().host_gone), (&None, false));
+    assert!(
+        matches!(two.membership(), Membership::Lost { .. }),
+        "{two:?}"
+    );
+    assert_eq!((two.placement(), two.notes().host_gone), (None, false));
 }
 
 /// The task has ended. As long as Mesos lists the agent, the name of the host may be a mistake.
@@ -307,7 +316,7 @@ fn a_place_is_given_up_once_mesos_has_lost_its_agent() {
         let gone = Event::AgentGone { host: host(TWO) };
         run.model.apply(gone, run.now);
         take_turn(&mut run);
-        let place = &run.model.state.slots[TWO].placement;
+        let place = run.model.state.slots[TWO].placement();
         assert_eq!(place.is_some(), is_kept);
     }
 }
@@ -340,7 +349,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     run.model.absorb(decision, run.now);
     let ended = |run: &Run| {
         let pods = run.model.state.slots.values();
-        let launches = pods.filter_map(|pod| pod.launch.as_ref());
+        let launches = pods.filter_map(|pod| pod.launch());
         launches.filter(|launch| launch.end.is_some()).count()
     };
     assert_eq!((judge(&run), ended(&run)), (Ok(()), 0));
@@ -365,7 +374,7 @@ fn an_agent_is_emptied() {
         let (host, by) = (host(TWO), "alice".into());
         run.model.apply(Event::AgentDrained { host, by }, run.now);
         take_turn(&mut run);
-        let is_paused = |run: &Run| run.model.state.slots[TWO].wish.paused.is_some();
+        let is_paused = |run: &Run| run.model.state.slots[TWO].paused().is_some();
         let at_once = is_paused(&run);
         run.wait(60);
         take_turn(&mut run);
@@ -399,7 +408,7 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         if let Cluster::Formed(incarnation) = &mut model.state.cluster {
             incarnation.cluster_id = ClusterId(cluster_id);
         }
-        let (place, fate) = (pod(7).placement.unwrap(), Fate::KeepForOperator);
+        let (place, fate) = (pod(7).placement().cloned().unwrap(), Fate::KeepForOperator);
         let place = AbandonedPlacement::new(
             etcd_launch::PodIndex(1),
             place,

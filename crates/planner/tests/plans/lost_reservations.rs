@@ -21,7 +21,7 @@ fn a_task_that_has_ended_keeps_its_reservation() {
 
     let mut run = Run::new(|_| {});
     let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    let placement = pod.placement.as_mut().unwrap();
+    let placement = pod.edit_placement().as_mut().unwrap();
     placement.network = Some(Network::Virtual(VirtualNetwork {
         name: "dcos".into(),
         maps_ports: false,

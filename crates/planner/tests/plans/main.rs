@@ -46,7 +46,6 @@ mod restore_host_away;
 mod restoring;
 mod retained_volumes;
 mod shut_out;
-mod slots;
 mod staged_restore;
 mod stop_permits;
 mod stopped_restore;
@@ -63,6 +62,7 @@ mod verifying;
 mod witnesses;
 mod wrong_answers;
 
+use etcd_planner::model::state::SlotFields;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -79,7 +79,7 @@ use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::state::{
     Cluster, EndKind, Enrolled, Incarnation, Launch, LaunchEnd, Membership,
-    PersistedState, Placement, PlacementStage, Slot, TargetId, UpdateFailure, Wish,
+    PersistedState, Placement, PlacementStage, Slot, TargetId, UpdateFailure,
 };
 use etcd_planner::model::target::{DiskRequirement, Needs, Network};
 use etcd_planner::view::plans::plans;
@@ -190,7 +190,7 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
 fn pod(index: u16) -> Slot {
     let address = format!("10.0.0.{index}");
     let agent_id = AgentId(format!("agent-{index}"));
-    Slot {
+    SlotFields {
         membership: Membership::Voter(Enrolled {
             member_id: member_id(index),
             peer_url: format!("http://{address}:2380"),
@@ -232,14 +232,10 @@ fn pod(index: u16) -> Slot {
             end: None,
         }),
         deployed: true,
-        wish: Wish {
-            launch_config: Some(
-                target(Parallel).launch_config(etcd_launch::TlsStage::Off),
-            ),
-            ..Wish::default()
-        },
-        ..Slot::default()
+        launch_config: Some(target(Parallel).launch_config(etcd_launch::TlsStage::Off)),
+        ..SlotFields::default()
     }
+    .into_slot()
 }
 
 /// Not 0, with which etcd means nobody.
@@ -280,7 +276,13 @@ fn answer(index: SlotName) -> MemberAnswer {
 fn fail(model: &mut Model, index: u16) {
     let index = SlotName::of(index);
     model.see(index, |it| it.set_probe(None));
-    let launch = model.state.slots.get_mut(index).unwrap().launch.as_mut();
+    let launch = model
+        .state
+        .slots
+        .get_mut(index)
+        .unwrap()
+        .edit_launch()
+        .as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: NOW,
         kind: EndKind::Failed,

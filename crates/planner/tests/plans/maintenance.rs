@@ -6,7 +6,8 @@ use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::state::{Exchange, MaintenanceRequest, Paused};
+use etcd_planner::model::state::Initiator;
+use etcd_planner::model::state::{MaintenanceRequest, Paused, ReplaceMethod};
 use etcd_planner::model::target::DefragmentWhen;
 
 use super::*;
@@ -272,16 +273,16 @@ fn what_comes_first() {
     check(
         |cared| {
             let asked = cared.model.state.slots.get_mut(pod).unwrap();
-            asked.duty.choose(Exchange::InPlace);
+            asked.choose_method(ReplaceMethod::InPlace);
         },
         others,
     );
     check(
         |cared| {
-            let by = "bob".into();
+            let by = Initiator::Operator("bob".into());
             let since = NOW;
             let paused = cared.model.state.slots.get_mut(pod).unwrap();
-            paused.wish.paused = Some(Paused { by, since });
+            *paused.edit_paused() = Some(Paused { by, since });
         },
         others,
     );

@@ -29,7 +29,7 @@ fn stays(agent: u16) -> AgentFacts {
 }
 
 fn address(model: &Model, pod: u16) -> String {
-    let placement = model.state.slots[SlotName::of(pod)].placement.as_ref();
+    let placement = model.state.slots[SlotName::of(pod)].placement();
     placement.unwrap().address.clone()
 }
 
@@ -63,7 +63,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         ..moved(1)
     };
     let agent_of = |model: &Model| {
-        let placement = model.state.slots[SlotName::of(1)].placement.as_ref();
+        let placement = model.state.slots[SlotName::of(1)].placement();
         placement.unwrap().agent_id.0.clone()
     };
     let both = vec![stays(0), stays(1), stays(2), returned.clone()];
@@ -201,9 +201,9 @@ fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
         let incarnation = model.state.cluster.incarnation().unwrap().clone();
         model.state.cluster = Cluster::Forming(incarnation);
         for slot in model.state.slots.values_mut() {
-            let mut enrolled = slot.membership.enrolled().unwrap().clone();
-            enrolled.launched = slot.pod.0 < launched;
-            slot.membership = Membership::InitialMember(enrolled);
+            let mut enrolled = slot.membership().enrolled().unwrap().clone();
+            enrolled.launched = slot.pod().0 < launched;
+            *slot.edit_membership() = Membership::InitialMember(enrolled);
         }
         model
             .observed
@@ -229,7 +229,7 @@ fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
         let mut model = service(Parallel, 3);
         model.target.placement = rule.parse().unwrap();
         for slot in model.state.slots.values_mut() {
-            slot.placement.as_mut().unwrap().domain = zone(slot.pod.0);
+            slot.edit_placement().as_mut().unwrap().domain = zone(slot.pod().0);
         }
         fail(&mut model, 2);
         let agents = [0, 1, 3].into_iter().zip(zones);

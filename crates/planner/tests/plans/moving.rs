@@ -9,7 +9,8 @@ use etcd_planner::model::state::FailureOutcome;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::Update;
 use etcd_planner::model::state::{
-    Duty, Exchange, HowToReplace, NewPlace, Resize, ResizeStage, UpdateAttempt,
+    NewPlace, ReplaceMethod, ReplaceOptions, Replacement, Resize, ResizeStage,
+    UpdateAttempt,
 };
 use etcd_planner::model::target::LaunchConfig;
 
@@ -129,7 +130,7 @@ fn a_place_that_only_the_member_itself_stands_against() {
         });
         for pod in run.model.state.slots.values_mut() {
             let index = pod.name();
-            let placement = pod.placement.as_mut().unwrap();
+            let placement = pod.edit_placement().as_mut().unwrap();
             let rack = format!("rack-{}", index.pod().0);
             placement.attributes.insert("rack".into(), [rack].into());
         }
@@ -164,7 +165,7 @@ fn a_request_outlasts_a_port_that_is_taken() {
     run.model.apply(Event::Agents(agents), run.now);
     let (pod, how) = (
         SlotName::of(1),
-        HowToReplace {
+        ReplaceOptions {
             place: NewPlace::Elsewhere,
             force: false,
         },
@@ -199,10 +200,10 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     });
     let agents = (0..3).map(super::lost_hosts::facts).collect();
     run.model.apply(Event::Agents(agents), run.now);
-    let (pod, how) = (SlotName::of(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
-    slot.placement.as_mut().unwrap().resize = Some(Resize {
+    slot.edit_placement().as_mut().unwrap().resize = Some(Resize {
         to: run.model.target.needs,
         stage: ResizeStage::Reserved,
         missing_since: None,
@@ -212,8 +213,13 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     let free = Bundle { disk, ..bundle(0) };
     run.offers(1, free, bundle(512), false);
     let decision = plan(&run.model, &turn_at(run.now));
-    let way = decision.state.slots[pod].duty.way();
-    assert_eq!(way, Some(Exchange::LeaveFirst), "{:?}", decision.waiting);
+    let way = decision.state.slots[pod].replacement().method();
+    assert_eq!(
+        way,
+        Some(ReplaceMethod::LeaveFirst),
+        "{:?}",
+        decision.waiting
+    );
 }
 
 /// Its last update has not become healthy, so a rollback goes to the launch configuration before that.
@@ -222,12 +228,12 @@ fn a_move_keeps_the_way_back() {
     let mut run = Run::new(|target| target.user = "etcd".into());
     fail(&mut run.model, 1);
     let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    let healthy = pod.wish.launch_config.clone();
-    pod.wish.launch_config.as_mut().unwrap().stop_grace_ms += 1;
+    let healthy = pod.launch_config().cloned();
+    pod.edit_launch_config().as_mut().unwrap().stop_grace_ms += 1;
     *pod.edit_update() = Update::Restarting(updating(healthy.clone()));
     let state = plan(&run.model, &turn_at(run.now)).state;
     let pod = &state.slots[SlotName::of(1)];
-    assert!(pod.duty.request().is_some(), "it is to move");
+    assert!(pod.replacement().request().is_some(), "it is to move");
     assert_eq!(pod.updating().unwrap().previous_config, healthy);
 }
 
@@ -235,13 +241,13 @@ fn a_move_keeps_the_way_back() {
 #[test]
 fn a_member_that_fails_does_not_wait_for_a_move() {
     let mut run = Run::new(|target| target.stop_grace_ms += 1);
-    let (pod, how) = (SlotName::of(0), HowToReplace::default());
+    let (pod, how) = (SlotName::of(0), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let moves = run.model.state.slots.get_mut(pod).unwrap();
-    *moves.edit_update() = Update::Restarting(updating(moves.wish.launch_config.clone()));
+    *moves.edit_update() = Update::Restarting(updating(moves.launch_config().cloned()));
     fail(&mut run.model, 1);
     let fails = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    fails.failures.in_a_row = 3;
+    fails.edit_failures().in_a_row = 3;
     let state = plan(&run.model, &turn_at(run.now)).state;
     assert!(
         run.model
@@ -254,10 +260,10 @@ fn a_member_that_fails_does_not_wait_for_a_move() {
 #[test]
 fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
     let mut run = Run::new(|_| {});
-    let (pod, how) = (SlotName::of(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
-    let mut earlier = slot.wish.launch_config.clone();
+    let mut earlier = slot.launch_config().cloned();
     earlier.as_mut().unwrap().stop_grace_ms += 1;
     *slot.edit_update() = Update::Moving(UpdateAttempt {
         ..updating(earlier)
@@ -275,10 +281,11 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
     let mut run = Run::new(|_| {});
     let pod = SlotName::of(1);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
-    *slot.edit_update() = Update::Restarting(updating(slot.wish.launch_config.clone()));
-    slot.generation = slot.generation.next();
-    slot.launch.as_mut().unwrap().generation = slot.generation;
-    slot.membership = Membership::Learner(slot.membership.enrolled().unwrap().clone());
+    *slot.edit_update() = Update::Restarting(updating(slot.launch_config().cloned()));
+    *slot.edit_generation() = slot.generation().next();
+    slot.edit_launch().as_mut().unwrap().generation = slot.generation();
+    *slot.edit_membership() =
+        Membership::Learner(slot.membership().enrolled().unwrap().clone());
     run.model.see(pod, |seen| {
         seen.set_probe(None);
         seen.set_silent_since(Some(NOW));
@@ -291,7 +298,10 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
         }
         run.model.state = plan(&run.model, &turn_at(run.now)).state;
         let slot = &run.model.state.slots[pod];
-        assert_eq!(matches!(slot.membership, Membership::Voter(_)), !is_learner);
+        assert_eq!(
+            matches!(slot.membership(), Membership::Voter(_)),
+            !is_learner
+        );
         slot.update_failure().is_some()
     };
     assert!(!has_failed_after(700, true));
@@ -303,12 +313,12 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
 #[test]
 fn a_restart_is_not_forgotten_when_a_successor_comes() {
     let mut run = Run::new(|_| {});
-    let (pod, how) = (SlotName::of(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let slot = run.model.state.slots.get_mut(pod).unwrap();
-    slot.duty.choose(Exchange::JoinFirst);
+    slot.choose_method(ReplaceMethod::JoinFirst);
     run.model.apply(Event::RestartAsked { pod }, run.now);
-    assert!(run.model.state.slots[pod.leaving()].wish.restart_asked);
+    assert!(run.model.state.slots[pod.leaving()].restart().is_some());
 }
 
 fn updating(from: Option<LaunchConfig>) -> UpdateAttempt {
@@ -328,9 +338,9 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
     };
     let mut run = Run::new(|_| {});
     for slot in run.model.state.slots.values_mut() {
-        slot.placement.as_mut().unwrap().domain = Some(zone(slot.pod.0));
+        slot.edit_placement().as_mut().unwrap().domain = Some(zone(slot.pod().0));
     }
-    let (pod, how) = (SlotName::of(1), HowToReplace::default());
+    let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let offers = [0, 1, 2].map(|number| Offer {
         domain: Some(zone(number)),
@@ -387,13 +397,17 @@ fn the_preview_names_a_port_that_no_agent_has() {
 #[test]
 fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
     let mut run = Run::new(|_| {});
-    let (dead, how) = (SlotName::of(1), HowToReplace::default());
-    run.model.state.slots.get_mut(SlotName::of(2)).unwrap().duty =
-        Duty::handing_over(NOW);
+    let (dead, how) = (SlotName::of(1), ReplaceOptions::default());
+    *run.model
+        .state
+        .slots
+        .get_mut(SlotName::of(2))
+        .unwrap()
+        .edit_replacement() = Replacement::handing_over(NOW);
     run.model
         .state
         .slots
-        .insert(SlotName::of(2), Slot::default());
+        .insert(etcd_launch::PodIndex(2), Slot::default());
     fail(&mut run.model, 1);
     run.model.apply(
         Event::Agents([0, 2].map(super::lost_hosts::facts).into()),
@@ -403,7 +417,7 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
         .apply(Event::ReplaceAsked { pod: dead, how }, run.now);
     let state = plan(&run.model, &turn_at(run.now)).state;
     assert!(matches!(
-        state.slots[dead].membership,
+        state.slots[dead].membership(),
         Membership::Lost { .. }
     ));
 }
@@ -414,10 +428,11 @@ fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() 
     let mut run = Run::new(|_| {});
     let pod = SlotName::of(1);
     for slot in run.model.state.slots.values_mut().take(2) {
-        slot.placement.as_mut().unwrap().user = Some("etcd".into());
+        slot.edit_placement().as_mut().unwrap().user = Some("etcd".into());
     }
     let slot = run.model.state.slots.get_mut(pod).unwrap();
-    slot.membership = Membership::Learner(slot.membership.enrolled().unwrap().clone());
+    *slot.edit_membership() =
+        Membership::Learner(slot.membership().enrolled().unwrap().clone());
     *slot.edit_update_failure() = Some(UpdateFailure {
         target: TargetId("cancelled".into()),
         why: "no such user".into(),
@@ -431,7 +446,7 @@ fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() 
     run.model.state = plan(&run.model, &turn_at(run.now)).state;
     assert!(
         matches!(
-            run.model.state.slots[pod].membership,
+            run.model.state.slots[pod].membership(),
             Membership::Lost { .. }
         ),
         "{:?}",

@@ -74,7 +74,7 @@ fn with_stray(recorded: Reply) -> Run {
 /// That task, as it runs this member on the volume of this agent.
 fn task(member: u16, agent: u16, own: Reply) -> TaskList {
     let found = TaskFound {
-        reservation_id: pod(agent).placement.unwrap().reservation_id,
+        reservation_id: pod(agent).placement().cloned().unwrap().reservation_id,
         task_id: stray(),
         executor_id: ExecutorId(stray().0),
         agent_id: AgentId("agent-3".into()),

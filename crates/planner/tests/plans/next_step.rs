@@ -26,7 +26,7 @@ fn pre_issued() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.tuning.certificate = Some(files("old"));
     for slot in service.model.state.slots.values_mut() {
-        slot.wish.launch_config = Some(service.model.target.launch_config_for(slot));
+        *slot.edit_launch_config() = Some(service.model.target.launch_config_for(slot));
     }
     service
 }
@@ -128,7 +128,7 @@ fn a_failed_launch_stays_the_cause_until_etcd_starts() {
     service.model.see(ONE, |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Starting
     });
-    let failures = &mut service.slot(ONE).failures;
+    let failures = service.slot(ONE).edit_failures();
     (failures.in_a_row, failures.last) = (1, Some("Failed to fetch".into()));
     service.pass(10, only(ONE, refused));
     assert!(service.faults().contains(&Code::BackOff));
@@ -155,10 +155,11 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
         let faults = &mut service.model.state.volume_faults;
         faults.insert(reservation, VolumeFault::Missing);
         let slot = service.slot(pod);
-        slot.failures.in_a_row = 1;
-        slot.generation = slot.generation.next();
-        let launch = slot.launch.as_mut().unwrap();
-        (launch.generation, launch.seen) = (slot.generation, false);
+        slot.edit_failures().in_a_row = 1;
+        *slot.edit_generation() = slot.generation().next();
+        let generation = slot.generation();
+        let launch = slot.edit_launch().as_mut().unwrap();
+        (launch.generation, launch.seen) = (generation, false);
         service.model.see(pod, |seen| seen.task = None);
     }
     service.pass(15, |pod, sources| {
@@ -204,7 +205,7 @@ fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
     let (paused, _) = pause.judge(&service.model, "alice".into()).unwrap();
     service.apply(paused);
     let end_task = |service: &mut Service, pod| {
-        let task_id = service.slot(pod).launch.as_ref().unwrap().task_id.clone();
+        let task_id = service.slot(pod).launch().unwrap().task_id.clone();
         service.apply(Event::TaskStatus(TaskStatus {
             task_id,
             agent_id: None,
@@ -256,17 +257,17 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
 #[test]
 fn a_failed_update_quotes_the_fatal_line_of_etcd() {
     let mut service = Service::healthy(3);
-    let from = service.slot(ONE).wish.launch_config.clone();
+    let from = service.slot(ONE).launch_config().cloned();
     service.model.target.tuning.heartbeat_interval_ms += 1;
     let (launch_config, since) = (
         service.model.target.launch_config(service.model.target.tls),
         service.now,
     );
     let slot = service.slot(ONE);
-    slot.wish.launch_config = Some(launch_config);
+    *slot.edit_launch_config() = Some(launch_config);
     *slot.edit_update() = Update::Restarting(UpdateAttempt {
         since,
-        generation: slot.generation,
+        generation: slot.generation(),
         previous_config: from,
         previous_needs: None,
     });
@@ -289,8 +290,8 @@ fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
     let state = &mut service.model.state;
     state.cluster = Cluster::Forming(state.cluster.incarnation().unwrap().clone());
     for slot in state.slots.values_mut() {
-        slot.membership =
-            Membership::InitialMember(slot.membership.enrolled().unwrap().clone());
+        *slot.edit_membership() =
+            Membership::InitialMember(slot.membership().enrolled().unwrap().clone());
     }
     for pod in (0..3).map(SlotName::of) {
         service.model.see(pod, |seen| seen.set_probe(None));

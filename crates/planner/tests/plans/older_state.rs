@@ -56,7 +56,7 @@ fn with_stray(do_members_run: bool) -> Run {
 
 fn listed(cluster: ClusterId, since: Timestamp) -> TaskList {
     let task = TaskFound {
-        reservation_id: pod(7).placement.unwrap().reservation_id,
+        reservation_id: pod(7).placement().cloned().unwrap().reservation_id,
         task_id: stray(),
         executor_id: ExecutorId(stray().0),
         agent_id: AgentId("agent-7".into()),
@@ -133,7 +133,7 @@ fn a_master_that_does_not_answer_is_not_asked_for_ever_while_members_serve() {
 }
 
 fn retain_volume_of_stray(run: &mut Run) {
-    let placement = pod(7).placement.unwrap();
+    let placement = pod(7).placement().cloned().unwrap();
     let former = AbandonedPlacement::new(
         etcd_launch::PodIndex(0),
         placement,

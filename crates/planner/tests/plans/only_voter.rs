@@ -2,20 +2,20 @@
 //! would go with it.
 
 use etcd_planner::model::effect::Effect;
-use etcd_planner::model::state::{Duty, Exchange};
+use etcd_planner::model::state::{ReplaceMethod, Replacement};
 
 use super::*;
 
 /// A cluster of one whose member is asked to make room for another.
-fn asked(how: Exchange) -> Model {
+fn asked(how: ReplaceMethod) -> Model {
     let mut model = service(Parallel, 1);
     model.target.members = 1;
     let pod = model.state.slots.get_mut(SlotName::of(0)).unwrap();
-    pod.duty = Duty::Leave(
+    *pod.edit_replacement() = Replacement::Leaving(
         how,
-        Duty::handing_over(NOW)
+        Replacement::handing_over(NOW)
             .request()
-            .filter(|_| how == Exchange::JoinFirst),
+            .filter(|_| how == ReplaceMethod::JoinFirst),
     );
     model
 }
@@ -26,8 +26,8 @@ fn check_kept(model: &Model, index: SlotName, code: &str) {
     let turn = turn_at(NOW);
     let decision = plan(model, &turn);
     let kept = &decision.state.slots[index];
-    assert_eq!(kept.placement, model.state.slots[index].placement);
-    assert_eq!(kept.membership, model.state.slots[index].membership);
+    assert_eq!(kept.placement(), model.state.slots[index].placement());
+    assert_eq!(kept.membership(), model.state.slots[index].membership());
     assert!(decision.state.abandoned.is_empty());
     let harm = decision.effects.iter().find(|effect| {
         matches!(effect, Effect::Kill { .. } | Effect::RemoveMember { .. })
@@ -39,7 +39,11 @@ fn check_kept(model: &Model, index: SlotName, code: &str) {
 
 #[test]
 fn it_goes_down_before_its_successor_joins() {
-    for how in [Exchange::JoinFirst, Exchange::LeaveFirst, Exchange::InPlace] {
+    for how in [
+        ReplaceMethod::JoinFirst,
+        ReplaceMethod::LeaveFirst,
+        ReplaceMethod::InPlace,
+    ] {
         let mut model = asked(how);
         fail(&mut model, 0);
         check_kept(&model, SlotName::of(0), "stop_would_cost_quorum");
@@ -49,7 +53,7 @@ fn it_goes_down_before_its_successor_joins() {
 /// It has begun to leave, and its successor has no place yet.
 #[test]
 fn it_goes_down_while_it_leaves() {
-    let mut model = asked(Exchange::JoinFirst);
+    let mut model = asked(ReplaceMethod::JoinFirst);
     model.see(SlotName::of(0), |it| {
         it.task = Some(TaskSeen {
             task_id: TaskId("task-0".into()),
@@ -64,7 +68,13 @@ fn it_goes_down_while_it_leaves() {
     let leaving = SlotName::of(0).leaving();
     assert!(model.state.slots.has(leaving), "it leaves");
     model.see(leaving, |it| it.set_probe(None));
-    let launch = model.state.slots.get_mut(leaving).unwrap().launch.as_mut();
+    let launch = model
+        .state
+        .slots
+        .get_mut(leaving)
+        .unwrap()
+        .edit_launch()
+        .as_mut();
     launch.unwrap().end = Some(LaunchEnd {
         at: NOW,
         kind: EndKind::Failed,
@@ -77,8 +87,11 @@ fn it_goes_down_while_it_leaves() {
 /// It was to leave because it was down for long. Then it came back, and the old member left.
 #[test]
 fn a_successor_that_is_left_alone_serves_on() {
-    let decision = plan(&asked(Exchange::LeaveFirst), &turn_at(NOW));
-    assert_eq!(decision.state.slots[SlotName::of(0)].duty, Duty::Serve);
+    let decision = plan(&asked(ReplaceMethod::LeaveFirst), &turn_at(NOW));
+    assert_eq!(
+        *decision.state.slots[SlotName::of(0)].replacement(),
+        Replacement::Idle
+    );
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn is_off(_: SlotName, sources: &mut Sources) {
 
 fn set_all_tasks(service: &mut Service, verdict: TaskVerdict) {
     for pod in (0..3).map(SlotName::of) {
-        let task_id = service.slot(pod).launch.as_ref().unwrap().task_id.clone();
+        let task_id = service.slot(pod).launch().unwrap().task_id.clone();
         service.apply(Event::TaskStatus(TaskStatus {
             task_id,
             agent_id: None,
@@ -125,8 +125,7 @@ fn one_empty_disk_is_no_reason_for_a_restore() {
     service.pass(35, only_this);
     let reservation = service
         .slot(pod)
-        .placement
-        .as_ref()
+        .placement()
         .unwrap()
         .reservation_id
         .clone();

@@ -21,12 +21,10 @@ impl NewService {
         let mut model = service(DeployStrategy::Parallel, 0);
         model.target.restore_from = Some("latest".into());
         for index in 0..3 {
-            let slot = Slot {
-                membership: Membership::Absent,
-                launch: None,
-                ..pod(index)
-            };
-            model.state.slots.insert(SlotName::of(index), slot);
+            let mut slot = pod(index);
+            *slot.edit_membership() = Membership::Absent;
+            *slot.edit_launch() = None;
+            model.state.slots.insert(etcd_launch::PodIndex(index), slot);
         }
         NewService {
             model,
@@ -74,7 +72,7 @@ impl NewService {
     fn initial_members(&self) -> usize {
         let slots = self.model.state.slots.values();
         slots
-            .filter(|slot| matches!(slot.membership, Membership::InitialMember(_)))
+            .filter(|slot| matches!(slot.membership(), Membership::InitialMember(_)))
             .count()
     }
 

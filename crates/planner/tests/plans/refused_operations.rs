@@ -16,7 +16,7 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
     for refuses_destroy in [true, false] {
         let mut run = Run::new(|_| {});
         let slot = &run.model.state.slots[SlotName::of(2)];
-        let mut former = slot.placement.clone().unwrap();
+        let mut former = slot.placement().cloned().unwrap();
         former.reservation_id = ReservationId("former".into());
         former.volume_id = VolumeId("former".into());
         run.model.state.abandoned.push(AbandonedPlacement {
@@ -79,7 +79,7 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
 #[test]
 fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
     let (mut run, pod) = (Run::new(|_| {}), SlotName::of(2));
-    let mut elsewhere = run.model.state.slots[pod].placement.clone().unwrap();
+    let mut elsewhere = run.model.state.slots[pod].placement().cloned().unwrap();
     elsewhere.reservation_id = ReservationId("never granted".into());
     let mut reserve = Some(Effect::Accept {
         pod,
@@ -98,7 +98,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
                 .slots
                 .get_mut(pod)
                 .unwrap()
-                .failures
+                .edit_failures()
                 .retry_at = None;
             run.offers(2, Bundle::default(), whole(&needs()), true);
         }
@@ -116,7 +116,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
         let report = etcd_launch::health::HealthReport {
             format: etcd_launch::FORMAT,
             pod,
-            generation: run.model.state.slots[pod].generation,
+            generation: run.model.state.slots[pod].generation(),
             links: Default::default(),
             is_data_deleted: false,
             diagnostics: Default::default(),
@@ -138,7 +138,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
 fn offer(run: &mut Run, former: &Placement, has_volume: bool) {
     let swap = |run: &mut Run, placement| {
         let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
-        slot.placement.replace(placement).unwrap()
+        slot.edit_placement().replace(placement).unwrap()
     };
     let current = swap(run, former.clone());
     let mut reserved = whole(&former.needs);

@@ -1,7 +1,8 @@
 //! The quorum guard's decision about removals, and the drain before them.
 
 use etcd_planner::Effect;
-use etcd_planner::model::state::{HowToReplace, NewPlace};
+use etcd_planner::model::state::SlotFields;
+use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
 use super::ticking::{ONE, Service, Sources, answer_of, refused};
 use super::*;
@@ -73,7 +74,7 @@ fn a_surplus_member_leaves_first_only_if_it_stays_down() {
 fn a_lost_member_is_removed_only_by_a_majority() {
     for (down, removed) in [(&[1, 2][..], Some(1)), (&[1, 2, 3], None)] {
         let mut service = shrinking(5);
-        service.slot(ONE).membership = Membership::lost(member_id(1), "gone");
+        *service.slot(ONE).edit_membership() = Membership::lost(member_id(1), "gone");
         service.pass(2, cluster(ALL, down));
         assert_eq!(
             (service.count("drain"), first_removed(&service)),
@@ -122,7 +123,7 @@ fn the_last_voter_stays() {
 #[test]
 fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
     let mut service = shrinking(5);
-    let how = HowToReplace {
+    let how = ReplaceOptions {
         place: NewPlace::InPlace,
         force: false,
     };
@@ -139,11 +140,12 @@ fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
 #[test]
 fn a_surplus_member_that_is_down_leaves_before_another_joins() {
     let mut service = shrinking(3);
-    *service.slot(ONE) = Slot {
-        pod: ONE.pod(),
-        placement: pod(1).placement,
-        ..Slot::default()
-    };
+    let absent = SlotFields {
+        placement: pod(1).placement().cloned(),
+        ..SlotFields::default()
+    }
+    .into_slot();
+    service.model.state.slots.insert(ONE.pod(), absent);
     service.pass(20, cluster(&[0, 2, 3, 4], &[4]));
     assert_eq!(first_removed(&service), Some(4));
 }

@@ -8,7 +8,7 @@ use etcd_planner::health::member_status;
 use etcd_planner::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::model::state::{
-    Fate, HowToReplace, MaintenanceRequest, NewPlace, StopCause, VolumeFault,
+    Fate, MaintenanceRequest, NewPlace, ReplaceOptions, StopCause, VolumeFault,
 };
 
 use super::ticking::*;
@@ -28,7 +28,7 @@ fn is_cut_off(sources: &mut Sources) {
 }
 
 fn tell_to_stop(service: &mut Service) {
-    service.slot(ONE).launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    service.slot(ONE).edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
 }
 
 fn statuses() -> Vec<(MemberStatus, Cause)> {
@@ -67,7 +67,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             planned(Operation::Removal),
             by(
                 |service| {
-                    let how = HowToReplace {
+                    let how = ReplaceOptions {
                         place: NewPlace::InPlace,
                         force: false,
                     };
@@ -112,7 +112,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
                     fail(&mut service.model, 1);
                     service
                         .slot(ONE)
-                        .launch
+                        .edit_launch()
                         .as_mut()
                         .unwrap()
                         .end
@@ -316,7 +316,7 @@ fn each_command_proceeds_or_has_a_remedy_in_each_status() {
         Command::RestartPod { pod: ONE },
         Command::ReplacePod {
             pod: ONE,
-            how: HowToReplace::default(),
+            how: ReplaceOptions::default(),
             dry_run: false,
         },
     ];
@@ -356,19 +356,13 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
         ask(&mut service, Command::ForceRestartPod { pod }).unwrap();
     }
     let is_stopped = |service: &mut Service, pod| {
-        service
-            .slot(pod)
-            .launch
-            .as_ref()
-            .unwrap()
-            .stop_asked
-            .is_some()
+        service.slot(pod).launch().unwrap().stop_asked.is_some()
     };
     service.pass(10, |_, sources| is_cut_off(sources));
     assert!(is_stopped(&mut service, ONE) && !is_stopped(&mut service, two));
 
-    service.slot(ONE).launch.as_mut().unwrap().stop_asked = None;
-    service.slot(ONE).wish.restart_asked = false;
+    service.slot(ONE).edit_launch().as_mut().unwrap().stop_asked = None;
+    *service.slot(ONE).edit_restart() = None;
     service.relaunch(ONE);
     service.pass(30, |pod, sources| {
         if pod == ONE {
@@ -411,8 +405,7 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
     assert!(
         service
             .slot(SlotName::of(2))
-            .launch
-            .as_ref()
+            .launch()
             .unwrap()
             .stop_asked
             .is_some()
@@ -422,7 +415,7 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
 #[test]
 fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let mut service = Service::healthy(3);
-    let how = etcd_planner::model::state::HowToReplace::default();
+    let how = etcd_planner::model::state::ReplaceOptions::default();
     service.report(ONE, crashed(2));
     service.pass(11, |_, sources| refused(sources));
     service.apply(Event::ReplaceAsked { pod: ONE, how });
@@ -452,9 +445,9 @@ fn a_failing_member_that_does_not_stop_is_removed() {
             service.apply(Event::RestartAsked { pod: ONE });
             service.pass(2, hangs());
         }
-        let how = HowToReplace {
+        let how = ReplaceOptions {
             place,
-            ..HowToReplace::default()
+            ..ReplaceOptions::default()
         };
         service.apply(Event::ReplaceAsked { pod: ONE, how });
         service.pass(15, hangs());
@@ -545,7 +538,7 @@ fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves(
     service.pass(6, |_, _| {});
     service.apply(Event::ReplaceAsked {
         pod: ONE,
-        how: HowToReplace::default(),
+        how: ReplaceOptions::default(),
     });
     service.pass(5, |_, _| {});
     assert!(service.count("remove-member") > 0);

@@ -1,6 +1,7 @@
 //! `pod replace` on three agents and three members: what is done, what is refused, and
 //! what can be taken back.
 
+use etcd_planner::model::state::SlotFields;
 use std::time::Duration;
 
 use etcd_planner::changes::replacement::{self, CancelRefusal, ReplaceRefusal};
@@ -10,7 +11,7 @@ use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{Duty, Exchange, HowToReplace, NewPlace};
+use etcd_planner::model::state::{NewPlace, ReplaceMethod, ReplaceOptions, Replacement};
 
 use super::changes::settle;
 use super::*;
@@ -19,12 +20,12 @@ use crate::observing::ObserveAt;
 const ZERO: SlotName = SlotName::of(0);
 const TWO: SlotName = SlotName::of(2);
 
-const ANY: HowToReplace = HowToReplace {
+const ANY: ReplaceOptions = ReplaceOptions {
     place: NewPlace::Any,
     force: false,
 };
 
-const ELSEWHERE: HowToReplace = HowToReplace {
+const ELSEWHERE: ReplaceOptions = ReplaceOptions {
     place: NewPlace::Elsewhere,
     force: false,
 };
@@ -78,7 +79,7 @@ fn turn(model: &mut Model, pod: SlotName, second: u64) -> (Vec<String>, String) 
     (effects.collect(), why.unwrap_or_default())
 }
 
-fn replace(model: &mut Model, pod: SlotName, how: HowToReplace) {
+fn replace(model: &mut Model, pod: SlotName, how: ReplaceOptions) {
     replacement::validate(&assess(model), pod, how, ReplaceCause::Operator).unwrap();
     model.apply(Event::ReplaceAsked { pod, how }, NOW);
 }
@@ -126,9 +127,12 @@ fn elsewhere_or_not_at_all() {
     turn(&mut model, TWO, 0);
     turn(&mut model, TWO, 60);
     let pod = &model.state.slots[TWO];
-    assert_eq!((pod.duty.request(), pod.duty.way()), (None, None));
-    assert!(pod.launch.as_ref().unwrap().stop_asked.is_none());
-    let why = pod.duty.given_up().unwrap();
+    assert_eq!(
+        (pod.replacement().request(), pod.replacement().method()),
+        (None, None)
+    );
+    assert!(pod.launch().unwrap().stop_asked.is_none());
+    let why = pod.replacement().given_up().unwrap();
     assert!(why.contains("Add an agent"), "{why}");
     let plans = etcd_planner::view::plans::plans(&model, &Default::default());
     let recovery = plans.iter().find(|plan| plan.name == "recovery").unwrap();
@@ -139,8 +143,8 @@ fn elsewhere_or_not_at_all() {
 /// Whether it is well or not, and whatever is said: its data would be lost.
 #[test]
 fn the_only_voter_needs_another_agent() {
-    let forced = HowToReplace { force: true, ..ANY };
-    let in_place = HowToReplace {
+    let forced = ReplaceOptions { force: true, ..ANY };
+    let in_place = ReplaceOptions {
         place: NewPlace::InPlace,
         force: true,
     };
@@ -225,8 +229,11 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
         replacement::validate_cancel(&assess(model), TWO).unwrap();
         model.apply(Event::ReplaceCanceled { pod: TWO }, at(1));
         let pod = &model.state.slots[TWO];
-        assert_eq!((pod.duty.request(), pod.duty.way()), (None, None));
-        assert_eq!(pod.membership.member_id(), Some(member_id(2)));
+        assert_eq!(
+            (pod.replacement().request(), pod.replacement().method()),
+            (None, None)
+        );
+        assert_eq!(pod.membership().member_id(), Some(member_id(2)));
     };
     let mut model = healthy(3, 4);
     let refusal = replacement::validate_cancel(&assess(&model), TWO);
@@ -252,8 +259,8 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     replace(&mut model, TWO, ANY);
     turn(&mut model, TWO, 0);
     let pod = model.state.slots.get_mut(TWO).unwrap();
-    pod.membership = Membership::lost(member_id(2), String::new());
-    pod.duty = Duty::Serve;
+    *pod.edit_membership() = Membership::lost(member_id(2), String::new());
+    *pod.edit_replacement() = Replacement::Idle;
     let refusal = replacement::validate_cancel(&assess(&model), TWO);
     assert_eq!(refusal, Err(CancelRefusal::TooLate));
 }
@@ -268,7 +275,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         fail(&mut model, 2);
         turn(&mut model, TWO, 1);
         assert!(matches!(
-            model.state.slots[TWO].membership,
+            model.state.slots[TWO].membership(),
             Membership::Lost { .. }
         ));
         fail(&mut model, 0);
@@ -283,10 +290,10 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         }
         turn(&mut model, TWO, 2);
         let pod = &model.state.slots[TWO];
-        let returns = matches!(pod.membership, Membership::Voter(_));
-        assert_eq!(returns, !is_removed, "{:?}", pod.membership);
-        assert_eq!(pod.membership.member_id(), Some(member_id(2)));
-        assert_eq!(pod.duty.given_up().is_some(), returns);
+        let returns = matches!(pod.membership(), Membership::Voter(_));
+        assert_eq!(returns, !is_removed, "{:?}", pod.membership());
+        assert_eq!(pod.membership().member_id(), Some(member_id(2)));
+        assert_eq!(pod.replacement().given_up().is_some(), returns);
     }
 }
 
@@ -298,8 +305,9 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
     let mut model = healthy(2, 2);
     model.target.members = 1;
     let mut old = model.state.slots.remove(one).unwrap();
-    old.duty = Duty::Stay(Duty::handing_over(NOW).request().unwrap());
-    model.state.slots.insert(ZERO, old);
+    *old.edit_replacement() =
+        Replacement::Cancelled(Replacement::handing_over(NOW).request().unwrap());
+    model.state.slots.insert(ZERO.pod(), old);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().leader = Some(member_id(1));
     }
@@ -322,23 +330,24 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
 fn a_wedged_replacement_goes_on_in_place() {
     let mut model = healthy(3, 3);
     let mut old = model.state.slots.remove(TWO).unwrap();
-    old.duty = Duty::handing_over(Timestamp(1));
-    model.state.slots.insert(TWO, old);
-    let new = Slot {
+    *old.edit_replacement() = Replacement::handing_over(Timestamp(1));
+    model.state.slots.insert(TWO.pod(), old);
+    let new = SlotFields {
         deployed: true,
-        ..Slot::default()
-    };
-    model.state.slots.insert(TWO, new);
+        ..SlotFields::default()
+    }
+    .into_slot();
+    model.state.slots.insert(TWO.pod(), new);
     model.apply(Event::Tick, NOW);
     assert!(!model.state.slots.has(TWO.leaving()));
     let pod = &model.state.slots[TWO];
-    assert_eq!(pod.membership.member_id(), Some(member_id(2)));
+    assert_eq!(pod.membership().member_id(), Some(member_id(2)));
     turn(&mut model, TWO, 1);
-    let way = model.state.slots[TWO].duty.way();
-    assert_eq!(way, Some(Exchange::InPlace));
+    let way = model.state.slots[TWO].replacement().method();
+    assert_eq!(way, Some(ReplaceMethod::InPlace));
 }
 
-fn dry_run(model: &Model, pod: SlotName, how: HowToReplace) -> Result<String, String> {
+fn dry_run(model: &Model, pod: SlotName, how: ReplaceOptions) -> Result<String, String> {
     let command = Command::ReplacePod {
         pod,
         how,
@@ -363,7 +372,7 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
         "{refusal}"
     );
     assert!(dry_run(&excluding(3), ZERO, ANY).is_ok());
-    let in_place = HowToReplace {
+    let in_place = ReplaceOptions {
         place: NewPlace::InPlace,
         force: false,
     };
@@ -387,7 +396,7 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
     turn(&mut model, TWO, 0);
     let (effects, _) = turn(&mut model, TWO, 60);
     assert!(!effects.contains(&"kill etcd-2".to_owned()), "{effects:?}");
-    let why = model.state.slots[TWO].duty.given_up().unwrap();
+    let why = model.state.slots[TWO].replacement().given_up().unwrap();
     assert!(
         why.contains("UNLIKE") && why.contains("--in-place"),
         "{why}"
@@ -430,8 +439,8 @@ fn a_leaving_member_is_not_called_stopping_before_its_removal() {
     let mut model = healthy(4, 4);
     model.target.members = 3;
     let mut old = model.state.slots.remove(SlotName::of(3)).unwrap();
-    old.duty = Duty::handing_over(NOW);
-    model.state.slots.insert(TWO, old);
+    *old.edit_replacement() = Replacement::handing_over(NOW);
+    model.state.slots.insert(TWO.pod(), old);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().linearizable = false;
     }
@@ -451,9 +460,9 @@ fn a_member_that_can_only_move_by_force_is_told_so() {
         agent.attributes = rack(index);
     }
     for slot in model.state.slots.values_mut() {
-        slot.placement.as_mut().unwrap().attributes = rack(slot.pod.0);
+        slot.edit_placement().as_mut().unwrap().attributes = rack(slot.pod().0);
     }
     let refusal = dry_run(&model, TWO, ANY).unwrap_err();
     assert!(refusal.contains("use --force"), "{refusal}");
-    assert!(dry_run(&model, TWO, HowToReplace { force: true, ..ANY }).is_ok());
+    assert!(dry_run(&model, TWO, ReplaceOptions { force: true, ..ANY }).is_ok());
 }

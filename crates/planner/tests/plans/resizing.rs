@@ -101,7 +101,7 @@ impl Run {
     ) {
         self.offers += 1;
         let pod = &self.model.state.slots[SlotName::of(index)];
-        let placement = pod.placement.as_ref().unwrap();
+        let placement = pod.placement().unwrap();
         let volume = (placement.volume_id.clone(), placement.needs.volume);
         let ours = ReservedBundle {
             pod: Some(SlotName::of(index)),
@@ -136,7 +136,7 @@ impl Run {
     /// The pod's task ends as it was told.
     pub(super) fn ends(&mut self, index: u16) {
         let pod = &self.model.state.slots[SlotName::of(index)];
-        let task_id = pod.launch.as_ref().unwrap().task_id.clone();
+        let task_id = pod.launch().unwrap().task_id.clone();
         let status = TaskStatus {
             task_id,
             agent_id: None,
@@ -150,7 +150,7 @@ impl Run {
     /// The pod's task runs, its etcd answers, and has for a minute.
     pub(super) fn runs(&mut self, index: u16) {
         let pod = SlotName::of(index);
-        let launch = self.model.state.slots[pod].launch.as_ref().unwrap();
+        let launch = self.model.state.slots[pod].launch().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: None,
@@ -204,7 +204,7 @@ impl Run {
 
     pub(super) fn placement(&self, index: u16) -> &Placement {
         let pod = &self.model.state.slots[SlotName::of(index)];
-        pod.placement.as_ref().unwrap()
+        pod.placement().unwrap()
     }
 }
 
@@ -572,9 +572,9 @@ fn a_member_that_fails_with_less() {
          etcd-1: starting: the offer is being accepted",
     );
     let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    pod.failures.in_a_row = 3;
-    pod.failures.last = Some("out of memory".into());
-    let launch = pod.launch.as_mut().unwrap();
+    pod.edit_failures().in_a_row = 3;
+    pod.edit_failures().last = Some("out of memory".into());
+    let launch = pod.edit_launch().as_mut().unwrap();
     launch.end = Some(LaunchEnd {
         at: NOW,
         kind: EndKind::Failed,
@@ -604,7 +604,7 @@ fn a_member_that_fails_with_less() {
 fn a_resized_place_is_given_back() {
     let mut run = Run::new(|_| {});
     let pod = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
-    let placement = pod.placement.clone().unwrap();
+    let placement = pod.placement().cloned().unwrap();
     run.model.state.abandoned.push(AbandonedPlacement {
         pod: etcd_launch::PodIndex(2),
         placement: Placement {
@@ -710,7 +710,7 @@ fn a_volume_grows_in_place() {
         let mut run = Run::new(|_| {});
         if on_path {
             for pod in run.model.state.slots.values_mut() {
-                pod.placement.as_mut().unwrap().disk = Some(shared_disk());
+                pod.edit_placement().as_mut().unwrap().disk = Some(shared_disk());
             }
         }
         run.wants(|target| {
@@ -747,7 +747,7 @@ fn a_volume_grows_in_place() {
                         etcd-1: starting: the offer is being accepted";
         if is_resized {
             let placement = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
-            let placement = placement.placement.as_mut().unwrap();
+            let placement = placement.edit_placement().as_mut().unwrap();
             placement.needs.volume = Megabytes(6000);
             run.offers(1, disk(20), whole(&needs()), true);
             run.turn(1, launches);
@@ -763,7 +763,7 @@ fn a_volume_grows_in_place() {
             run.turn(1, launches);
         }
         let pod = &run.model.state.slots[SlotName::of(1)];
-        let size = pod.placement.as_ref().unwrap().needs.volume;
+        let size = pod.placement().unwrap().needs.volume;
         let expected = if is_resized { 6000 } else { 5120 };
         assert_eq!(size, Megabytes(expected));
     }
@@ -777,7 +777,11 @@ fn what_takes_another_place() {
         let mut run = Run::new(change);
         run.turn(1, "");
         let pod = &run.model.state.slots[SlotName::of(1)];
-        assert!(pod.duty.request().is_some(), "{:?}", run.model.target);
+        assert!(
+            pod.replacement().request().is_some(),
+            "{:?}",
+            run.model.target
+        );
     };
     check(|target| target.needs.peer_port = 2381);
     check(|target| target.disk = DiskRequirement::Path);
@@ -797,7 +801,7 @@ fn an_agent_must_know_another_user_before_its_member_leaves() {
     let mut run = Run::new(|target| target.user = "etcd".into());
     let is_replaced = |run: &Run| {
         run.model.state.slots[SlotName::of(1)]
-            .duty
+            .replacement()
             .request()
             .is_some()
     };

@@ -11,6 +11,7 @@ use etcd_planner::{Effect, conditions};
 use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
 use super::resizing::Run;
 use super::*;
+use etcd_planner::model::state::Initiator;
 
 const AWAY: SlotName = SlotName::of(2);
 const MB: u64 = 1 << 20;
@@ -120,9 +121,9 @@ fn the_request_is_refused_for_what_would_fail_it_later() {
     let all = [0, 1, 2].map(SlotName::of);
     assert!(refusal(&run, &all).contains("all members that have it are fenced"));
     for slot in run.model.state.slots.values_mut().skip(1) {
-        slot.wish.paused = Some(Paused {
+        *slot.edit_paused() = Some(Paused {
             since: NOW,
-            by: "bob".into(),
+            by: Initiator::Operator("bob".into()),
         });
     }
     assert!(refusal(&run, &[]).contains("etcd-1 is paused"));
@@ -130,7 +131,7 @@ fn the_request_is_refused_for_what_would_fail_it_later() {
 
 #[test]
 fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
-    let placement = pod(3).placement.unwrap();
+    let placement = pod(3).placement().cloned().unwrap();
     let volume = placement.reservation_id.clone();
     let mut run = Run::restoring(5000 * MB, |model| {
         model.state.abandoned.push(AbandonedPlacement::new(
@@ -149,7 +150,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
 #[test]
 fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
     let (mut run, former) = (Run::new(|_| {}), SlotName::of(3));
-    let placement = pod(former.pod().0).placement.unwrap();
+    let placement = pod(former.pod().0).placement().cloned().unwrap();
     run.model
         .state
         .unread_volumes
@@ -219,7 +220,7 @@ fn a_complete_restore_stays_complete_during_an_update() {
     let mut run = Run::restored();
     run.model.state.replaced.clear();
     let slot = run.model.state.slots.get_mut(AWAY).unwrap();
-    slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     assert_eq!(run.restore_plan().status, Status::Complete);
 }
 

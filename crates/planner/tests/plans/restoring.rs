@@ -72,11 +72,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let fenced = fenced.to_vec();
     after.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
     let running = |model: &Model| {
-        let launches = model
-            .state
-            .slots
-            .values()
-            .filter_map(|it| it.launch.as_ref());
+        let launches = model.state.slots.values().filter_map(|it| it.launch());
         launches.filter(|launch| launch.end.is_none()).count()
     };
     assert_eq!(running(&after), 3);
@@ -93,12 +89,12 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let cluster = decision.state.cluster;
     assert!(matches!(cluster, Cluster::Abandoning { .. }), "{cluster:?}");
     for index in [1, 2] {
-        model
+        *model
             .state
             .slots
             .get_mut(SlotName::of(index))
             .unwrap()
-            .launch = None;
+            .edit_launch() = None;
     }
     assert_eq!(judge(&model), Ok(()));
     // A member that is being decommissioned may have the only data.
@@ -121,12 +117,12 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
         .values_mut()
         .for_each(|it| it.set_probe(None));
     for index in [1, 2] {
-        model
+        *model
             .state
             .slots
             .get_mut(SlotName::of(index))
             .unwrap()
-            .launch = None;
+            .edit_launch() = None;
     }
     let judge = |model: &Model| restore::judge_member(model, SlotName::of(0), &[]);
     let not_running = Err(RestoreRefusal::NotRunning(SlotName::of(0)));
@@ -199,7 +195,8 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         let restore = run.model.state.restore.as_mut().unwrap();
         (restore.since, restore.without_saving) = (asked, true);
         let two = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
-        two.launch.as_mut().unwrap().issued = asked.plus(Duration::from_secs(launched));
+        two.edit_launch().as_mut().unwrap().issued =
+            asked.plus(Duration::from_secs(launched));
         run.wait(seconds);
         for probe in run.model.observed.probes_mut() {
             probe.answer.as_mut().unwrap().linearizable = has_quorum;
@@ -238,7 +235,7 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
             faults.insert(id, VolumeFault::Missing);
             run.model.see(pod, |seen| seen.set_probe(None));
             let slot = run.model.state.slots.get_mut(pod).unwrap();
-            slot.launch.as_mut().unwrap().issued = run.now;
+            slot.edit_launch().as_mut().unwrap().issued = run.now;
         }
         (0..if have_ended { 3 } else { 1 }).for_each(|pod| run.ends(pod));
         run.wait(seconds);
@@ -415,9 +412,9 @@ fn the_loss_of_all_data_names_the_way_back() {
     for index in 0..3 {
         assert!(!told(&run.model).contains("restore BACKUP"), "{index}");
         let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
-        let member_id = pod.membership.member_id().unwrap();
+        let member_id = pod.membership().member_id().unwrap();
         let why = "its disk was empty".into();
-        (pod.membership, pod.launch) = (
+        (*pod.edit_membership(), *pod.edit_launch()) = (
             Membership::Lost {
                 member_id,
                 why,
@@ -452,14 +449,14 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
             ..incarnation
         });
         for (number, pod) in state.slots.values_mut().enumerate() {
-            pod.membership = Membership::InitialMember(Enrolled {
-                member_id: pod.membership.member_id().unwrap(),
+            *pod.edit_membership() = Membership::InitialMember(Enrolled {
+                member_id: pod.membership().member_id().unwrap(),
                 peer_url: format!("http://10.0.0.{number}:2380"),
                 launched: true,
                 started: false,
             });
-            pod.failures.in_a_row = if number < failing { 3 } else { 0 };
-            pod.launch.as_mut().unwrap().end = Some(LaunchEnd {
+            pod.edit_failures().in_a_row = if number < failing { 3 } else { 0 };
+            pod.edit_launch().as_mut().unwrap().end = Some(LaunchEnd {
                 at: NOW,
                 kind: EndKind::Failed,
                 why: "cannot restore the data".into(),
@@ -490,9 +487,9 @@ fn members_begin_anew_on_their_places() {
     for index in 0..3 {
         run.ends(index);
         let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
-        pod.launch = None;
-        pod.membership = Membership::InitialMember(Enrolled {
-            member_id: pod.membership.member_id().unwrap(),
+        *pod.edit_launch() = None;
+        *pod.edit_membership() = Membership::InitialMember(Enrolled {
+            member_id: pod.membership().member_id().unwrap(),
             peer_url: format!("http://10.0.0.{index}:2380"),
             launched: false,
             started: false,
@@ -504,7 +501,7 @@ fn members_begin_anew_on_their_places() {
         state
             .slots
             .values()
-            .filter(|pod| pod.placement.is_some())
+            .filter(|pod| pod.placement().is_some())
             .count()
     };
     assert_eq!(placed(&run), 3);
@@ -527,7 +524,7 @@ fn a_volume_has_to_be_missing_for_a_minute() {
         run.wait(seconds);
         run.offers(0, Bundle::default(), Bundle::default(), false);
         let decision = plan(&run.model, &turn_at(run.now));
-        let is_kept = decision.state.slots[SlotName::of(0)].placement.is_some();
+        let is_kept = decision.state.slots[SlotName::of(0)].placement().is_some();
         run.model.absorb(decision, run.now);
         is_kept
     };
@@ -543,7 +540,7 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     let mut run = Run::new(|target| target.reseed_after_ms = Some(600_000));
     for index in [1, 2] {
         let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
-        pod.launch = None;
+        *pod.edit_launch() = None;
         run.model.see(SlotName::of(index), |it| it.set_probe(None));
     }
     let task = run
@@ -570,9 +567,9 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     assert_eq!(by(&mut run, 9999), None, "their hosts may come back");
     for index in [1, 2] {
         let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
-        let member_id = pod.membership.member_id().unwrap();
+        let member_id = pod.membership().member_id().unwrap();
         let why = "its agent is gone".into();
-        pod.membership = Membership::Lost {
+        *pod.edit_membership() = Membership::Lost {
             member_id,
             why,
             may_return: None,

@@ -23,7 +23,7 @@ fn retaining(volumes: &[Host]) -> Hosts {
     let members = (0..3).map(|pod| (pod, Host::new(pod, 1, 11)));
     let retained = (5..).zip(volumes.iter().copied());
     for (agent, _) in retained.clone() {
-        let placement = pod(agent).placement.unwrap();
+        let placement = pod(agent).placement().cloned().unwrap();
         let state = &mut run.model.state;
         state
             .unread_volumes

@@ -80,14 +80,14 @@ fn a_lost_learner_is_no_missing_vote() {
     let mut run = Run::new(|_| {});
     run.model.state.slots.remove(SlotName::of(2));
     let learner = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    let member_id = learner.membership.member_id().unwrap();
+    let member_id = learner.membership().member_id().unwrap();
     let why = "its volume is read-only".to_owned();
-    learner.membership = Membership::Lost {
+    *learner.edit_membership() = Membership::Lost {
         member_id,
-        why,
+        why: why.into(),
         may_return: None,
     };
-    learner.launch = None;
+    *learner.edit_launch() = None;
     silence(&mut run, 0, false);
     assert!(may_serve(restore::judge_unsaved(&run.model, &[])).is_some());
 }
@@ -107,7 +107,7 @@ fn a_member_that_serves_is_not_down() {
             let decision = plan(&run.model, &turn_at(run.now));
             run.model.absorb(decision, run.now);
             if run.model.state.slots[SlotName::of(1)]
-                .duty
+                .replacement()
                 .request()
                 .is_some()
             {
@@ -192,8 +192,8 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         (0..3).for_each(|pod| silence(&mut run, pod, false));
         for pod in [1, 2].map(SlotName::of) {
             let slot = run.model.state.slots.get_mut(pod).unwrap();
-            slot.launch = None;
-            slot.placement.as_mut().unwrap().notes.host_gone = true;
+            *slot.edit_launch() = None;
+            slot.edit_placement().as_mut().unwrap().notes.host_gone = true;
         }
         tell(&mut run, 0, false);
         run.model.observe_at(Observation::Backups(newest), run.now);
@@ -214,7 +214,7 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     pass(&mut run, 600);
     for slot in run.model.state.slots.values_mut() {
-        slot.launch.as_mut().unwrap().issued = run.now;
+        slot.edit_launch().as_mut().unwrap().issued = run.now;
     }
     for (seconds, is_deadlocked) in [(5, false), (300, true)] {
         pass(&mut run, seconds);
@@ -233,8 +233,8 @@ fn sole_survivor_with(backups: StoredBackups) -> Run {
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     for pod in [1, 2].map(SlotName::of) {
         let slot = run.model.state.slots.get_mut(pod).unwrap();
-        slot.launch = None;
-        slot.placement.as_mut().unwrap().notes.host_gone = true;
+        *slot.edit_launch() = None;
+        slot.edit_placement().as_mut().unwrap().notes.host_gone = true;
     }
     tell(&mut run, 0, false);
     let now = MonotonicTime::new(run.now, Duration::ZERO);

@@ -11,6 +11,7 @@ use etcd_planner::{Decision, Effect};
 
 use super::resizing::{Run, whole};
 use super::*;
+use etcd_planner::model::state::Initiator;
 
 const MB: u64 = 1 << 20;
 
@@ -86,7 +87,7 @@ impl Run {
         let report = etcd_launch::RoomReport {
             format: FORMAT,
             pod: SlotName::of(pod),
-            generation: self.model.state.slots[SlotName::of(pod)].generation,
+            generation: self.model.state.slots[SlotName::of(pod)].generation(),
             volume_free_bytes: free_bytes,
             snapshot_bytes: Some(free_bytes),
             log_end: None,
@@ -117,7 +118,7 @@ impl Run {
         let mut report = VolumeReport {
             format: FORMAT,
             pod: SlotName::of(pod),
-            generation: self.model.state.slots[SlotName::of(pod)].generation,
+            generation: self.model.state.slots[SlotName::of(pod)].generation(),
             snapshot_key: String::new(),
             kept: None,
             stage: None,
@@ -263,7 +264,8 @@ fn what_is_staged_during_the_check_rejects_old_auth_tokens() {
     let mut run = Run::asked_to_restore(|model| {
         model.target.tuning.client_cert_auth = true;
         for slot in model.state.slots.values_mut() {
-            slot.wish.launch_config = Some(model.target.launch_config(model.target.tls));
+            *slot.edit_launch_config() =
+                Some(model.target.launch_config(model.target.tls));
         }
     });
     run.model
@@ -318,15 +320,15 @@ fn without_space_or_a_running_member_all_stop_first() {
     );
     assert_eq!(Run::restoring(2500 * MB, |_| {}).outcome(), "stops");
     assert_eq!(
-        Run::restoring(MB, |model| slot(model, 1).launch = None).outcome(),
+        Run::restoring(MB, |model| *slot(model, 1).edit_launch() = None).outcome(),
         "stops"
     );
     // Their executors would not read the old data.
     let paused = Run::restoring(MB, |model| {
         for pod in [1, 2] {
-            slot(model, pod).wish.paused = Some(Paused {
+            *slot(model, pod).edit_paused() = Some(Paused {
                 since: NOW,
-                by: "bob".into(),
+                by: Initiator::Operator("bob".into()),
             });
         }
     })
@@ -425,8 +427,8 @@ fn kept_data_is_found_after_the_loss_of_the_state_store() {
 fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     let mut run = Run::restored();
     let mut old = run.model.state.slots[SlotName::of(0)]
-        .placement
-        .clone()
+        .placement()
+        .cloned()
         .unwrap();
     old.reservation_id = ReservationId("former".into());
     run.model.state.replaced[0].copies[0].reservation_id = old.reservation_id.clone();
@@ -465,10 +467,10 @@ fn a_learner_with_the_last_copy_is_saved() {
             .values_mut()
             .for_each(|seen| seen.set_probe(None));
         let voter = model.state.slots.get_mut(SlotName::of(0)).unwrap();
-        voter.note(|place| place.host_gone = true);
+        voter.edit_notes().host_gone = true;
         let learner = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-        learner.membership =
-            Membership::Learner(learner.membership.enrolled().unwrap().clone());
+        *learner.edit_membership() =
+            Membership::Learner(learner.membership().enrolled().unwrap().clone());
     });
     let state = run.decides().state;
     let copies = state.unsaved().flat_map(|data| &data.copies);
@@ -484,7 +486,7 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
             .slots
             .get_mut(SlotName::of(0))
             .unwrap()
-            .failures
+            .edit_failures()
             .in_a_row = 1;
     });
     let refusal = etcd_planner::changes::restore::judge(&run.model, &[]).unwrap_err();
@@ -570,7 +572,7 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
 fn two_of_four_voters_do_not_prove_that_all_is_saved() {
     let mut run = Run::restoring(5000 * MB, |model| {
         model.target.members = 4;
-        model.state.slots.insert(SlotName::of(3), pod(3));
+        model.state.slots.insert(etcd_launch::PodIndex(3), pod(3));
         fail(model, 3);
     });
     assert_eq!(run.decides().state.replaced[0].read_quorum, 3);
@@ -604,11 +606,16 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
     for has_later_restore in [false, true] {
         let mut run = Run::restoring(MB, |model| {
             for slot in model.state.slots.values_mut() {
-                slot.membership = Membership::InitialMember(
-                    slot.membership.enrolled().unwrap().clone(),
+                *slot.edit_membership() = Membership::InitialMember(
+                    slot.membership().enrolled().unwrap().clone(),
                 );
             }
-            model.state.slots.get_mut(SlotName::of(0)).unwrap().launch = None;
+            *model
+                .state
+                .slots
+                .get_mut(SlotName::of(0))
+                .unwrap()
+                .edit_launch() = None;
             // The restore waits for the status of the other tasks.
             model.observed.slots.clear();
         });
@@ -631,8 +638,8 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
         for index in 0..3 {
             fail(model, index);
             let slot = model.state.slots.get_mut(SlotName::of(index)).unwrap();
-            let enrolled = slot.membership.enrolled().unwrap().clone();
-            slot.membership = Membership::InitialMember(Enrolled {
+            let enrolled = slot.membership().enrolled().unwrap().clone();
+            *slot.edit_membership() = Membership::InitialMember(Enrolled {
                 started: false,
                 ..enrolled
             });

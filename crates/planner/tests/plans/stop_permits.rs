@@ -33,7 +33,7 @@ fn a_stop_waits_until_the_last_membership_change_has_shown() {
 #[test]
 fn one_of_five_stops_at_a_time() {
     let mut service = Service::healthy(5);
-    service.slot(TWO).launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+    service.slot(TWO).edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     assert_eq!(restart(&mut service, false), "one_at_a_time");
 }
 
@@ -50,7 +50,7 @@ fn a_member_that_was_not_probed_yet_is_not_called_unhealthy() {
 #[test]
 fn the_task_of_a_former_member_needs_no_quorum() {
     let mut service = Service::healthy(3);
-    service.slot(ONE).launch.as_mut().unwrap().member_id = Some(MemberId(99));
+    service.slot(ONE).edit_launch().as_mut().unwrap().member_id = Some(MemberId(99));
     service.pass(1, only(TWO, refused));
     assert_eq!(service.count("kill"), 1);
 }
@@ -65,7 +65,7 @@ fn a_restarted_member_holds_up_the_next_stop_until_it_serves_or_has_failed() {
     ] {
         let mut service = Service::healthy(5);
         service.relaunch(TWO);
-        service.slot(TWO).failures.in_a_row = failures;
+        service.slot(TWO).edit_failures().in_a_row = failures;
         service.pass(seconds, only(TWO, refused));
         assert_eq!(
             restart(&mut service, false),

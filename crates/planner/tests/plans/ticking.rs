@@ -74,7 +74,7 @@ impl Service {
     }
 
     pub(crate) fn report(&mut self, pod: SlotName, phase: Phase) {
-        let launch = self.model.state.slots[pod].launch.as_ref().unwrap();
+        let launch = self.model.state.slots[pod].launch().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: None,
@@ -87,10 +87,11 @@ impl Service {
     /// As after a planned stop.
     pub(crate) fn relaunch(&mut self, pod: SlotName) {
         let slot = self.model.state.slots.get_mut(pod).unwrap();
-        slot.generation = slot.generation.next();
-        let launch = slot.launch.as_mut().unwrap();
+        *slot.edit_generation() = slot.generation().next();
+        let generation = slot.generation();
+        let launch = slot.edit_launch().as_mut().unwrap();
         (launch.generation, launch.issued, launch.follows_stop) =
-            (slot.generation, self.now, true);
+            (generation, self.now, true);
         self.report(pod, Phase::EtcdStarted);
     }
 
@@ -158,7 +159,7 @@ impl Service {
             .state
             .slots
             .iter()
-            .filter(|(_, slot)| matches!(slot.membership, Membership::Learner(_)))
+            .filter(|(_, slot)| matches!(slot.membership(), Membership::Learner(_)))
         {
             let answer = answer_of(&mut sources);
             answer.members[usize::from(learner.pod().0)].is_learner = true;
@@ -175,7 +176,7 @@ impl Service {
             self.apply(Event::RoomTold(RoomReport {
                 format: FORMAT,
                 pod,
-                generation: self.model.state.slots[pod].generation,
+                generation: self.model.state.slots[pod].generation(),
                 volume_free_bytes: 1 << 40,
                 snapshot_bytes: None,
                 log_end: (!serves)
@@ -189,7 +190,7 @@ impl Service {
             }));
         }
         if let Some(diagnostics) = sources.executor {
-            let launch = self.model.state.slots[pod].launch.as_ref();
+            let launch = self.model.state.slots[pod].launch();
             self.apply(Event::HealthReported(HealthReport {
                 format: FORMAT,
                 pod,
@@ -208,8 +209,8 @@ impl Service {
 
     pub(crate) fn demote(&mut self, pod: SlotName) {
         let slot = self.slot(pod);
-        slot.membership =
-            Membership::Learner(slot.membership.enrolled().unwrap().clone());
+        *slot.edit_membership() =
+            Membership::Learner(slot.membership().enrolled().unwrap().clone());
         self.relaunch(pod);
     }
 

@@ -19,8 +19,8 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     let id = TargetId("t2".into());
     model.apply(Event::TargetChanged { id, target }, NOW);
     for (pod, stage) in model.state.slots.values_mut().zip(stages) {
-        pod.wish.launch_config.as_mut().unwrap().tls = stage;
-        let Membership::Voter(enrolled) = &mut pod.membership else {
+        pod.edit_launch_config().as_mut().unwrap().tls = stage;
+        let Membership::Voter(enrolled) = pod.edit_membership() else {
             unreachable!();
         };
         let scheme = format!("{}://", stage.peer_scheme());
@@ -30,7 +30,7 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
         .state
         .slots
         .values()
-        .map(|pod| pod.membership.enrolled().unwrap().peer_url.clone())
+        .map(|pod| pod.membership().enrolled().unwrap().peer_url.clone())
         .collect();
     for probe in model.observed.probes_mut() {
         let members = &mut probe.answer.as_mut().unwrap().members;
@@ -60,7 +60,7 @@ fn next(model: &Model) -> Option<(SlotName, TlsStage)> {
     let mut pods = pods.filter(|(_, pod)| pod.updating().is_some());
     let (index, pod) = pods.next()?;
     assert!(pods.next().is_none(), "two at a time");
-    Some((index, pod.wish.launch_config.as_ref().unwrap().tls))
+    Some((index, pod.launch_config().unwrap().tls))
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn no_member_is_two_stages_ahead_of_a_learner() {
         let mut model = members([voter, learner, Off], On);
         model.state.slots.remove(SlotName::of(2));
         let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-        let enrolled = pod.membership.enrolled().unwrap().clone();
-        pod.membership = Membership::Learner(enrolled);
+        let enrolled = pod.membership().enrolled().unwrap().clone();
+        *pod.edit_membership() = Membership::Learner(enrolled);
         let answer = model
             .seen_mut(SlotName::of(1))
             .and_then(|it| it.probe_mut())
@@ -120,10 +120,10 @@ fn an_only_voter_gets_its_url_before_it_is_succeeded() {
     model.target.members = 1;
     model.state.slots.remove(SlotName::of(2));
     let next = model.state.slots.get_mut(SlotName::of(0)).unwrap();
-    (next.membership, next.launch) = (Membership::Absent, None);
+    (*next.edit_membership(), *next.edit_launch()) = (Membership::Absent, None);
     model.see(SlotName::of(0), |it| it.set_probe(None));
     let only = model.state.slots.get_mut(one).unwrap();
-    only.wish.launch_config.as_mut().unwrap().tls = Peers;
+    only.edit_launch_config().as_mut().unwrap().tls = Peers;
     for probe in model.observed.probes_mut() {
         let answer = probe.answer.as_mut().unwrap();
         (answer.members, answer.leader) = (vec![member_seen(1)], Some(member_id(1)));
@@ -143,7 +143,7 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
     for (scheme, expected) in [("http", Prepared), ("https", Peers)] {
         let mut model = members([Prepared; 3], On);
         let pod = model.state.slots.get_mut(zero).unwrap();
-        pod.wish.launch_config.as_mut().unwrap().tls = Peers;
+        pod.edit_launch_config().as_mut().unwrap().tls = Peers;
         fail(&mut model, 0);
         fail(&mut model, 2);
         let left = model
@@ -155,12 +155,8 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
         left.members[0].peer_urls = vec![format!("{scheme}://10.0.0.0:2380")];
         model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
         let pod = &decide(&model).state.slots[zero];
-        assert_eq!(
-            pod.launch.as_ref().unwrap().end,
-            None,
-            "it was not launched"
-        );
-        assert_eq!(pod.wish.launch_config.as_ref().unwrap().tls, expected);
+        assert_eq!(pod.launch().unwrap().end, None, "it was not launched");
+        assert_eq!(pod.launch_config().unwrap().tls, expected);
     }
 }
 
@@ -170,13 +166,13 @@ fn without_a_quorum_an_old_answer_does_not_choose_the_scheme() {
     let zero = SlotName::of(0);
     let mut model = members([Prepared; 3], On);
     let slot = model.state.slots.get_mut(zero).unwrap();
-    slot.wish.launch_config.as_mut().unwrap().tls = Peers;
+    slot.edit_launch_config().as_mut().unwrap().tls = Peers;
     fail(&mut model, 0);
     fail(&mut model, 2);
     model.observed.membership_asked = Some(NOW);
     model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
     let slot = &decide(&model).state.slots[zero];
-    assert_eq!(slot.wish.launch_config.as_ref().unwrap().tls, Peers);
+    assert_eq!(slot.launch_config().unwrap().tls, Peers);
     assert!(!slot.runs());
 }
 
@@ -301,8 +297,7 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
         model.target.authentication = true;
         model.target.tuning.client_cert_auth = true;
         for pod in model.state.slots.values_mut() {
-            pod.wish
-                .launch_config
+            pod.edit_launch_config()
                 .as_mut()
                 .unwrap()
                 .tuning
@@ -316,8 +311,8 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
     let slot = restarting.state.slots.get_mut(SlotName::of(2)).unwrap();
     *slot.edit_update() = Update::Restarting(UpdateAttempt {
         since: NOW,
-        generation: slot.generation,
-        previous_config: pod(2).wish.launch_config,
+        generation: slot.generation(),
+        previous_config: pod(2).launch_config().cloned(),
         previous_needs: None,
     });
     assert_eq!(switches(&restarting), 0);
@@ -434,6 +429,6 @@ fn a_member_starts_as_the_others_call_it_although_the_target_has_turned_back() {
     }
     model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
     let pod = &decide(&model).state.slots[zero];
-    assert_eq!(pod.launch.as_ref().unwrap().end, None);
-    assert_eq!(pod.wish.launch_config.as_ref().unwrap().tls, Peers);
+    assert_eq!(pod.launch().unwrap().end, None);
+    assert_eq!(pod.launch_config().unwrap().tls, Peers);
 }

@@ -51,7 +51,13 @@ fn the_agent_of_a_member_that_was_just_launched_is_not_unreachable() {
     let mut model = reconciled(TaskState::Unreachable);
     model.see(TWO, |it| it.set_probe(None));
     assert!(reason(&model).contains("agent 10.0.0.2 is unreachable"));
-    let launch = model.state.slots.get_mut(TWO).unwrap().launch.as_mut();
+    let launch = model
+        .state
+        .slots
+        .get_mut(TWO)
+        .unwrap()
+        .edit_launch()
+        .as_mut();
     launch.unwrap().task_id = TaskId("task-new".into());
     let why = "waiting for Mesos to report the task's status";
     assert_eq!(reason(&model), why);
@@ -62,7 +68,7 @@ fn a_launch_that_is_due_waits_for_no_time() {
     let mut model = service(Parallel, 3);
     fail(&mut model, 2);
     let mut failed_until = |until: u64| {
-        let failures = &mut model.state.slots.get_mut(TWO).unwrap().failures;
+        let failures = model.state.slots.get_mut(TWO).unwrap().edit_failures();
         failures.in_a_row = 2;
         failures.last = Some("TASK_FAILED".into());
         failures.retry_at = Some(Timestamp(until));

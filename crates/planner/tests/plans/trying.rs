@@ -202,13 +202,12 @@ fn the_approval_of_a_canary_waives_no_trial() {
         TrialVerdict::NotHad { why: "404".into() },
     );
     let launch_config = Some(model.target.launch_config(model.target.tls));
-    model
+    *model
         .state
         .slots
         .get_mut(SlotName::of(2))
         .unwrap()
-        .wish
-        .launch_config = launch_config;
+        .edit_launch_config() = launch_config;
     let command = PlanCommand {
         verb: PlanVerb::Continue,
         part: PlanPart::plan(PlanName::Update),

@@ -3,6 +3,7 @@
 use etcd_planner::Effect;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::offer::{Offer, OfferId};
+use etcd_planner::model::state::SlotFields;
 use etcd_planner::model::state::{RestoreStage, VolumeFault};
 
 use super::resizing::{Run, whole};
@@ -46,7 +47,7 @@ fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
 
     let launch_config = run.model.target.launch_config(run.model.target.tls);
     let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
-    slot.wish.launch_config = Some(launch_config);
+    *slot.edit_launch_config() = Some(launch_config);
     *slot.edit_update() = etcd_planner::model::state::Update::Idle;
     assert_eq!(restore(&run.model), Ok(None));
 }
@@ -118,10 +119,16 @@ fn only_a_lost_member_is_placed_at_the_old_size() {
     for deployed in [true, false] {
         let mut run = Run::new(|target| target.needs.cpus = MilliCpus(8000));
         let slot = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
-        (slot.membership, slot.placement, slot.launch, slot.deployed) =
-            (Membership::Absent, None, None, deployed);
+        (
+            *slot.edit_membership(),
+            *slot.edit_placement(),
+            *slot.edit_launch(),
+            *slot.edit_deployed(),
+        ) = (Membership::Absent, None, None, deployed);
         offer_old_size(&mut run);
-        let placement = run.decides().state.slots[SlotName::of(1)].placement.clone();
+        let placement = run.decides().state.slots[SlotName::of(1)]
+            .placement()
+            .cloned();
         assert_eq!(
             placement.map(|placement| placement.needs),
             deployed.then(needs)
@@ -133,9 +140,12 @@ fn only_a_lost_member_is_placed_at_the_old_size() {
 fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
     let mut model = service(Parallel, 1);
     changes::settle(&mut model);
-    let placed = |index| Slot {
-        placement: pod(index).placement,
-        ..Slot::default()
+    let placed = |index| {
+        SlotFields {
+            placement: pod(index).placement().cloned(),
+            ..SlotFields::default()
+        }
+        .into_slot()
     };
     let adds = |placed_pods: &[u16]| {
         let mut model = model.clone();
@@ -158,10 +168,13 @@ fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
     let mut run = Run::restoring(1, |_| {});
     let state = &mut run.model.state;
     state.cluster = Cluster::Unborn;
-    let absent = |index, deployed| Slot {
-        placement: pod(index).placement,
-        deployed,
-        ..Slot::default()
+    let absent = |index, deployed| {
+        SlotFields {
+            placement: pod(index).placement().cloned(),
+            deployed,
+            ..SlotFields::default()
+        }
+        .into_slot()
     };
     state.slots = [
         (SlotName::of(0), absent(0, true)),
@@ -171,7 +184,7 @@ fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
     .collect();
     let slots = run.decides().state.slots;
     assert_eq!(
-        [0, 1].map(|index| slots[SlotName::of(index)].membership.enrolled().is_some()),
+        [0, 1].map(|index| slots[SlotName::of(index)].membership().enrolled().is_some()),
         [true, false]
     );
 }

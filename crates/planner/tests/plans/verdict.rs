@@ -178,7 +178,7 @@ fn a_stop_does_not_excuse_a_start_that_has_not_served() {
     service.pass(1, |_, _| {});
     service.relaunch(ONE);
     assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Changing);
-    service.slot(ONE).launch.as_mut().unwrap().stop_asked =
+    service.slot(ONE).edit_launch().as_mut().unwrap().stop_asked =
         Some(etcd_planner::model::state::StopCause::Restart);
     assert_eq!(service.pass(2, only(ONE, refused)), Verdict::Degraded);
 }
@@ -314,8 +314,7 @@ fn a_crash_at_the_installation_names_the_extra_flags() {
     incarnation.since = service.now;
     state.cluster = Cluster::Forming(incarnation);
     for slot in state.slots.values_mut() {
-        slot.wish
-            .launch_config
+        slot.edit_launch_config()
             .as_mut()
             .unwrap()
             .tuning
@@ -367,7 +366,7 @@ fn with_mutual_tls(service: &mut Service) {
     (target.tls, target.tuning.client_cert_auth) = (etcd_launch::TlsStage::On, true);
     let launch_config = target.launch_config(target.tls);
     for slot in service.model.state.slots.values_mut() {
-        slot.wish.launch_config = Some(launch_config.clone());
+        *slot.edit_launch_config() = Some(launch_config.clone());
     }
 }
 
@@ -394,8 +393,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
     );
     assert!(
         service.model.state.slots[ONE]
-            .launch
-            .as_ref()
+            .launch()
             .unwrap()
             .stop_asked
             .is_none()
@@ -403,8 +401,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
     service.pass(10, |_, _| {});
     assert!(
         service.model.state.slots[ONE]
-            .launch
-            .as_ref()
+            .launch()
             .unwrap()
             .stop_asked
             .is_some()
@@ -523,7 +520,7 @@ fn a_paused_pod_does_not_suspend_the_deadline_of_authentication() {
         pod: ONE,
         by: "alice".into(),
     });
-    service.slot(ONE).launch.as_mut().unwrap().paused = true;
+    service.slot(ONE).edit_launch().as_mut().unwrap().paused = true;
     service.model.target.authentication = true;
     service.pass(70, only(ONE, refused));
     service.assert_next_step(Code::Overdue, "Resume, repair or replace etcd-1 first");

@@ -66,7 +66,11 @@ fn it_is_launched_once_where_there_is_room() {
 fn members_come_first() {
     let mut run = Run::new(|_| {});
     let pod = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
-    (pod.membership, pod.placement, pod.launch) = (Membership::Absent, None, None);
+    (
+        *pod.edit_membership(),
+        *pod.edit_placement(),
+        *pod.edit_launch(),
+    ) = (Membership::Absent, None, None);
     run.model.apply(asked(), NOW);
     run.now = run.now.plus(Duration::from_secs(1));
     run.offers(0, free(4096), Bundle::default(), false);

@@ -12,7 +12,7 @@ use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::ExecutorProgram;
 use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{HowToReplace, MaintenanceRequest, Stage};
+use etcd_planner::model::state::{MaintenanceRequest, ReplaceOptions, Stage};
 
 use super::ticking::{
     ONE, Service, Sources, answer_of, crashed, no_leader, only, refused,
@@ -66,7 +66,7 @@ fn only_witnessed_downtime_leads_to_a_replacement() {
 fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
     let mut service = with_policy();
     service.pass(20, only(ONE, serves_only_executor));
-    let how = HowToReplace::default();
+    let how = ReplaceOptions::default();
     replacement::validate(&assess(&service.model), ONE, how, ReplaceCause::Operator)
         .unwrap();
     service.apply(Event::ReplaceAsked { pod: ONE, how });

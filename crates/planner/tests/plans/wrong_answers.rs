@@ -1,7 +1,6 @@
 //! A probe's answer is wrong, once or for a long time.
 
 use etcd_conditions::{Code, Verdict};
-use etcd_launch::SupersededIdentity;
 use etcd_planner::health::member_status;
 use etcd_planner::health::quorum;
 use etcd_planner::model::member_status::{MemberStatus, Symptom};
@@ -24,7 +23,7 @@ fn stranger() -> MemberSeen {
 fn healthy() -> Service {
     let mut service = Service::healthy(3);
     for slot in service.model.state.slots.values_mut() {
-        slot.launch.as_mut().unwrap().member_id = slot.membership.member_id();
+        slot.edit_launch().as_mut().unwrap().member_id = slot.membership().member_id();
     }
     service
 }

@@ -2,7 +2,7 @@
 
 use etcd_launch::SlotName;
 use etcd_planner::Target;
-use etcd_planner::model::state::{Duty, RestoreStage};
+use etcd_planner::model::state::{Replacement, RestoreStage};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -19,7 +19,7 @@ fn parse<Sample: DeserializeOwned>(line: &str) -> Sample {
     let mut sample: Value = serde_json::from_str(line).unwrap();
     let id = String::deserialize(&sample["record"]["target"]).unwrap();
     let targets = [(id, Target::deserialize(&sample["target"]).unwrap())].into();
-    let state = migration::convert(&sample["record"], &targets).unwrap();
+    let state = migration::convert(&sample["record"], &targets, None).unwrap();
     sample["record"] = serde_json::to_value(state).unwrap();
     serde_json::from_value(sample).unwrap()
 }
@@ -55,7 +55,10 @@ fn a_replacement_of_format_1_becomes_a_duty() {
     for Sample { amid, state, .. } in samples() {
         if ["replacement", "drain", "repair"].contains(&amid.as_str()) {
             let mut slots = state.slots.values();
-            assert!(slots.any(|slot| slot.duty != Duty::Serve), "{amid}");
+            assert!(
+                slots.any(|slot| *slot.replacement() != Replacement::Idle),
+                "{amid}"
+            );
         }
     }
 }

@@ -42,6 +42,7 @@ mod advice;
 mod checks;
 mod deadlines;
 mod delays;
+mod desired_state;
 mod disturbed_view;
 pub(crate) mod earlier_release;
 pub(crate) mod earlier_restores;
@@ -80,7 +81,6 @@ mod task_list;
 pub(crate) mod update_previews;
 mod update_table;
 mod updates;
-mod wishes;
 mod year;
 
 use self::inbox::{Inbox, Input};
@@ -483,7 +483,7 @@ impl Shell for World {
             self.reasons =
                 Some((decision.waiting.clone(), decision.service_waiting.clone()));
         }
-        wishes::check(&self.model, &decision.state)?;
+        desired_state::check(&self.model, &decision.state)?;
         let command = self.taken_command.take();
         self.check_paused(&decision.state, command.as_ref())?;
         self.may_crash()?;

@@ -287,7 +287,7 @@ impl Shared {
                 .state
                 .slots
                 .get(sent.pod)
-                .and_then(|slot| slot.launch.as_ref());
+                .and_then(|slot| slot.launch());
             sent.stage == Stage::Fatal
                 || launch
                     .is_some_and(|launch| !is_stop_planned(&published, &launch.task_id))
@@ -326,7 +326,7 @@ fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
             && pod.pod().0 < published.target.members
             && !slot.is_to_be_replaced();
         stays
-            && slot.launch.as_ref().is_some_and(|launch| {
+            && slot.launch().is_some_and(|launch| {
                 launch.task_id == *task_id && launch.stop_asked.is_none()
             })
     })

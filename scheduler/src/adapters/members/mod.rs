@@ -43,7 +43,7 @@ pub(crate) fn memory_bytes(published: &Published) -> u64 {
         .state
         .slots
         .values()
-        .filter_map(|slot| slot.placement.as_ref());
+        .filter_map(|slot| slot.placement());
     let megabytes = placements.map(|placement| placement.needs.mem.0);
     megabytes.fold(published.target.needs.mem.0, u64::min) << 20
 }

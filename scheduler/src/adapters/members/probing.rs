@@ -161,8 +161,8 @@ pub(crate) fn running_members(published: &Published) -> Vec<(SlotName, String)> 
         .slots
         .iter()
         .filter_map(|(index, pod)| {
-            pod.launch.as_ref().filter(|launch| launch.end.is_none())?;
-            let placement = pod.placement.as_ref()?;
+            pod.launch().filter(|launch| launch.end.is_none())?;
+            let placement = pod.placement()?;
             let scheme = published.client_scheme(pod);
             let (address, port) = (&placement.address, placement.needs.client_port);
             Some((index, format!("{scheme}://{address}:{port}")))

@@ -60,7 +60,7 @@ fn are_left(published: &Published, donors: Donors) -> bool {
 fn serves_out_of_reach(published: &Published) -> usize {
     let voters = published.state.slots.iter().filter(|(_, slot)| {
         matches!(
-            slot.membership,
+            slot.membership(),
             Membership::InitialMember(_) | Membership::Voter(_)
         )
     });
@@ -83,7 +83,7 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
     };
     let voters = published.state.slots.values().filter_map(|pod| {
         let (Membership::InitialMember(enrolled) | Membership::Voter(enrolled)) =
-            &pod.membership
+            pod.membership()
         else {
             return None;
         };

@@ -282,7 +282,7 @@ impl Looker {
             // A member whose place nobody knows may still run there.
             Ok(Some(state))
                 if !away.is_empty()
-                    && state.slots.values().any(|it| it.placement.is_none()) =>
+                    && state.slots.values().any(|it| it.placement().is_none()) =>
             {
                 Look::NotYet(NotAdopted::AgentsAway(away.join(", ")))
             }

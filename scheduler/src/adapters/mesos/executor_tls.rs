@@ -84,7 +84,7 @@ fn hostname<'a>(model: &'a Model, agent: &v1::AgentId) -> Option<&'a str> {
         .state
         .slots
         .values()
-        .filter_map(|slot| slot.placement.as_ref());
+        .filter_map(|slot| slot.placement());
     let mut known = listed
         .chain(placements.map(|placement| (&placement.agent_id, &placement.hostname)));
     known

@@ -36,7 +36,7 @@ pub(crate) async fn watch_fetches(
     while published.changed().await.is_ok() {
         let published = published.borrow_and_update().clone();
         for (pod, slot) in published.state.slots.iter() {
-            let Some(launch) = &slot.launch else {
+            let Some(launch) = slot.launch() else {
                 continue;
             };
             let end = launch.end.as_ref();

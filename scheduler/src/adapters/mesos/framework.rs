@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use etcd_config::{Options, ServiceOptions};
 use etcd_planner::PersistedState;
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::model::state::Placement;
 use mesos_v1::v1;
 use mesos_v1::v1::framework_info::capability::Type as Capability;
 
@@ -45,39 +44,14 @@ pub(crate) fn claims(service: &ServiceOptions) -> Claims {
 /// The roles to subscribe with. A place that was reserved under other options is
 /// offered to no other role than its own, and it may hold data.
 pub(crate) fn roles(service: &ServiceOptions, state: &PersistedState) -> Vec<String> {
-    let used = places(state).filter_map(|placement| placement.role.clone());
+    let used = state
+        .placements()
+        .filter_map(|placement| placement.role.clone());
     let roles: BTreeSet<String> = [service.role(), role_of_new_places(service)]
         .into_iter()
         .chain(used)
         .collect();
     roles.into_iter().collect()
-}
-
-/// Gives the framework and each place without a user this one. A new state has none, and neither has a volume that
-/// was adopted without a running task.
-pub(crate) fn name_users(state: &mut PersistedState, user: &str) {
-    state.framework_user.get_or_insert_with(|| user.to_owned());
-    for placement in places_mut(state) {
-        placement.user.get_or_insert_with(|| user.to_owned());
-    }
-}
-
-fn places_mut(state: &mut PersistedState) -> impl Iterator<Item = &mut Placement> {
-    let abandoned = state.abandoned.iter_mut();
-    let abandoned = abandoned.map(|place| &mut place.placement);
-    let of_pods = state.slots.values_mut();
-    of_pods
-        .filter_map(|pod| pod.placement.as_mut())
-        .chain(abandoned)
-}
-
-/// Every place that the service has or has had, and may still hold.
-pub(crate) fn places(state: &PersistedState) -> impl Iterator<Item = &Placement> {
-    let abandoned = state.abandoned.iter().map(|place| &place.placement);
-    let of_pods = state.slots.values();
-    of_pods
-        .filter_map(|pod| pod.placement.as_ref())
-        .chain(abandoned)
 }
 
 /// The framework as it subscribes.
@@ -220,12 +194,13 @@ mod tests {
         let mut state = samples::formed_state();
         let mut pods = state.slots.values_mut();
         let mut place = |role: &str| {
-            let placement = pods.next().unwrap().placement.as_mut().unwrap();
+            let placement = pods.next().unwrap().edit_placement().as_mut().unwrap();
             placement.role = Some(role.to_owned());
             placement.agent_id = AgentId("elsewhere".into());
         };
         place("before");
         place("etcd-role");
+        drop(pods);
         let found = roles(&options(None, Some("dedicated")), &state);
         assert_eq!(found.join(" "), "before dedicated/etcd-role etcd-role");
     }

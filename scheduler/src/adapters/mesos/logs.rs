@@ -220,7 +220,7 @@ impl Reader<'_> {
     }
 
     fn launch(&self) -> Option<&Launch> {
-        self.published.state.slots.get(self.pod)?.launch.as_ref()
+        self.published.state.slots.get(self.pod)?.launch()
     }
 
     async fn read_now(&self, start: Start) -> Result<Part, NoLog> {
@@ -306,7 +306,7 @@ impl Reader<'_> {
     /// The name of an agent that the master does not list.
     fn host(&self, agent: &AgentId) -> Hostname {
         let pods = self.published.state.slots.values();
-        let mut places = pods.filter_map(|pod| pod.placement.as_ref());
+        let mut places = pods.filter_map(|pod| pod.placement());
         let place = places.find(|place| place.agent_id == *agent);
         place.map_or_else(|| Hostname(agent.0.clone()), |it| it.hostname.clone())
     }

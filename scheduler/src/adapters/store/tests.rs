@@ -8,7 +8,7 @@ use etcd_config::GivenOptions;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, SlotName};
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{
-    Cluster, Duty, Enrolled, Exchange, Incarnation, Membership, Slot,
+    Cluster, Enrolled, Incarnation, Membership, ReplaceMethod, Replacement, Slot,
 };
 use etcd_planner::model::target::Network;
 use etcd_planner::{Model, Timestamp};
@@ -356,7 +356,7 @@ fn format_1_stays_readable() {
     );
     let pod: &Slot = &state.slots[SlotName::of(0)];
     assert_eq!(
-        pod.membership,
+        *pod.membership(),
         Membership::InitialMember(Enrolled {
             member_id: MemberId(0xb0),
             peer_url: "http://127.0.0.2:2380".into(),
@@ -364,11 +364,8 @@ fn format_1_stays_readable() {
             started: true,
         })
     );
-    assert_eq!(
-        pod.placement.as_ref().unwrap().hostname.0,
-        "agent-0.example"
-    );
-    assert_eq!(state.slots.values().len(), 3);
+    assert_eq!(pod.placement().unwrap().hostname.0, "agent-0.example");
+    assert_eq!(state.slots.values().count(), 3);
     assert_eq!(state.abandoned.len(), 1);
 }
 
@@ -380,14 +377,18 @@ fn format_2_stays_readable() {
     put_raw(&directory, &serde_json::from_str(frozen).unwrap());
     let store = Store::open(directory.path()).unwrap();
     let state = store.load().unwrap().unwrap().state;
-    let old = Duty::handing_over(Timestamp(1_763_690_100_000));
-    let duties: Vec<Duty> = state.slots.values().map(|it| it.duty.clone()).collect();
-    let asked = Duty::Replace(old.request().unwrap());
+    let old = Replacement::handing_over(Timestamp(1_763_690_100_000));
+    let duties: Vec<Replacement> = state
+        .slots
+        .values()
+        .map(|it| it.replacement().clone())
+        .collect();
+    let asked = Replacement::Requested(old.request().unwrap());
     assert_eq!(
         duties,
         [
-            Duty::Serve,
-            Duty::Leave(Exchange::InPlace, None),
+            Replacement::Idle,
+            Replacement::Leaving(ReplaceMethod::InPlace, None),
             asked,
             old
         ]
@@ -453,7 +454,7 @@ fn the_release_before_start_options_goes_on() {
     // No member is restarted for it: each is known to run with the same launch configuration.
     let launch_config = as_before.launch_config(etcd_launch::TlsStage::Off);
     let launched = |pod: &&Slot| {
-        let launch = pod.launch.as_ref();
+        let launch = pod.launch();
         launch.is_some_and(|launch| launch.target == id)
     };
     let mut pods = beginning
@@ -464,17 +465,14 @@ fn the_release_before_start_options_goes_on() {
         .filter(launched)
         .peekable();
     assert!(pods.peek().is_some());
-    assert!(pods.all(|pod| pod.wish.launch_config.as_ref() == Some(&launch_config)));
+    assert!(pods.all(|pod| pod.launch_config() == Some(&launch_config)));
     // Another one. What is there belongs to whom it did.
     let beginning = start(2048, 5, "etcd");
     let Model { target, state, .. } = beginning.model;
     assert_eq!((target.members, target.user.as_str()), (5, "etcd"));
     assert_eq!(state.framework_user.as_deref(), Some("root"));
     let abandoned = state.abandoned.iter().map(|place| &place.placement);
-    let of_pods = state
-        .slots
-        .values()
-        .filter_map(|pod| pod.placement.as_ref());
+    let of_pods = state.slots.values().filter_map(|pod| pod.placement());
     for place in of_pods.chain(abandoned) {
         assert_eq!(place.user.as_deref(), Some("root"));
         assert_eq!(place.network, Some(Network::Host));

@@ -9,7 +9,7 @@ use etcd_launch::SlotName;
 use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{HowToReplace, NewPlace};
+use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
 use crate::api::refusal::Refused;
 use crate::state::commands::Command;
@@ -54,7 +54,7 @@ pub(crate) fn replace_pod(given: &Given) -> Result<Command, ArgumentError> {
     let force = given.is_set(arg::FORCE);
     Ok(Command::ReplacePod {
         pod: pod(given)?,
-        how: HowToReplace { place, force },
+        how: ReplaceOptions { place, force },
         dry_run: given.is_set(arg::DRY_RUN),
     })
 }
@@ -62,7 +62,7 @@ pub(crate) fn replace_pod(given: &Given) -> Result<Command, ArgumentError> {
 pub(crate) fn reset_pod(given: &Given) -> Result<Command, ArgumentError> {
     Ok(Command::ReplacePod {
         pod: pod(given)?,
-        how: HowToReplace {
+        how: ReplaceOptions {
             place: NewPlace::InPlace,
             force: false,
         },

@@ -50,7 +50,7 @@ pub(super) fn slow_disks(facts: &Facts<'_>) -> Vec<Condition> {
     slow.filter_map(|(pod, fsync_ms)| {
         Some(slow_disk(
             Pod(*pod),
-            &slots.get(*pod)?.placement.as_ref()?.hostname.0,
+            &slots.get(*pod)?.placement()?.hostname.0,
             *fsync_ms,
         ))
     })

@@ -99,7 +99,7 @@ fn encryption(facts: &Facts<'_>) -> Option<Condition> {
     let mut launch_configs = state
         .slots
         .values()
-        .filter_map(|slot| slot.launched_launch_config());
+        .filter_map(|slot| slot.launched_config());
     launch_configs.any(|launch_config| launch_config.tls != TlsStage::On).then(|| {
         let cause = "Members still accept http. When the plan switch-tls pauses, move all clients to https first";
         risk(Code::PlaintextAccepted, cause, Action::plan(PlanCommand::Resume, PlanName::SwitchTls))
@@ -139,7 +139,7 @@ pub(super) fn availability(facts: &Facts<'_>) -> Vec<Condition> {
     let Published { target, state, .. } = facts.published;
     let mut zones: BTreeMap<Option<&str>, Vec<SlotName>> = BTreeMap::new();
     for (pod, slot) in state.slots.iter().filter(|(pod, _)| !pod.is_leaving()) {
-        if let Some(place) = &slot.placement {
+        if let Some(place) = slot.placement() {
             zones
                 .entry(place.domain.as_ref().map(|domain| domain.zone.as_str()))
                 .or_default()

@@ -30,7 +30,7 @@ fn findings_after(options: &Options, fault: Fault) -> Vec<Finding> {
     let mut published = samples::published(&samples::healthy_model());
     published.target = target(options, published.target.program.clone());
     for slot in published.state.slots.values_mut() {
-        slot.wish.launch_config =
+        *slot.edit_launch_config() =
             Some(published.target.launch_config(published.target.tls));
     }
     for answer in published.probes.values_mut().flat_map(|it| &mut it.answer) {

@@ -132,7 +132,7 @@ fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
     let slots = published.state.slots.iter();
     let unhealthy =
         slots.filter(|(pod, _)| changes_members && !published.healthy.contains(pod));
-    let repairs = unhealthy.map(|(pod, slot)| match slot.wish.paused {
+    let repairs = unhealthy.map(|(pod, slot)| match slot.paused() {
         Some(_) => format!("`debug pod resume {pod}`, since that pod is paused"),
         None => format!("{pod} to become healthy; see `status`"),
     });
@@ -151,7 +151,7 @@ fn exceeded_quota(
 ) -> Option<String> {
     let slots = published.state.slots.values();
     let reserved: Vec<_> = slots
-        .filter_map(|slot| Some(slot.placement.as_ref()?.needs))
+        .filter_map(|slot| Some(slot.placement()?.needs))
         .collect();
     // A successor is reserved beside the old member.
     let members = wanted.members
@@ -190,7 +190,7 @@ fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
     rollout.members.iter().find_map(|member| {
         let slot = published.state.slots.get(member.pod)?;
         let failure = slot.update_failure()?;
-        let has_old_options = failure.is_rolled_back() && slot.membership.has_vote();
+        let has_old_options = failure.is_rolled_back() && slot.membership().has_vote();
         if !has_old_options || failure.target != published.target_id {
             return None;
         }

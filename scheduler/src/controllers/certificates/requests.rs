@@ -74,7 +74,7 @@ impl Certificates {
             .into_iter()
             .find(runs_it);
         let pod = own.and_then(|index| state.slots.get(index));
-        let placement = pod.and_then(|pod| pod.placement.as_ref());
+        let placement = pod.and_then(|pod| pod.placement());
         let placement = placement.ok_or(NoCertificates::NotItsPod)?;
         let differ = clock::now().0.abs_diff(request.now_ms);
         if request.now_ms > 0 && differ > CLOCKS_DIFFER_AT_MOST_MS {
@@ -94,7 +94,7 @@ impl Certificates {
             numbers: state.authority.clone(),
             reached_at,
             extra_names: pod
-                .and_then(Slot::launched_launch_config)
+                .and_then(Slot::launched_config)
                 .map(|it| it.tuning.extra_names.clone())
                 .unwrap_or_default(),
             executor: executor.to_owned(),

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_launch::certificates::CertificateRequest;
 use etcd_launch::{PodGeneration, SlotName};
 use etcd_planner::Timestamp;
-use etcd_planner::model::state::{Duty, Rotation, RotationStage};
+use etcd_planner::model::state::{Replacement, Rotation, RotationStage};
 use rcgen::{CertificateSigningRequestParams, DnType, DnValue};
 use serde_json::{Value, json};
 
@@ -330,8 +330,14 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
 #[test]
 fn a_member_that_is_being_replaced_gets_new_certificates() {
     let (mut state, frame) = (samples::formed_state(), samples::frame());
-    state.slots.get_mut(SlotName::of(1)).unwrap().duty = Duty::handing_over(samples::NOW);
-    state.slots.insert(SlotName::of(1), Default::default());
+    *state
+        .slots
+        .get_mut(SlotName::of(1))
+        .unwrap()
+        .edit_replacement() = Replacement::handing_over(samples::NOW);
+    state
+        .slots
+        .insert(etcd_launch::PodIndex(1), Default::default());
     let executor = ("agent-1", "etcd__etcd__1");
     let wanted = Certificates::judge(&state, &frame, executor, request()).unwrap();
     assert!(wanted.reached_at.contains(&"127.0.0.3".to_owned()));

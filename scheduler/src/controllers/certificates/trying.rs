@@ -38,10 +38,7 @@ impl Tried {
         state: &PersistedState,
         is_time: bool,
     ) {
-        let places = state
-            .slots
-            .values()
-            .filter_map(|pod| pod.placement.as_ref());
+        let places = state.slots.values().filter_map(|pod| pod.placement());
         let mut reached_at: Vec<String> = places.map(|it| it.address.clone()).collect();
         // A name, since authorities can be limited to some. All members have this one.
         reached_at.push("localhost".to_owned());

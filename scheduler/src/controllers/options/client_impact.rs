@@ -74,9 +74,9 @@ fn addresses(published: &Published, is_listed: impl Fn(SlotName) -> bool) -> Str
         .state
         .slots
         .values()
-        .filter(|slot| is_listed(slot.pod.slot()));
+        .filter(|slot| is_listed(slot.pod().slot()));
     slots
-        .filter_map(|slot| slot.placement.as_ref())
+        .filter_map(|slot| slot.placement())
         .map(|placement| format!("{}:{}", placement.address, placement.needs.client_port))
         .collect::<Vec<_>>()
         .join(", ")

@@ -125,7 +125,7 @@ pub(crate) fn judge(
     let has_started = state
         .slots
         .values()
-        .filter_map(|it| it.membership.enrolled())
+        .filter_map(|it| it.membership().enrolled())
         .any(|it| it.started);
     if state.advances_raft_index() && has_started && programs.executor != present.executor
     {
@@ -341,7 +341,7 @@ mod tests {
         fn check(running: &[&str], present: &str, wanted: Option<&str>, expected: &str) {
             let mut state = samples::formed_state();
             for (pod, version) in state.slots.values_mut().zip(running) {
-                pod.wish.launch_config.as_mut().unwrap().program =
+                pod.edit_launch_config().as_mut().unwrap().program =
                     programs(Some(version));
             }
             let present = programs(Some(present));

@@ -166,12 +166,11 @@ mod tests {
             Setup::new(&options, &old.program),
         );
         assert_eq!(introduced(&current.with_members(&state), wanted).len(), 1);
-        state
+        *state
             .slots
             .get_mut(SlotName::of(1))
             .unwrap()
-            .wish
-            .launch_config = Some(old);
+            .edit_launch_config() = Some(old);
         assert_eq!(introduced(&current.with_members(&state), wanted), []);
     }
 }

@@ -24,7 +24,6 @@ use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::TargetId;
 use etcd_planner::{Model, PersistedState};
 
-use crate::adapters::mesos::framework;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::controllers::options::etcd_choice::{self, Served};
 use crate::controllers::options::marathon::Marathon;
@@ -138,7 +137,7 @@ pub(crate) fn begin(
     if let Some(so_far) = &so_far
         && let Some((options, _)) = options_of(so_far)
     {
-        framework::name_users(&mut state, &options.service.user);
+        state.name_users(&options.service.user);
     }
     let new_defaults = match &so_far {
         Some(so_far) => so_far.new_defaults_in(&held.options),
@@ -164,14 +163,14 @@ pub(crate) fn begin(
         state.overrides.target_changed(switches_tls);
     }
     let user = Some(held.options.service.user.clone());
-    let is_unused = !state.has_begun() && framework::places(&state).next().is_none();
+    let is_unused = !state.has_begun() && state.placements().next().is_none();
     if is_unused && state.framework_id.is_some() && state.framework_user != user {
         // ACLs may refuse the first user, and Mesos refuses a known framework with another one.
         state.framework_user = user;
         state.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
     }
     // For records that name no user yet.
-    framework::name_users(&mut state, &held.options.service.user);
+    state.name_users(&held.options.service.user);
     state.target = id.clone();
     let version = match state == found.stored.state {
         true => found.stored.version,
@@ -238,7 +237,7 @@ fn begin_without_options(
     // This writes only a target that was lost.
     store.put_target(&state.target, stored)?;
     let options = unreadable::estimate(stored, &found.started);
-    framework::name_users(&mut state, &options.service.user);
+    state.name_users(&options.service.user);
     let mut version = found.stored.version;
     if state != found.stored.state {
         version = store.save(&state, version)?;
@@ -272,7 +271,7 @@ fn begin_first(
     let (id, first) = store_target(store, &started.options, &started.given, programs)?;
     store.put_start_options(&started.given.to_json())?;
     let mut state = PersistedState::new(id.clone());
-    framework::name_users(&mut state, &started.options.service.user);
+    state.name_users(&started.options.service.user);
     let mut version = 0;
     if !started.marathon.removes_service {
         // Stored before Mesos hears of it. So a crash leaves no framework behind that

@@ -304,8 +304,7 @@ impl EventLoop {
             }
             if let Some(report) = &translated.report
                 && let Some(binaries) = &report.binaries
-                && let Some(placement) =
-                    slot.and_then(|(_, slot)| slot.placement.as_ref())
+                && let Some(placement) = slot.and_then(|(_, slot)| slot.placement())
             {
                 let reusable = &self.wiring.files.artifacts.reusable;
                 reusable.offer(

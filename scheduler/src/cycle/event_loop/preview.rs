@@ -61,7 +61,7 @@ mod tests {
         };
         assert_eq!(first(&model), Some("stopping"));
         let other = model.state.slots.get_mut(SlotName::of(2)).unwrap();
-        other.launch.as_mut().unwrap().stop_asked = Some(StopCause::Restart);
+        other.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Restart);
         // A member that was told to stop counts as down.
         assert_eq!(first(&model), Some("stop_would_cost_quorum"));
     }

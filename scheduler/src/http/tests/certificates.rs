@@ -25,13 +25,12 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
     }
     // The other one runs without TLS now.
     let launch_config = model.target.launch_config(TlsStage::On);
-    model
+    *model
         .state
         .slots
         .get_mut(SlotName::of(1))
         .unwrap()
-        .wish
-        .launch_config = Some(launch_config);
+        .edit_launch_config() = Some(launch_config);
     let service = Service::of(&model);
     let status = service.ask("GET", "/v1/tls", Some(READ)).await;
     let status: TlsStatus = serde_json::from_str(&status.body).unwrap();
@@ -93,8 +92,8 @@ fn restarted_with_members_on(ports: [u16; 3], change: fn(&mut Model)) -> Service
     let mut model = samples::healthy_model();
     let launch_config = model.target.launch_config(TlsStage::On);
     for (slot, port) in model.state.slots.values_mut().zip(ports) {
-        slot.wish.launch_config = Some(launch_config.clone());
-        let placement = slot.placement.as_mut().unwrap();
+        *slot.edit_launch_config() = Some(launch_config.clone());
+        let placement = slot.edit_placement().as_mut().unwrap();
         placement.address = "127.0.0.1".into();
         placement.needs.client_port = port;
     }

@@ -126,7 +126,7 @@ impl Changing {
     fn without_tasks(self) -> Self {
         self.change_model(|model| {
             for slot in model.state.slots.values_mut() {
-                slot.launch = None;
+                *slot.edit_launch() = None;
             }
         });
         self
@@ -136,9 +136,9 @@ impl Changing {
     fn complete_update(&self) {
         self.change_model(|model| {
             for slot in model.state.slots.values_mut() {
-                slot.wish.launch_config =
+                *slot.edit_launch_config() =
                     Some(model.target.launch_config(model.target.tls));
-                let placement = slot.placement.as_mut().unwrap();
+                let placement = slot.edit_placement().as_mut().unwrap();
                 placement.needs = model.target.needs;
                 placement.user = Some(model.target.user.clone());
             }
@@ -247,7 +247,7 @@ async fn a_change_and_what_is_told_of_it() {
     let last: SlotName = last.parse().unwrap();
     let model = service.model.lock().unwrap().clone();
     let member = model.state.slots[last]
-        .membership
+        .membership()
         .enrolled()
         .unwrap()
         .member_id;
@@ -422,7 +422,7 @@ async fn one_step_back() {
         let index = pod.name();
         let mut options = samples::options();
         options.etcd.heartbeat_interval.0 = if index.pod().0 == 1 { 200 } else { 100 };
-        pod.wish.launch_config =
+        *pod.edit_launch_config() =
             Some(target(&options, programs.clone()).launch_config(TlsStage::Off));
     }
     let back = async |query: &str| {

@@ -127,7 +127,7 @@ async fn task_statuses() {
 async fn reservations() {
     let mut model = samples::healthy_model();
     let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    let placement = pod.placement.take().unwrap();
+    let placement = pod.edit_placement().take().unwrap();
     model.state.abandoned.push(AbandonedPlacement {
         pod: etcd_launch::PodIndex(1),
         placement,

@@ -149,7 +149,7 @@ async fn a_log_goes_on_after_a_restart() {
 
     let mut published = (*service.state.published()).clone();
     let pod = published.state.slots.get_mut(SlotName::of(1)).unwrap();
-    pod.launch.as_mut().unwrap().executor_id = ExecutorId("etcd__etcd__9".into());
+    pod.edit_launch().as_mut().unwrap().executor_id = ExecutorId("etcd__etcd__9".into());
     service.state.published = watch::channel(Arc::new(published)).1;
     let rest = log(&service, &format!("after={}", before.next)).await;
     assert!(rest.more);
@@ -164,12 +164,12 @@ async fn a_log_goes_on_after_a_restart() {
 
     // While it waits for another place, there is nothing new.
     let mut published = (*service.state.published()).clone();
-    published
+    *published
         .state
         .slots
         .get_mut(SlotName::of(1))
         .unwrap()
-        .launch = None;
+        .edit_launch() = None;
     service.state.published = watch::channel(Arc::new(published)).1;
     let waits = log(&service, &format!("after={}", rest.next)).await;
     assert_eq!(
@@ -201,12 +201,12 @@ async fn why_there_is_no_log() {
     }
     let mut published = (*service.state.published()).clone();
     published.agents.as_mut().unwrap().clear();
-    published
+    *published
         .state
         .slots
         .get_mut(SlotName::of(2))
         .unwrap()
-        .launch = None;
+        .edit_launch() = None;
     service.state.published = watch::channel(Arc::new(published)).1;
     check(
         &service,

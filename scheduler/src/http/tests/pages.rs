@@ -41,12 +41,13 @@ async fn endpoints() {
     let mut model = samples::healthy_model();
     // This member is still on the network of before.
     let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-    pod.placement.as_mut().unwrap().network = Some(Network::Virtual(VirtualNetwork {
-        name: "dcos".into(),
-        labels: Vec::new(),
-        maps_ports: false,
-        dns_domain: "etcd.example.net".into(),
-    }));
+    pod.edit_placement().as_mut().unwrap().network =
+        Some(Network::Virtual(VirtualNetwork {
+            name: "dcos".into(),
+            labels: Vec::new(),
+            maps_ports: false,
+            dns_domain: "etcd.example.net".into(),
+        }));
     let mut service = Service::of(&model);
     service.state.options = Arc::new(options);
     let endpoint = service.get("/v1/endpoints/api").await.json();
@@ -145,12 +146,12 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     forming.state.cluster = Cluster::Forming(incarnation);
     let mut without_quorum = recovering();
     let end = without_quorum.state.slots[SlotName::of(1)]
-        .launch
-        .clone()
+        .launch()
+        .cloned()
         .unwrap()
         .end;
     let slot = without_quorum.state.slots.get_mut(SlotName::of(2)).unwrap();
-    slot.launch.as_mut().unwrap().end = end;
+    slot.edit_launch().as_mut().unwrap().end = end;
     without_quorum.see(SlotName::of(2), |seen| {
         seen.task = None;
         seen.set_probe(None);

@@ -2,7 +2,8 @@
 
 use etcd_planner::changes::pause::PauseRefusal;
 use etcd_planner::changes::replacement::{CancelRefusal, ReplaceRefusal};
-use etcd_planner::model::state::{Duty, HowToReplace, NewPlace, Paused};
+use etcd_planner::model::state::Initiator;
+use etcd_planner::model::state::{NewPlace, Paused, ReplaceOptions, Replacement};
 use etcd_planner::words::WouldLoseQuorum;
 
 use super::*;
@@ -200,7 +201,7 @@ async fn replacing_a_pod() {
         let said = Ok(Some("It stays where it is.".to_owned()));
         let asked = asked_of_the_loop(&mut service, &path, said).await;
         let (command, status, body) = asked;
-        let how = HowToReplace { place, force };
+        let how = ReplaceOptions { place, force };
         assert_eq!(command, Command::ReplacePod { pod, how, dry_run });
         assert_eq!(status, 200);
         assert!(body.contains("It stays where it is."), "{body}");
@@ -252,11 +253,11 @@ async fn states_around_a_pause() {
     ] {
         let mut model = samples::healthy_model();
         let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
-        pod.wish.paused = wanted.then(|| Paused {
-            by: "alice".into(),
+        *pod.edit_paused() = wanted.then(|| Paused {
+            by: Initiator::Operator("alice".into()),
             since: Timestamp(1),
         });
-        pod.launch.as_mut().unwrap().paused = launched_paused;
+        pod.edit_launch().as_mut().unwrap().paused = launched_paused;
         let status = Service::of(&model).get("/v1/pod/etcd-1/status").await;
         assert_eq!(status.json()["tasks"][0]["status"], expected);
     }
@@ -265,8 +266,12 @@ async fn states_around_a_pause() {
 #[tokio::test]
 async fn a_member_that_leaves_is_found_by_its_name() {
     let mut model = samples::healthy_model();
-    model.state.slots.get_mut(SlotName::of(0)).unwrap().duty =
-        Duty::handing_over(samples::NOW);
+    *model
+        .state
+        .slots
+        .get_mut(SlotName::of(0))
+        .unwrap()
+        .edit_replacement() = Replacement::handing_over(samples::NOW);
     let service = Service::of(&model);
     let names = service.get("/v1/pod").await.json();
     assert_eq!(

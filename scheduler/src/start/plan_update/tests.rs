@@ -43,7 +43,7 @@ impl Service {
         let mut persisted = samples::formed_state();
         persisted.target = model.target_id;
         for pod in persisted.slots.values_mut() {
-            pod.wish.launch_config =
+            *pod.edit_launch_config() =
                 Some(model.target.launch_config(etcd_launch::TlsStage::Off));
         }
         store.save(&persisted, version).unwrap();
@@ -145,7 +145,7 @@ async fn another_executor_restarts_members_though_no_option_differs() {
     // Whom the state knows to be without a task is first.
     service.change_state(|state| {
         let pod = state.slots.get_mut(SlotName::of(2)).unwrap();
-        pod.launch.as_mut().unwrap().end = Some(LaunchEnd {
+        pod.edit_launch().as_mut().unwrap().end = Some(LaunchEnd {
             at: Timestamp(1),
             kind: EndKind::Failed,
             why: "TASK_FAILED".into(),
@@ -220,7 +220,7 @@ async fn members_that_have_it_already_are_not_named() {
     let served = Served::preview(&loaded.options, programs).await;
     service.change_state(|state| {
         let pod = state.slots.get_mut(SlotName::of(1)).unwrap();
-        pod.wish.launch_config.as_mut().unwrap().program = served.programs;
+        pod.edit_launch_config().as_mut().unwrap().program = served.programs;
     });
     let told = service.preview(&[]).await;
     assert!(told.ends_with("restart: etcd-0, etcd-2\n"), "{told}");

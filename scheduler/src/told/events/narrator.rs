@@ -166,7 +166,7 @@ impl Narrator {
                 let stops = pod
                     .running()
                     .is_some_and(|launch| launch.stop_asked.is_some());
-                pod.wish.restart_asked || stops || !after.healthy.contains(index)
+                pod.restart().is_some() || stops || !after.healthy.contains(index)
             })
         });
     }
@@ -238,7 +238,7 @@ fn link(
 fn has_left(member_id: MemberId, state: &PersistedState) -> bool {
     let mut pods = state.slots.values();
     state.cluster.is_formed()
-        && pods.all(|pod| pod.membership.member_id() != Some(member_id))
+        && pods.all(|pod| pod.membership().member_id() != Some(member_id))
 }
 
 /// What the scheduler has done by itself against a growing history.
@@ -352,27 +352,13 @@ fn name_before(
     before: &PersistedState,
     after: &PersistedState,
 ) -> Option<SlotName> {
-    let successor = index.current();
-    let goes_on = |state: &PersistedState| state.slots.has(successor.leaving());
-    let is_renamed = goes_on(after) && !goes_on(before);
-    let member = |state: &PersistedState, index: SlotName| {
-        state
-            .slots
-            .get(index)
-            .and_then(|pod| pod.membership.member_id())
-    };
-    let comes_back = goes_on(before)
-        && !goes_on(after)
-        && member(before, successor.leaving()).is_some()
-        && member(before, successor.leaving()) == member(after, successor);
-    if comes_back {
-        return (!index.is_leaving()).then_some(successor.leaving());
+    let (before, after) = (&before.slots, &after.slots);
+    if let Some(name) = after.get(index).and_then(|slot| before.name_of(slot.id())) {
+        return Some(name);
     }
-    match (is_renamed, index.is_leaving()) {
-        (false, _) => Some(index),
-        (true, true) => Some(successor),
-        (true, false) => None,
-    }
+    // The slot has been removed, or an adoption has put another one in its place.
+    let is_renamed = after.name_of(before.get(index)?.id()).is_some();
+    (!is_renamed).then_some(index)
 }
 
 /// One pod in both published states.
@@ -399,10 +385,9 @@ impl PodChange<'_> {
     }
 
     fn place(&self, state: &PersistedState) -> Vec<NewEvent> {
-        let (old, new) = (&self.before.placement, &self.after.placement);
-        let id = |place: &Option<Placement>| {
-            place.as_ref().map(|place| place.reservation_id.clone())
-        };
+        let (old, new) = (self.before.placement(), self.after.placement());
+        let id =
+            |place: Option<&Placement>| place.map(|place| place.reservation_id.clone());
         if id(old) == id(new) {
             return Vec::new();
         }
@@ -446,7 +431,7 @@ impl PodChange<'_> {
 
     fn membership(&self, after: &Published) -> Vec<NewEvent> {
         let state = &after.state;
-        let (old, new) = (&self.before.membership, &self.after.membership);
+        let (old, new) = (self.before.membership(), self.after.membership());
         let mut events = Vec::new();
         let id = |id: &MemberId| id.to_string();
         // A member that was started again without a state has id 0 until it answers.
@@ -473,7 +458,7 @@ impl PodChange<'_> {
             {
                 let member_id = id(member_id);
                 let lost = self.event(What::MemberLost { member_id });
-                events.push(lost.because(Some(why)));
+                events.push(lost.because(Some(why.to_string())));
             }
             _ => {}
         }
@@ -488,15 +473,15 @@ impl PodChange<'_> {
 
     /// Events of the newest launch: its start, the request to stop, its end.
     fn launch(&self, after: &Published) -> Vec<NewEvent> {
-        let Some(launch) = &self.after.launch else {
+        let Some(launch) = self.after.launch() else {
             return Vec::new();
         };
         let task_id = launch.task_id.0.clone();
-        let before = self.before.launch.as_ref();
+        let before = self.before.launch();
         let before = before.filter(|before| before.task_id == launch.task_id);
         let mut events = Vec::new();
         if before.is_none() {
-            let place = self.after.placement.as_ref();
+            let place = self.after.placement();
             let host = place.map(|place| place.hostname.0.clone());
             let launched = self.event(What::Launched {
                 task_id: task_id.clone(),
@@ -606,7 +591,7 @@ fn name(state: &PersistedState, member_id: MemberId) -> String {
     state
         .slots
         .iter()
-        .find(|(_, pod)| pod.membership.member_id() == Some(member_id))
+        .find(|(_, pod)| pod.membership().member_id() == Some(member_id))
         .map_or_else(|| member_id.to_string(), |(index, _)| index.to_string())
 }
 

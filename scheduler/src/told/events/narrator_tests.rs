@@ -3,8 +3,9 @@
 use etcd_launch::{Phase, Report};
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen, TaskState};
 use etcd_planner::model::offer::{ReservationId, TaskId};
+use etcd_planner::model::state::RestartRequest;
 use etcd_planner::model::state::{
-    AbandonedPlacement, AvoidedAgent, Duty, EndKind, Enrolled, Fate, LaunchEnd,
+    AbandonedPlacement, AvoidedAgent, EndKind, Enrolled, Fate, LaunchEnd, Replacement,
 };
 use etcd_planner::{Model, WaitingReason};
 
@@ -58,7 +59,7 @@ fn pod(model: &mut Model) -> &mut etcd_planner::model::state::Slot {
 }
 
 fn launch(model: &mut Model) -> &mut etcd_planner::model::state::Launch {
-    pod(model).launch.as_mut().unwrap()
+    pod(model).edit_launch().as_mut().unwrap()
 }
 
 fn enrolled(id: u64) -> Enrolled {
@@ -130,7 +131,7 @@ fn places() {
     use etcd_planner::model::state::PlacementStage;
     check(
         |model| {
-            let place = pod(model).placement.as_mut().unwrap();
+            let place = pod(model).edit_placement().as_mut().unwrap();
             let old = place.clone();
             place.reservation_id = ReservationId("another".into());
             place.hostname.0 = "agent-9.example".into();
@@ -152,11 +153,11 @@ fn places() {
     );
     // Never seen since it was asked for.
     let mut model = samples::healthy_model();
-    let place = pod(&mut model).placement.as_mut().unwrap();
+    let place = pod(&mut model).edit_placement().as_mut().unwrap();
     place.stage = PlacementStage::Requested(samples::NOW);
     let agent_id = place.agent_id.clone();
     let before = samples::published(&model);
-    pod(&mut model).placement = None;
+    *pod(&mut model).edit_placement() = None;
     let avoided = AvoidedAgent {
         failures: 1,
         until: samples::NOW,
@@ -182,7 +183,7 @@ fn members() {
                 // The new member has not been probed.
                 model.seen_mut(ONE).unwrap().set_probe(None);
             }
-            pod(model).membership = membership;
+            *pod(model).edit_membership() = membership;
         }
     };
     check(
@@ -206,9 +207,9 @@ fn members() {
         &["etcd-1 lost the data of member b1 because no WAL"],
     );
     let mut model = samples::healthy_model();
-    pod(&mut model).membership = lost();
+    *pod(&mut model).edit_membership() = lost();
     let before = samples::published(&model);
-    pod(&mut model).membership = Membership::Absent;
+    *pod(&mut model).edit_membership() = Membership::Absent;
     let told = narrator().tell(&before, &samples::published(&model));
     assert_eq!(lines(told), ["member b1 of etcd-1 left the cluster"]);
     // What is seen when somebody else leads.
@@ -301,9 +302,9 @@ fn a_restart_and_who_asked_for_it() {
     );
     let request = "restart etcd-1 in place";
     journal.note_request(&alice, request, Some(ONE), &Ok(None), samples::NOW);
-    pod(&mut model).wish.restart_asked = true;
+    *pod(&mut model).edit_restart() = Some(RestartRequest::Normal);
     turn(&mut journal, &model);
-    pod(&mut model).wish.restart_asked = false;
+    *pod(&mut model).edit_restart() = None;
     launch(&mut model).stop_asked = Some(StopCause::Restart);
     turn(&mut journal, &model);
     let (seen, probe) = (
@@ -425,9 +426,9 @@ fn a_service_is_ready_once_it_has_a_quorum() {
 fn a_member_that_goes_on_under_another_name_is_neither_lost_nor_new() {
     check(
         |model| {
-            model.state.slots.get_mut(ONE).unwrap().duty =
-                Duty::handing_over(samples::NOW);
-            model.state.slots.insert(ONE, Default::default());
+            *model.state.slots.get_mut(ONE).unwrap().edit_replacement() =
+                Replacement::handing_over(samples::NOW);
+            model.state.slots.insert(ONE.pod(), Default::default());
         },
         &["etcd-1 gets a new member; the old member is now etcd-1-leaving"],
     );
@@ -525,7 +526,7 @@ fn a_member_that_stops_for_a_restore_says_so() {
 fn the_volume_of_a_removed_pod_is_retained() {
     let mut model = samples::healthy_model();
     let before = samples::published(&model);
-    let placement = pod(&mut model).placement.take().unwrap();
+    let placement = pod(&mut model).edit_placement().take().unwrap();
     model.state.abandoned.push(AbandonedPlacement {
         pod: ONE.pod(),
         placement,

@@ -106,8 +106,7 @@ fn is_at_rest(pod: SlotName, now: &Published) -> bool {
     let slots = &now.state.slots;
     let is_done = slots.get(pod).is_none_or(|slot| {
         let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
-        let wish = &slot.wish;
-        let is_asked = wish.restart_asked || wish.paused.is_some();
+        let is_asked = slot.restart().is_some() || slot.paused().is_some();
         now.healthy.contains(&pod) && !stops && !is_asked && !slot.is_to_be_replaced()
     });
     is_done

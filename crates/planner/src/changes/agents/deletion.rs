@@ -131,9 +131,9 @@ fn why_there(index: SlotName, slot: &Slot) -> HostNeeded {
             pod: name,
             why: None,
         }
-    } else if slot.wish.paused.is_some() {
+    } else if slot.paused().is_some() {
         HostNeeded::HasStopped(name)
-    } else if let Some(why) = slot.duty.given_up().cloned() {
+    } else if let Some(why) = slot.replacement().given_up().cloned() {
         HostNeeded::NotMoved { pod: name, why }
     } else {
         HostNeeded::HasMember(name)

@@ -64,10 +64,10 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
         if log_end.is_some() {
             crate::changes::agents::note_returned(model, index);
         }
-        let slot = model.state.slots.get_mut(index);
-        if let Some(launch) = slot.and_then(|slot| slot.launch.as_mut()) {
-            // If the state was lost, Mesos tells only that the task runs.
-            launch.paused |= report.is_paused;
+        if report.is_paused
+            && let Some(slot) = model.state.slots.get_mut(index)
+        {
+            slot.confirm_paused_launch();
         }
     }
 }

@@ -112,9 +112,7 @@ pub(super) fn finish(draft: &mut Draft<'_>, absent: &[SlotName]) {
         };
         let slot = draft.slot(index);
         let tuning = slot
-            .wish
-            .launch_config
-            .as_ref()
+            .launch_config()
             .map(|launch_config| &launch_config.tuning);
         let quota = tuning.map_or(u64::MAX, |tuning| tuning.quota_backend_bytes);
         if answer.db_size_bytes > quota / 100 * alarms::ROOMY_BELOW_PERCENT {

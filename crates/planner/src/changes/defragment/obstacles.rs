@@ -91,10 +91,11 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         let Some(slot) = draft.state.slots.get(index) else {
             return Some(Cause::NotVoter(index));
         };
-        if slot.wish.restart_asked || slot.is_to_be_replaced() || slot.is_told_to_stop() {
+        if slot.restart().is_some() || slot.is_to_be_replaced() || slot.is_told_to_stop()
+        {
             return Some(Cause::Restarting(index));
         }
-        if slot.wish.paused.is_some() {
+        if slot.paused().is_some() {
             return Some(Cause::Paused(index));
         }
         if index.is_leaving() || !slot.votes() {

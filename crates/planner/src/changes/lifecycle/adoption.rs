@@ -10,12 +10,12 @@
 //! they name. That is what etcd expects after a crash, and a member that was removed before can neither vote nor lead.
 //! Once they have a quorum, they tell who all members are. Members without a volume are replaced.
 
+use crate::model::state::Initiator;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{MemberId, PodGeneration, SlotName, SupersededIdentity, TlsStage};
 
-use super::comparison;
 use super::transition::{self, Input};
 use crate::copies::idle;
 use crate::health::{assess, newer_members, other_clusters, quorum};
@@ -29,7 +29,7 @@ use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::programs::EtcdVersion;
 use crate::model::state::{
     AbandonedPlacement, Enrolled, Fate, Launch, Membership, PersistedState, Placement,
-    Slot, Slots, TargetId,
+    Slot, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -148,7 +148,7 @@ fn assign_slots(
             members.entry(pod).or_default().push(slot_of(member, place));
         }
     }
-    state.slots = Slots::default();
+    state.slots.clear();
     for (pod, members) in members {
         enter(state, pod, members, now);
     }
@@ -157,7 +157,7 @@ fn assign_slots(
 
 /// Whether a member that answers has no task in the state. Its task would be killed.
 fn lacks_task(state: &PersistedState, list: &MemberAnswer, id: MemberId) -> bool {
-    let has_it = |slot: &Slot| slot.membership.member_id() == Some(id) && slot.runs();
+    let has_it = |slot: &Slot| slot.membership().member_id() == Some(id) && slot.runs();
     list.members.iter().any(|it| it.member_id == id) && !state.slots.values().any(has_it)
 }
 
@@ -206,36 +206,31 @@ fn without_quorum(
         let mut slot = unknown_slot(place.clone(), task, (target_id, target), now);
         // An etcd that has answered may serve clients. One that starts may found a new cluster.
         if task.is_none_or(|task| !task.has_answered) {
-            slot.wish.paused = comparison::pause(now);
+            slot.pause(Initiator::VolumeComparison, now);
         }
         // A member that was being replaced runs beside its successor.
         let runs_too = task.is_some() && is_reachable(place);
         if !state.slots.has(place.pod.slot()) {
-            state.slots.insert(place.pod.slot(), slot);
+            state.slots.insert(place.pod, slot);
         } else if runs_too && !state.slots.has(place.pod.slot().leaving()) {
-            state
-                .slots
-                .insert(place.pod.slot(), slot.into_predecessor(now));
+            state.slots.insert(place.pod, slot.into_predecessor(now));
         } else {
             retain(&mut state, place.clone(), now);
         }
     }
     for pod in (0..target.members).map(SlotName::of) {
         if !state.slots.has(pod) {
-            state.slots.insert(pod, slot_without_volume());
+            state
+                .slots
+                .insert(pod.pod(), slot_without_volume(PodGeneration(1)));
         }
     }
     state
 }
 
 /// The slot of a pod that has no volume of the cluster that is adopted.
-pub(super) fn slot_without_volume() -> Slot {
-    Slot {
-        generation: PodGeneration(1),
-        membership: without_place(UNKNOWN_MEMBER),
-        deployed: true,
-        ..Slot::default()
-    }
+pub(super) fn slot_without_volume(generation: PodGeneration) -> Slot {
+    Slot::adopted(generation, without_place(UNKNOWN_MEMBER), None, None)
 }
 
 /// Keeps a volume that has no slot, and whose data nobody has saved.
@@ -285,13 +280,7 @@ pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
 pub(crate) fn record_pass(model: &mut Model) {
     let state = &model.state;
     let known = &mut model.inventory.known_reservations;
-    let in_slots = state
-        .slots
-        .values()
-        .filter_map(|slot| slot.placement.as_ref());
-    for placement in
-        in_slots.chain(state.abandoned.iter().map(|former| &former.placement))
-    {
+    for placement in state.placements() {
         // One that is only known by its task has not been released: its agent was never seen.
         if !placement.volume_id.0.is_empty() && !known.contains(&placement.reservation_id)
         {
@@ -358,7 +347,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     let places = old
         .slots
         .values()
-        .filter_map(|it| Some((it.pod, it.placement.clone()?)));
+        .filter_map(|it| Some((it.pod(), it.placement().cloned()?)));
     let left = old
         .abandoned
         .iter()
@@ -387,7 +376,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
             .notes()
             .holds
             .is_some_and(|holds| holds.cluster_id != answer.cluster_id);
-        if let Some(placement) = slot.placement.as_ref().filter(|_| is_of_other_cluster) {
+        if let Some(placement) = slot.placement().filter(|_| is_of_other_cluster) {
             learned.mark_unread(&placement.reservation_id);
         }
     }
@@ -403,11 +392,8 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     for (pod, slot) in old.slots.iter() {
         if model.target.wants(pod) && !pod.is_leaving() && !learned.slots.has(pod) {
             learned.slots.insert(
-                pod,
-                Slot {
-                    generation: slot.generation,
-                    ..Slot::default()
-                },
+                pod.pod(),
+                Slot::default().with_generation(slot.generation()),
             );
         }
     }
@@ -417,19 +403,11 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
 /// The slot of a member that is known now, with what was launched there before.
 fn with_launch_of(old: &PersistedState, mut slot: Slot) -> Slot {
     // The target may have changed since.
-    slot.wish.launch_config = old.launch_configs_in_use().next().cloned();
-    let id = slot.placement.as_ref().map(|it| &it.reservation_id);
+    slot.set_launch_config(old.launch_configs_in_use().next().cloned());
+    let id = slot.placement().map(|it| &it.reservation_id);
     let is_same = |it: &&Slot| id.is_some() && old.reservation_of(it.name()) == id;
     if let Some(before) = old.slots.values().find(is_same) {
-        let member_id = slot.membership.member_id();
-        if let Some(enrolled) = slot.membership.enrolled_mut() {
-            enrolled.launched = before.runs();
-        }
-        slot.generation = before.generation;
-        slot.wish
-            .launch_config
-            .clone_from(&before.wish.launch_config);
-        slot.launch = before.launch.clone().map(|it| Launch { member_id, ..it });
+        slot.inherit_launch(before);
     }
     slot
 }
@@ -528,19 +506,16 @@ fn slot(
         stop_asked: None,
         end: None,
     });
-    let mut slot = Slot {
-        generation,
-        membership: match member.is_learner {
-            _ if place.is_none() => without_place(member.member_id),
-            true => Membership::Learner(enrolled),
-            false => Membership::Voter(enrolled),
-        },
-        placement: place.map(|place| place.placement),
-        launch,
-        deployed: true,
-        ..Slot::default()
+    let membership = if place.is_none() {
+        without_place(member.member_id)
+    } else if member.is_learner {
+        Membership::Learner(enrolled)
+    } else {
+        Membership::Voter(enrolled)
     };
-    slot.wish.launch_config = Some(target.launch_config(tls));
+    let placement = place.map(|place| place.placement);
+    let mut slot = Slot::adopted(generation, membership, placement, launch);
+    slot.set_launch_config(Some(target.launch_config(tls)));
     slot.note(|place| place.was_used = !member.is_learner);
     slot
 }
@@ -556,10 +531,10 @@ fn enter(
     members.sort_by_key(|slot| (!slot.votes(), since(slot)));
     let newest = members.pop();
     if let Some(old) = members.pop() {
-        state.slots.insert(index, old.into_predecessor(now));
+        state.slots.insert(index.pod(), old.into_predecessor(now));
     }
     if let Some(newest) = newest {
-        state.slots.insert(index, newest);
+        state.slots.insert(index.pod(), newest);
     }
 }
 
@@ -591,9 +566,6 @@ pub(crate) fn complete_places(state: &mut PersistedState, offers: &[Offer]) {
             placement.domain.clone_from(&offer.domain);
         }
     };
-    let of_pods = state.slots.values_mut();
-    let of_pods = of_pods.filter_map(|slot| slot.placement.as_mut());
-    let old = state.abandoned.iter_mut().map(|old| &mut old.placement);
     let unknown = |placement: &&mut Placement| placement.volume_id.0.is_empty();
-    of_pods.chain(old).filter(unknown).for_each(complete);
+    state.placements_mut().filter(unknown).for_each(complete);
 }

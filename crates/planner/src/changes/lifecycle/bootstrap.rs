@@ -4,9 +4,7 @@
 //! no crash can lead to a second cluster under the same IDs. An attempt that fails is cleared away as a whole.
 
 use etcd_config::DeployStrategy;
-use etcd_launch::{
-    ClusterId, ClusterToken, InitialMember, Phase, SlotName, SupersededIdentity,
-};
+use etcd_launch::{ClusterId, ClusterToken, InitialMember, Phase, SlotName};
 
 use super::rebuild;
 use super::transition::{self, Input};
@@ -16,7 +14,7 @@ use crate::members::giving_up;
 use crate::model::finding::Reason;
 use crate::model::overrides::PlanName;
 use crate::model::state::{
-    Cluster, Enrolled, Incarnation, Membership, RestoreSource, Slot, StopCause,
+    Cluster, Incarnation, Membership, RestoreSource, Slot, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -66,17 +64,9 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
     for ((pod, initial_member), member_id) in
         pods.into_iter().zip(initial_members).zip(member_ids)
     {
-        let slot = draft.slot_mut(pod);
-        // The cluster may form before this member is launched, and must not give it its former scheme.
-        if let Some(launch_config) = &mut slot.wish.launch_config {
-            launch_config.tls = launch_config.tls.at_peer_url(&initial_member.peer_url);
-        }
-        slot.membership = Membership::InitialMember(Enrolled {
-            member_id,
-            peer_url: initial_member.peer_url,
-            launched: false,
-            started: false,
-        });
+        draft
+            .slot_mut(pod)
+            .enroll_initial_member(member_id, initial_member.peer_url);
     }
     let cluster = Incarnation {
         first_raft_index,
@@ -96,7 +86,7 @@ fn take_staged(
     let staged = draft.state.staging.take()?;
     let etcd = &draft.model.target.program;
     let slots = draft.state.slots.values();
-    let mut launch_configs = slots.filter_map(|slot| slot.wish.launch_config.as_ref());
+    let mut launch_configs = slots.filter_map(|slot| slot.launch_config());
     let has_same_etcd =
         launch_configs.all(|launch_config| launch_config.program.has_same_etcd(etcd));
     (staged.initial_members == initial_members && has_same_etcd)
@@ -164,8 +154,8 @@ fn deployed_pods(draft: &Draft<'_>) -> Vec<SlotName> {
     };
     let takes_part = |pod: &SlotName| {
         let slot = draft.slot(*pod);
-        let cannot_restore = fetches_snapshot && slot.wish.paused.is_some();
-        let is_skipped = slot.placement.is_none()
+        let cannot_restore = fetches_snapshot && slot.paused().is_some();
+        let is_skipped = slot.placement().is_none()
             && draft.state.overrides.is_forced(PlanName::Deploy, *pod);
         !cannot_restore && !is_skipped
     };
@@ -179,15 +169,15 @@ fn restoring_pods(draft: &Draft<'_>) -> Vec<SlotName> {
     let target = &draft.model.target;
     let can_begin = |pod: &SlotName| {
         let slot = draft.slot(*pod);
-        slot.placement.is_some()
-            && slot.wish.paused.is_none()
+        slot.placement().is_some()
+            && slot.paused().is_none()
             && plan_order::obstacle(&draft.state, target, *pod).is_none()
     };
     let mut pods: Vec<SlotName> = draft.wanted_pods().filter(can_begin).collect();
     // As in growth, a sole voter gets a second only together with a third.
     if let [first, second] = pods[..]
-        && draft.slot(first).deployed
-        && !draft.slot(second).deployed
+        && draft.slot(first).is_deployed()
+        && !draft.slot(second).is_deployed()
     {
         pods.pop();
     }
@@ -218,7 +208,7 @@ fn is_held(draft: &mut Draft<'_>, pods: &[SlotName]) -> bool {
 
 fn lacks_reservations(draft: &mut Draft<'_>, pods: &[SlotName]) -> bool {
     let mut unplaced = pods.to_vec();
-    unplaced.retain(|pod| draft.slot(*pod).placement.is_none());
+    unplaced.retain(|pod| draft.slot(*pod).placement().is_none());
     wait_for(draft, pods, &unplaced)
 }
 
@@ -285,7 +275,7 @@ pub(crate) fn review_attempt(draft: &mut Draft<'_>) {
 fn review_lost_members(draft: &mut Draft<'_>) {
     let slots = draft.state.slots.values();
     let members: Vec<&Slot> = slots
-        .filter(|slot| slot.membership.enrolled().is_some())
+        .filter(|slot| slot.membership().enrolled().is_some())
         .collect();
     let lost = members.iter().filter(|slot| is_lost(slot));
     let lost: Vec<SlotName> = lost.map(|slot| slot.name()).collect();
@@ -318,7 +308,7 @@ fn review_moved_members(draft: &mut Draft<'_>) {
     let left = voters.iter().filter(|pod| !is_lost(&state.slots[**pod]));
     let are_scattered = quorum_loss::are_scattered(state, &left.collect::<Vec<_>>());
     let slots = state.slots.values();
-    let members = slots.filter_map(|slot| slot.membership.enrolled());
+    let members = slots.filter_map(|slot| slot.membership().enrolled());
     let launched = members.filter(|member| member.launched).count();
 
     if launched == 0 || are_scattered && launched < quorum::majority(voters.len()) {
@@ -330,7 +320,8 @@ fn review_moved_members(draft: &mut Draft<'_>) {
 }
 
 fn is_lost(slot: &Slot) -> bool {
-    matches!(slot.membership, Membership::InitialMember(_)) && slot.placement.is_none()
+    matches!(slot.membership(), Membership::InitialMember(_))
+        && slot.placement().is_none()
 }
 
 fn why_lost(draft: &Draft<'_>, pod: SlotName) -> String {
@@ -342,7 +333,7 @@ fn why_lost(draft: &Draft<'_>, pod: SlotName) -> String {
 }
 
 fn may_have_started(slot: &Slot) -> bool {
-    let member = slot.membership.enrolled();
+    let member = slot.membership().enrolled();
     slot.runs() || member.is_some_and(|member| member.started)
 }
 
@@ -364,19 +355,13 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
     }
 
     for slot in draft.state.slots.values_mut() {
-        if let Some(member_id) = slot.membership.member_id() {
-            slot.superseded.insert(SupersededIdentity {
-                cluster_id: incarnation.cluster_id,
-                member_id,
-            });
-        }
+        slot.retire_member(incarnation.cluster_id);
         if slot.is_being_compared() {
-            slot.wish.paused = None;
+            slot.resume();
         }
         slot.note(|notes| notes.holds = None);
-        slot.membership = Membership::Absent;
-        slot.launch = None;
-        slot.generation = slot.generation.next();
+
+        slot.forget_launch();
     }
     transition::apply(&mut draft.state, Input::AllStopped);
     draft.state.unmanaged.clear();

@@ -13,15 +13,8 @@ use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::finding::Reason;
 use crate::model::observed::TaskState;
-use crate::model::state::{Holds, Initiator, Paused, Slot, StopCause};
-use crate::model::time::Timestamp;
+use crate::model::state::{Holds, Initiator, Slot, StopCause};
 use crate::turn::draft::Draft;
-
-/// The pause of a pod whose volume has to be read before etcd may start on it.
-pub(super) fn pause(since: Timestamp) -> Option<Paused> {
-    let by = Initiator::VolumeComparison.as_str().to_owned();
-    Some(Paused { by, since })
-}
 
 /// Notes the cluster of each volume in a member slot, as its executor or its etcd has reported it.
 ///
@@ -71,8 +64,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
         // A reseed has chosen this volume, and was withdrawn.
-        if slot.membership.is_lost()
-            && slot.placement.is_some()
+        if slot.membership().is_lost()
+            && slot.placement().is_some()
             && !draft.state.is_restoring()
         {
             slots::retain_adopted(draft, pod);
@@ -80,7 +73,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         }
         slots::complete_peer_url(draft, pod);
         if needs_reading(draft, &ranking, pod) {
-            draft.slot_mut(pod).wish.paused = pause(draft.now());
+            let now = draft.now();
+            draft.slot_mut(pod).pause(Initiator::VolumeComparison, now);
         }
         if draft.slot(pod).is_being_compared() {
             restart_for_report(draft, pod);
@@ -109,10 +103,10 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 /// Whether a member that was found running has to be read after all.
 fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
-    let is_as_found = slot.launch.as_ref().is_some_and(|launch| {
+    let is_as_found = slot.launch().is_some_and(|launch| {
         !launch.paused && Some(launch.issued) <= draft.state.adopted
     });
-    if !is_as_found || slot.wish.paused.is_some() {
+    if !is_as_found || slot.paused().is_some() {
         return false;
     }
     // Its host may have been off since before a restore.
@@ -135,9 +129,10 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
 fn restart_for_report(draft: &mut Draft<'_>, pod: SlotName) {
     let executor = &draft.model.target.program.executor;
     let mut has_other_executor = false;
-    if let Some(launch_config) = &mut draft.slot_mut(pod).wish.launch_config {
-        has_other_executor = launch_config.program.executor != *executor;
-        launch_config.program.executor.clone_from(executor);
+    if let Some(mut config) = draft.slot(pod).launch_config().cloned() {
+        has_other_executor = config.program.executor != *executor;
+        config.program.executor.clone_from(executor);
+        draft.slot_mut(pod).set_launch_config(Some(config));
     }
     let task = draft.model.task(pod);
     let is_silent = task
@@ -184,7 +179,7 @@ fn start_pod(
             .is_some_and(|holds| holds.cluster_id != cluster);
         if is_selected(name) {
             let slot = draft.slot_mut(name);
-            slot.wish.paused = None;
+            slot.resume();
             slot.note(|notes| notes.host_gone = false);
             stopping::stop_at_once(draft, name, StopCause::Pause);
         } else if is_of_other_cluster

@@ -41,7 +41,7 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
         return;
     }
     for pod in running.iter().chain(&fenced) {
-        draft.slot_mut(*pod).launch = None;
+        draft.slot_mut(*pod).forget_launch();
     }
     for pod in fenced {
         giving_up::abandon_placement(draft, pod, "an operator has fenced it");

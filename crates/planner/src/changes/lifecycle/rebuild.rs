@@ -71,7 +71,7 @@ pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, Stri
     };
     model.observed.rebuild_failure = None;
     let request = Request {
-        by: Initiator::RestoreFrom.as_str().to_owned(),
+        by: Initiator::RestoreFrom.to_string(),
         since: model.clock,
         ..Request::default()
     };

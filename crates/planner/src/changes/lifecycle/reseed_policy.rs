@@ -66,7 +66,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     }
 
     let request = Request {
-        by: Initiator::ReseedPolicy.as_str().to_owned(),
+        by: Initiator::ReseedPolicy.to_string(),
         since: now,
         ..Request::default()
     };
@@ -130,7 +130,6 @@ fn standing_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
 /// After the policy's own restore has failed, an operator has to look.
 fn has_failed(state: &PersistedState) -> bool {
     state.restore.as_ref().is_some_and(|restore| {
-        restore.lacks_source()
-            && Initiator::parse(&restore.by) == Some(Initiator::ReseedPolicy)
+        restore.lacks_source() && restore.by == Initiator::ReseedPolicy.to_string()
     })
 }

@@ -19,8 +19,7 @@ use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::state::{
-    Cluster, Membership, PersistedState, Restore, RestoreSource, RestoreStage, Slot,
-    SwitchStep,
+    Cluster, PersistedState, Restore, RestoreSource, RestoreStage, Slot, SwitchStep,
 };
 use crate::turn::draft::Draft;
 
@@ -73,10 +72,8 @@ fn resume(state: &mut PersistedState, why: &str) {
         .pop_if(|data| Some(data.cluster_id) == stopping);
     transition::apply(state, Input::Resume(state.current(), why.to_owned()));
     for slot in state.slots.values_mut() {
-        if slot.placement.is_none()
-            && let Some(member) = slot.membership.enrolled()
-        {
-            slot.membership = Membership::lost(member.member_id, "its agent is gone");
+        if slot.placement().is_none() && slot.membership().enrolled().is_some() {
+            slot.lose_member("its agent is gone");
         }
     }
 }
@@ -85,7 +82,10 @@ fn resume(state: &mut PersistedState, why: &str) {
 fn next_source(state: &PersistedState, restore: &Restore) -> Option<RestoreSource> {
     let current = restore.source();
     let has_former_data = current.is_some_and(|source| restore.before.contains(source));
-    let has_failed = state.slots.values().any(|slot| slot.failures.in_a_row > 0);
+    let has_failed = state
+        .slots
+        .values()
+        .any(|slot| slot.failures().in_a_row > 0);
     if has_former_data && !has_failed {
         return None;
     }
@@ -200,7 +200,7 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
     // The next volume of a pod that has lost its own will be empty.
     let slots = draft.state.slots.values();
     let placed: Vec<SlotName> = slots
-        .filter(|slot| slot.placement.is_some())
+        .filter(|slot| slot.placement().is_some())
         .map(Slot::name)
         .collect();
     if let Some(restore) = &mut draft.state.restore {
@@ -232,7 +232,7 @@ fn better_source(draft: &Draft<'_>) -> Option<Input> {
         && state
             .slots
             .get(pod)
-            .is_some_and(|slot| slot.launch.is_some());
+            .is_some_and(|slot| slot.launch().is_some());
     let is_awaited =
         restore.is_rollback() && !is_up(pod) && has_all_writes && !may_have_served;
     if state.reservation_of(pod).is_some() && !is_awaited {

@@ -181,7 +181,7 @@ fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool
                         && former.placement.volume_id.0.is_empty()
                 })
         } else {
-            state.slots[other.pod].launch.is_some()
+            state.slots[other.pod].launch().is_some()
         }
     };
     ranking.iter().any(|copy| {

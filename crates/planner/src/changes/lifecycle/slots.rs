@@ -6,9 +6,7 @@ use super::adoption;
 use crate::model::Model;
 use crate::model::adoption::PlaceFound;
 use crate::model::offer::ReservationId;
-use crate::model::state::{
-    AbandonedPlacement, Membership, PersistedState, Placement, PlacementStage, Slot,
-};
+use crate::model::state::{AbandonedPlacement, PersistedState, PlacementStage};
 use crate::model::time::Timestamp;
 use crate::places::release_guard;
 use crate::turn::draft::Draft;
@@ -31,7 +29,7 @@ pub(super) fn assign_adopted(
     pod: SlotName,
     volume: &ReservationId,
 ) {
-    let is_free = draft.slot(pod).placement.is_none();
+    let is_free = draft.slot(pod).placement().is_none();
     if !is_free && draft.state.slots.has(pod.leaving()) {
         return;
     }
@@ -52,7 +50,7 @@ pub(super) fn assign_adopted(
         _ => launch_configs.min_by_key(|launch_config| launch_config.tls),
     };
     if let Some(launch_config) = behind {
-        slot.wish.launch_config = Some(launch_config.clone());
+        slot.set_launch_config(Some(launch_config.clone()));
     }
     let reader = model.inventory.readers.get(volume);
     let holds = reader
@@ -60,12 +58,12 @@ pub(super) fn assign_adopted(
         .map(|(_, holds)| holds);
     slot.note(|notes| notes.holds = holds);
     // The reports of the slot's former tasks must not count for this one.
-    slot.generation = draft.slot(pod).generation.next();
+    slot = slot.with_generation(draft.slot(pod).generation().next());
     if !is_free {
         slot = slot.into_predecessor(now);
     }
     let name = if is_free { pod } else { pod.leaving() };
-    draft.state.slots.insert(pod, slot);
+    draft.state.slots.insert(pod.pod(), slot);
     complete_peer_url(draft, name);
     draft.wants_declined_offers = true;
 }
@@ -93,29 +91,26 @@ fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
     let Some(slot) = state.slots.remove(name) else {
         return;
     };
-    if let Some(placement) = slot.placement {
+    if let Some(placement) = slot.placement().cloned() {
         let place = PlaceFound {
-            pod: slot.pod,
+            pod: slot.pod(),
             placement,
         };
         adoption::retain(state, place, now);
     }
     if !name.is_leaving() {
-        let empty = Slot {
-            generation: slot.generation.next(),
-            ..adoption::slot_without_volume()
-        };
-        state.slots.insert(name, empty);
+        let empty = adoption::slot_without_volume(slot.generation().next());
+        state.slots.insert(name.pod(), empty);
     }
 }
 
 /// A member that was found on an unreachable agent gets its peer URL once the agent's address is known.
 pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: SlotName) {
-    let url = draft.peer_url(slot);
-    if let Some((member, url)) = draft.slot_mut(slot).membership.enrolled_mut().zip(url)
-        && member.member_id == MemberId(0)
+    let member = draft.slot(slot).membership().enrolled();
+    if member.is_some_and(|member| member.member_id == MemberId(0))
+        && let Some(url) = draft.peer_url(slot)
     {
-        member.peer_url = url;
+        draft.slot_mut(slot).observe_peer_url(url);
     }
 }
 
@@ -133,19 +128,14 @@ pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &Reservati
         return;
     };
 
-    if let Some(launch) = slot.launch.take().filter(|launch| launch.end.is_none()) {
+    if let Some(launch) = slot.forget_launch().filter(|launch| launch.end.is_none()) {
         let strays = &mut model.observed.stray_tasks;
         strays.insert(launch.task_id, launch.agent_id);
     }
-    if let Some(member_id) = slot.membership.member_id() {
-        slot.membership = Membership::lost(member_id, Cause::PlaceGone);
-    }
+    slot.lose_member(Cause::PlaceGone);
     let has_had_member = slot.notes().was_used;
-    let superseded = slot.superseded.iter().copied().chain(ids).collect();
-    let left: Option<Placement> = slot.placement.replace(source.placement);
-    slot.superseded.extend(source.superseded);
-    slot.generation = slot.generation.next();
-    slot.note(|notes| notes.was_used = true);
+    let superseded = slot.superseded().iter().copied().chain(ids).collect();
+    let left = slot.reassign(source);
 
     if let Some(placement) = left {
         if has_had_member {
@@ -167,6 +157,6 @@ pub(super) fn supersede(
     member: SupersededIdentity,
 ) {
     if let Some(slot) = state.slots.get_mut(name) {
-        slot.superseded.insert(member);
+        slot.supersede([member]);
     }
 }

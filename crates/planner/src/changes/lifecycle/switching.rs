@@ -15,9 +15,7 @@ use crate::copies::{self, Access};
 use crate::health::quorum;
 use crate::members::launch_config;
 use crate::model::effect::Effect;
-use crate::model::state::{
-    Failures, PersistedState, ReplacedData, Restore, RestoreSource, Slot,
-};
+use crate::model::state::{PersistedState, ReplacedData, Restore, RestoreSource, Slot};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -197,7 +195,7 @@ fn stop(
     saving::record_stop(draft, replaced, restore);
     transition::apply(&mut draft.state, Input::StopMembers);
     for slot in draft.state.slots.values_mut() {
-        slot.failures = Failures::default();
+        slot.clear_failures();
     }
 }
 
@@ -264,7 +262,7 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
     }
     let (mut initial_members, mut failures) = (0, Vec::new());
     for (pod, slot) in draft.state.slots.iter() {
-        let Some(member) = slot.membership.enrolled() else {
+        let Some(member) = slot.membership().enrolled() else {
             continue;
         };
         initial_members += 1;

@@ -11,7 +11,9 @@ use crate::model::assessment::Assessment;
 use crate::model::observed::VolumeSeen;
 use crate::model::offer::AgentId;
 use crate::model::refusal::OfferRefusal;
-use crate::model::state::{HowToReplace, PersistedState, Replace, ReplaceCause, Slot};
+use crate::model::state::{
+    PersistedState, ReplaceCause, ReplaceOptions, ReplaceRequest, Slot,
+};
 use crate::model::target::Network;
 use crate::places::{exclusion, fallback, offers_refused, placing};
 use crate::turn::draft::Draft;
@@ -20,7 +22,7 @@ use crate::turn::draft::Draft;
 pub(super) fn of_new_request(
     model: &Assessment<'_>,
     pod: SlotName,
-    how: HowToReplace,
+    how: ReplaceOptions,
     cause: ReplaceCause,
 ) -> Facts {
     let reservation = model.state.reservation_of(pod);
@@ -32,7 +34,7 @@ pub(super) fn of_new_request(
 pub(super) fn of_search(
     draft: &Draft<'_>,
     pod: SlotName,
-    request: Replace,
+    request: ReplaceRequest,
 ) -> (Facts, BTreeMap<AgentId, OfferRefusal>) {
     let mut facts = without_offers(
         draft.model,
@@ -55,7 +57,7 @@ pub(super) fn of_search(
             Ok(()) => facts.own_agent = OwnAgent::OtherVolume,
             Err(refused) => {
                 refusals.extend(refused);
-                let placement = draft.slot(pod).placement.as_ref();
+                let placement = draft.slot(pod).placement();
                 if placement.is_some_and(|own| refusals.contains_key(&own.agent_id)) {
                     facts.own_agent = OwnAgent::Refused;
                 }
@@ -70,7 +72,7 @@ fn without_offers(
     model: &Assessment<'_>,
     state: &PersistedState,
     pod: SlotName,
-    how: HowToReplace,
+    how: ReplaceOptions,
     cause: ReplaceCause,
     volume: Option<VolumeSeen>,
 ) -> Facts {
@@ -81,7 +83,7 @@ fn without_offers(
         health: health(model, pod),
         is_host_excluded: exclusion::excluding_constraint(model, state, pod).is_some(),
         voters: quorum::voters(state).len(),
-        is_voter: slot.membership.has_vote(),
+        is_voter: slot.membership().has_vote(),
     };
     let is_host_away = quorum_loss::is_host_away(model, pod);
     let can_vacate = if slot.runs() {
@@ -89,7 +91,7 @@ fn without_offers(
     } else {
         !is_host_away && volume.is_some_and(|volume| volume.present)
     };
-    let own_agent = match &slot.placement {
+    let own_agent = match slot.placement() {
         Some(own) if fallback::accepts(model, state, pod, own) => OwnAgent::Volume,
         _ => OwnAgent::NoOffer,
     };
@@ -134,7 +136,7 @@ fn other_agent(
 /// Whether the new member would have the old member's address also on another agent, as
 /// on a virtual network. etcd accepts no two members with one address.
 fn keeps_address(model: &Model, pod: SlotName, slot: &Slot) -> bool {
-    let Some(placement) = &slot.placement else {
+    let Some(placement) = slot.placement() else {
         return false;
     };
     let target = &model.target;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::state::{self, Input};
 use super::{SEARCH_TIMEOUT, leave_first, repair};
 use crate::floor::stopping;
 use crate::health::{assess, member_list};
@@ -13,8 +12,8 @@ use crate::members::removal::DueRemovals;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::state::{
-    AbandonedPlacement, Duty, Exchange, Fate, Membership, PersistedState, RestoreSource,
-    RestoreStage, Slot, StopCause,
+    AbandonedPlacement, Fate, Membership, PersistedState, ReplaceMethod, Replacement,
+    RestoreSource, RestoreStage, Slot, StopCause,
 };
 use crate::places::giving_back;
 use crate::places::release_guard;
@@ -26,78 +25,66 @@ const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Adds or removes the second slot. This happens between passes, so that a name means one slot during a pass.
 pub(crate) fn update_slots(model: &mut Model) {
-    let slots = || model.state.slots.values();
-    if let Some(old) = slots().find(|slot| may_add_slot(model, slot)) {
-        add_slot(model, old.pod.slot());
-    } else if let Some(old) = slots().find(|slot| may_remove_slot(model, slot)) {
-        remove_slot(model, old.pod.slot());
+    let find = |is_due: fn(&Model, &Slot) -> bool| {
+        let mut slots = model.state.slots.values();
+        slots.find(|slot| is_due(model, slot)).map(Slot::pod)
+    };
+    if let Some(pod) = find(may_add_slot) {
+        model.state.slots.add_successor(pod, model.clock);
+    } else if let Some(pod) = find(may_remove_slot) {
+        remove_slot(model, pod.slot());
     }
 }
 
 fn may_add_slot(model: &Model, old: &Slot) -> bool {
     let mut slots = model.state.slots.iter();
-    matches!(old.duty, Duty::Leave(Exchange::JoinFirst, Some(_)))
-        && slots
-            .all(|(pod, slot)| pod == old.pod.slot() || !pod.is_leaving() && slot.votes())
+    matches!(
+        old.replacement(),
+        Replacement::Leaving(ReplaceMethod::JoinFirst, Some(_))
+    ) && slots
+        .all(|(pod, slot)| pod == old.pod().slot() || !pod.is_leaving() && slot.votes())
         && !retains_volume(&model.state)
-        && !has_effect_in_flight(model, old.pod.slot())
+        && !has_effect_in_flight(model, old.pod().slot())
         && old.runs()
         && !old.is_told_to_stop()
         && model.state.cluster.is_formed()
-        && assess(model).status(old.pod.slot()).is_serving()
-}
-
-fn add_slot(model: &mut Model, pod: SlotName) {
-    if let Some(old) = model.state.slots.get_mut(pod) {
-        state::apply(old, Input::SlotAdded(model.clock));
-        let mut new = Slot::default();
-        new.take_update_of(old);
-        new.generation = old.generation.next();
-        // A pod that was deployed once belongs to the plan `recovery`.
-        new.deployed = old.deployed;
-        model.state.slots.insert(pod, new);
-    }
+        && assess(model).status(old.pod().slot()).is_serving()
 }
 
 /// Whether the replacement was cancelled or has found no agent, and nothing is in progress for the successor.
 fn may_remove_slot(model: &Model, old: &Slot) -> bool {
-    let is_over = |new: &Slot| match old.duty {
-        Duty::HandOver(_, since) => {
-            new.placement.is_none()
-                && new.wish.paused.is_none()
+    let is_over = |new: &Slot| match *old.replacement() {
+        Replacement::HandingOver(_, since) => {
+            new.placement().is_none()
+                && new.paused().is_none()
                 && model.clock.since(since) >= SEARCH_TIMEOUT
         }
-        _ => old.duty.stays(),
+        _ => old.replacement().is_cancelled(),
     };
     let new = model
         .state
         .slots
-        .get(old.pod.slot())
+        .get(old.pod().slot())
         .filter(|new| is_over(new));
-    new.is_some_and(|new| new.membership == Membership::Absent && !new.runs())
+    new.is_some_and(|new| *new.membership() == Membership::Absent && !new.runs())
         && old.votes()
-        && !has_effect_in_flight(model, old.pod.slot())
-        && !model.state.is_reseed_source(old.pod.slot())
+        && !has_effect_in_flight(model, old.pod().slot())
+        && !model.state.is_reseed_source(old.pod().slot())
 }
 
 fn remove_slot(model: &mut Model, pod: SlotName) {
-    let slots = &mut model.state.slots;
-    let Some((mut old, new)) = slots.remove(pod.leaving()).zip(slots.remove(pod)) else {
+    let Some(mut new) = model.state.slots.remove_successor(pod.pod()) else {
         return;
     };
-    if let Some(placement) = new.placement.clone() {
+    if let Some(placement) = new.vacate() {
         let fate = release_guard::fate_on_leaving(placement.notes.was_used);
         let why = Cause::OldMemberStays.to_string();
         model.state.abandoned.push(AbandonedPlacement {
-            superseded: new.superseded.clone(),
+            superseded: new.superseded().clone(),
             ..AbandonedPlacement::new(pod.pod(), placement, model.clock, &why, fate)
         });
     }
-    state::apply(&mut old, Input::SlotRemoved);
-    old.take_back(&new);
-    // The successor's member IDs must never be used again.
-    old.superseded.extend(new.superseded);
-    slots.insert(pod, old);
+
     if let Some(restore) = &mut model.state.restore
         && let RestoreStage::Restoring { from, .. } = &mut restore.stage
         && let RestoreSource::Member { pod: source, .. } = from
@@ -129,15 +116,17 @@ fn has_effect_in_flight(model: &Model, name: SlotName) -> bool {
 pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
     let mut due = DueRemovals::new();
     for (old, slot) in draft.state.slots.iter() {
-        if slot.duty.stays() && draft.status(slot.pod.slot()).is_serving() {
-            due.insert(slot.pod.slot(), Cause::OldMemberStays.into());
-        } else if matches!(slot.duty, Duty::HandOver(..))
+        if slot.replacement().is_cancelled()
+            && draft.status(slot.pod().slot()).is_serving()
+        {
+            due.insert(slot.pod().slot(), Cause::OldMemberStays.into());
+        } else if matches!(slot.replacement(), Replacement::HandingOver(..))
             && draft
                 .state
                 .slots
-                .get(slot.pod.slot())
+                .get(slot.pod().slot())
                 .is_some_and(Slot::votes)
-            && giving_back::has_proved_itself(draft, slot.pod.slot())
+            && giving_back::has_proved_itself(draft, slot.pod().slot())
             && member_list::lagging(draft.model).is_none()
         {
             due.insert(old, "its successor has joined".to_owned());
@@ -150,11 +139,11 @@ pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
 pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     let (slot, new, now) = (draft.slot(old), old.current(), draft.now());
     if giving_up::has_left(draft, old) {
-        giving_up::abandon_placement(draft, old, leave_first::reason(slot));
+        giving_up::abandon_placement(draft, old, &leave_first::reason(slot).to_string());
         draft.state.slots.remove(old);
         return;
     }
-    if slot.membership.enrolled().is_none()
+    if slot.membership().enrolled().is_none()
         || draft.state.is_reseed_source(old)
         || due_removals(draft).contains_key(&old)
     {
@@ -163,31 +152,32 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     let model = draft.model;
     let has_failed = |slot: &Slot| {
         model.is_witnessed_down(slot.name())
-            && slot.down_since.map(|since| now.since(since)) >= Some(DOWN_TIMEOUT)
+            && slot.down_since().map(|since| now.since(since)) >= Some(DOWN_TIMEOUT)
     };
     let successor = draft.state.slots.get(new);
     // etcd refuses to add the successor while this voter is down.
     let is_in_the_way = has_failed(slot)
-        && successor
-            .is_some_and(|new| new.placement.is_some() && !new.membership.is_learner());
-    let why = if slot.duty.stays() {
+        && successor.is_some_and(|new| {
+            new.placement().is_some() && !new.membership().is_learner()
+        });
+    let why = if slot.replacement().is_cancelled() {
         Cause::Leaving(new)
     } else if successor.is_some_and(Slot::votes) {
         Cause::Unproved(new)
     } else {
         cause!("the old member runs until the new member of {new} votes")
     };
-    if slot.duty.stays() {
+    if slot.replacement().is_cancelled() {
         dismiss_successor(draft, new);
     } else if is_in_the_way || leave_first::has_begun(slot) {
-        leave_first::retire(draft, old, Exchange::LeaveFirst);
+        leave_first::retire(draft, old, ReplaceMethod::LeaveFirst);
     }
     if let Some(new) = draft.state.slots.get_mut(new)
         && new.votes()
         && has_failed(new)
-        && new.duty.way().is_none()
+        && new.replacement().method().is_none()
     {
-        repair(new, Exchange::LeaveFirst);
+        repair(new, ReplaceMethod::LeaveFirst);
     }
     if draft.status(old).is_serving() {
         draft.wait(old, WaitingReason::MembershipUnsettled { why });
@@ -200,11 +190,11 @@ fn dismiss_successor(draft: &mut Draft<'_>, pod: SlotName) {
         return;
     };
     let is_learner =
-        slot.membership.is_learner() && member_list::is_proven_learner(draft, pod);
+        slot.membership().is_learner() && member_list::is_proven_learner(draft, pod);
     if slot.votes() && !draft.status(pod).is_serving()
         || is_learner && stopping::does_not_stop(draft, pod)
     {
-        leave_first::retire(draft, pod, Exchange::LeaveFirst);
+        leave_first::retire(draft, pod, ReplaceMethod::LeaveFirst);
     } else if is_learner && draft.has_task_to_stop(pod) {
         stopping::stop_at_once(draft, pod, StopCause::Replace);
     } else if is_learner {

@@ -1,36 +1,37 @@
 //! The old member stops and is given up. `members/joining.rs` then removes it, and adds its successor.
 
+use crate::model::state::LossCause;
+use crate::model::state::ReplaceInput;
 use etcd_launch::SlotName;
 
-use super::state::{self, Input};
 use super::{give_up, is_up, obstacle};
 use crate::floor::stopping;
 use crate::health::{member_list, quorum, quorum_loss};
 use crate::members::giving_up;
-use crate::model::state::{
-    Exchange, Failures, Membership, ReplaceCause, Slot, StopCause,
-};
+use crate::model::state::{Membership, ReplaceMethod, Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{StopWouldCostQuorum, WaitingReason};
 
-pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: Exchange) {
+pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
     let (slot, is_up, obstacle) =
         (draft.slot(pod), is_up(draft, pod), obstacle(draft, pod));
     // The successor's resources may be gone after a wait, and a member that is down may go first.
-    let may_change = is_up && (strategy == Exchange::LeaveFirst || obstacle.is_some());
-    let unsettled =
-        if slot.membership.is_learner() && !member_list::is_proven_learner(draft, pod) {
-            Some(cause!(
-                "waiting for other members to confirm that {pod} is a learner"
-            ))
-        } else if is_up && strategy == Exchange::JoinFirst {
-            // `update_slots` begins this.
-            Some(cause!(
-                "waiting for the new member to join on another agent"
-            ))
-        } else {
-            member_list::unsettled(draft).filter(|_| is_up)
-        };
+    let may_change =
+        is_up && (strategy == ReplaceMethod::LeaveFirst || obstacle.is_some());
+    let unsettled = if slot.membership().is_learner()
+        && !member_list::is_proven_learner(draft, pod)
+    {
+        Some(cause!(
+            "waiting for other members to confirm that {pod} is a learner"
+        ))
+    } else if is_up && strategy == ReplaceMethod::JoinFirst {
+        // `update_slots` begins this.
+        Some(cause!(
+            "waiting for the new member to join on another agent"
+        ))
+    } else {
+        member_list::unsettled(draft).filter(|_| is_up)
+    };
     let reason =
         obstacle.or(unsettled.map(|why| WaitingReason::MembershipUnsettled { why }));
     let Some(reason) = reason.filter(|_| !has_begun(slot)) else {
@@ -38,21 +39,23 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: Exchange) 
     };
     draft.poll(pod, reason);
     if may_change {
-        state::apply(draft.slot_mut(pod), Input::Reconsider);
+        draft
+            .slot_mut(pod)
+            .apply_replacement(ReplaceInput::Reconsider);
     }
 }
 
 /// Whether the task was told to stop for a replacement.
 pub(crate) fn has_begun(slot: &Slot) -> bool {
-    let launch = slot.launch.as_ref();
+    let launch = slot.launch();
     launch.is_some_and(|launch| launch.stop_asked == Some(StopCause::Replace))
 }
 
 /// Stops the task, and then gives the member up. One that cannot be stopped is ignored by etcd once it is removed.
-pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: Exchange) {
+pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
     let (slot, is_hung) = (draft.slot(pod), stopping::does_not_stop(draft, pod));
     let cost = draft.count_without(pod).allows_stop().err();
-    let cost = cost.filter(|_| slot.membership.has_vote());
+    let cost = cost.filter(|_| slot.membership().has_vote());
     if quorum::voters(&draft.state) == [pod] {
         if slot.is_to_be_replaced() && !pod.is_leaving() {
             give_up(draft, pod, "it has become the only voter");
@@ -72,63 +75,71 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: Exchange) {
             }
             _ => stopping::stop(draft, pod, StopCause::Replace),
         }
-    } else if slot.runs() && strategy == Exchange::InPlace && !is_hung {
+    } else if slot.runs() && strategy == ReplaceMethod::InPlace && !is_hung {
         // The volume is in use until the task has ended. Another agent may be suitable.
         let hostname = slot.hostname();
         draft.wait(pod, WaitingReason::NoAgentLeft { hostname });
-        state::apply(draft.slot_mut(pod), Input::Reconsider);
+        draft
+            .slot_mut(pod)
+            .apply_replacement(ReplaceInput::Reconsider);
     } else if let Some(cost) = cost {
         draft.wait(pod, cost.into());
     } else {
-        abandon(draft, pod, strategy == Exchange::InPlace, is_hung);
+        abandon(draft, pod, strategy == ReplaceMethod::InPlace, is_hung);
     }
 }
 
 fn abandon(draft: &mut Draft<'_>, pod: SlotName, is_in_place: bool, is_hung: bool) {
     let (now, why) = (draft.now(), reason(draft.slot(pod)));
     if !is_in_place {
-        giving_up::abandon_placement(draft, pod, why);
+        giving_up::abandon_placement(draft, pod, &why.to_string());
         if let Some(old) = draft.state.slots.get_mut(pod.leaving()) {
-            state::apply(old, Input::RestartSearch(now));
+            old.apply_replacement(ReplaceInput::RestartSearch(now));
         }
     }
     let slot = draft.slot_mut(pod);
     // In place, the successor waits until the old etcd has ended.
-    slot.launch.take_if(|_| !(is_hung && is_in_place));
-    slot.failures = Failures::default();
-    if is_in_place && slot.duty.request().is_some() {
+    if !(is_hung && is_in_place) {
+        slot.forget_launch();
+    }
+    slot.clear_failures();
+    if is_in_place && slot.replacement().request().is_some() {
         giving_up::lose_member_revocably(draft, pod, why);
     } else {
         giving_up::lose_member(draft, pod, why);
     }
-    state::apply(draft.slot_mut(pod), Input::MemberLeft);
+    draft
+        .slot_mut(pod)
+        .apply_replacement(ReplaceInput::MemberLeft);
 }
 
 /// Why the member is replaced, for operators.
-pub(super) fn reason(slot: &Slot) -> &'static str {
-    let cause = slot.duty.cause();
-    cause.map_or("its data is rebuilt", ReplaceCause::as_str)
+pub(super) fn reason(slot: &Slot) -> LossCause {
+    let cause = slot.replacement().cause();
+    cause.map_or_else(|| "its data is rebuilt".into(), LossCause::Replaced)
 }
 
 /// A voter that was given up in place returns if the others lose their quorum before etcd has removed it.
 pub(crate) fn roll_back_without_quorum(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         if let Membership::Lost {
-            may_return: Some(voter),
+            may_return: Some(_),
             member_id,
             ..
-        } = &draft.slot(pod).membership
+        } = draft.slot(pod).membership()
             && !draft.state.is_restoring()
-            && draft.slot(pod).placement.is_some()
+            && draft.slot(pod).placement().is_some()
             && quorum_loss::outage(draft.model, |_| Vec::new()).is_some()
             && member_list::unconfirmed(draft).is_none_or(|list| {
                 list.iter().any(|member| member.member_id == *member_id)
             })
         {
-            draft.slot_mut(pod).membership = Membership::Voter(voter.clone());
+            draft.slot_mut(pod).reinstate_member();
             if draft.state.volume_fault(pod).is_none() {
                 let why = "the other members lost their quorum meanwhile. Try again";
-                state::apply(draft.slot_mut(pod), Input::GiveUp(why.to_owned()));
+                draft
+                    .slot_mut(pod)
+                    .apply_replacement(ReplaceInput::GiveUp(why.to_owned()));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `pod replace`: gives a pod a new member. Its state is the [`Duty`] of the pod's slot, which only `state.rs` changes.
+//! `pod replace`: gives a pod a new member. Its states and their transitions are in `model/state/replacement.rs`.
 //!
 //! # Guarantees
 //!
@@ -21,11 +21,12 @@ pub(crate) mod policy;
 pub(crate) mod preemption;
 mod preview;
 mod search;
-mod state;
 mod strategy;
 pub(crate) mod stuck_learner;
 mod validation;
 
+use crate::model::state::Initiator;
+use crate::model::state::ReplaceInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -34,13 +35,13 @@ pub(crate) use self::join_first::{due_removals, update_slots};
 pub(crate) use self::leave_first::{has_begun, roll_back_without_quorum};
 pub use self::policy::due_at;
 pub(crate) use self::preview::preview;
-use self::state::Input;
 pub(crate) use self::validation::can_move_only_by_force;
 pub use self::validation::{CancelRefusal, ReplaceRefusal, validate, validate_cancel};
-use crate::changes::{agents, pause};
+use crate::changes::pause;
 use crate::floor::priority::Priority;
 use crate::model::state::{
-    Duty, Exchange, HowToReplace, Membership, PersistedState, Replace, ReplaceCause, Slot,
+    Membership, PersistedState, ReplaceCause, ReplaceMethod, ReplaceOptions,
+    ReplaceRequest, Replacement, Slot,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -52,18 +53,18 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Takes a request that [`validate`] has accepted.
 pub(crate) fn request(
     slot: &mut Slot,
-    how: HowToReplace,
+    how: ReplaceOptions,
     cause: ReplaceCause,
     since: Timestamp,
 ) {
-    state::apply(slot, Input::Request(Replace { since, how, cause }));
+    slot.apply_replacement(ReplaceInput::Request(ReplaceRequest { since, how, cause }));
 }
 
 /// The same during a pass. Its offers are kept for the new member, which is placed in the next one.
 pub(crate) fn request_now(
     draft: &mut Draft<'_>,
     pod: SlotName,
-    how: HowToReplace,
+    how: ReplaceOptions,
     cause: ReplaceCause,
 ) {
     let now = draft.now();
@@ -73,8 +74,8 @@ pub(crate) fn request_now(
 }
 
 /// Replaces a member that is of no use, with a fixed strategy.
-pub(crate) fn repair(slot: &mut Slot, strategy: Exchange) {
-    state::apply(slot, Input::Choose(strategy));
+pub(crate) fn repair(slot: &mut Slot, strategy: ReplaceMethod) {
+    slot.apply_replacement(ReplaceInput::Choose(strategy));
 }
 
 /// Keeps the old member. If it has stopped, it is launched again.
@@ -82,27 +83,28 @@ pub(crate) fn cancel(state: &mut PersistedState, pod: SlotName) {
     for slot in state
         .slots
         .values_mut()
-        .filter(|slot| slot.pod.slot() == pod)
+        .filter(|slot| slot.pod().slot() == pod)
     {
-        state::apply(slot, Input::Cancel);
+        slot.apply_replacement(ReplaceInput::Cancel);
     }
 }
 
 /// Stops a member that has to leave its agent, and cannot move.
-pub(crate) fn pause_instead(slot: &mut Slot, by: &str, now: Timestamp) {
-    state::apply(slot, Input::PauseInstead);
-    agents::stop(slot, by, now);
+pub(crate) fn pause_instead(slot: &mut Slot, by: Initiator, now: Timestamp) {
+    slot.apply_replacement(ReplaceInput::PauseInstead);
+    slot.pause(by, now);
 }
 
 fn give_up(draft: &mut Draft<'_>, pod: SlotName, why: &str) {
     let (model, now) = (draft.model, draft.now());
     let slot = draft.slot_mut(pod);
-    if slot.duty.cause() == Some(ReplaceCause::Drain) && pause::judge(model, pod).is_ok()
+    if slot.replacement().cause() == Some(ReplaceCause::Drain)
+        && pause::judge(model, pod).is_ok()
     {
-        pause_instead(slot, "`agent drain`", now);
+        pause_instead(slot, Initiator::Drain, now);
     } else {
         let why = format!("{why}. Add an agent, and try again");
-        state::apply(slot, Input::GiveUp(why));
+        slot.apply_replacement(ReplaceInput::GiveUp(why));
     }
 }
 
@@ -111,16 +113,16 @@ pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
     let is_formed = draft.state.cluster.is_formed();
     for slot in draft.state.slots.values_mut() {
         let before = draft.model.state.slots.get(slot.name());
-        let before = before.map_or(&Membership::Absent, |slot| &slot.membership);
+        let before = before.map_or(&Membership::Absent, |slot| slot.membership());
         let was_removed = is_formed
             && before.enrolled().is_some()
-            && before.member_id() != slot.membership.member_id();
+            && before.member_id() != slot.membership().member_id();
         if was_removed
-            || slot.placement.is_none() && slot.membership == Membership::Absent
+            || slot.placement().is_none() && *slot.membership() == Membership::Absent
         {
-            state::apply(slot, Input::MemberLeft);
+            slot.apply_replacement(ReplaceInput::MemberLeft);
         } else if before.is_learner() && slot.votes() && !slot.is_told_to_stop() {
-            state::apply(slot, Input::Promoted);
+            slot.apply_replacement(ReplaceInput::Promoted);
         }
     }
 }
@@ -137,11 +139,11 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     let mut queue = draft.slot_names();
     queue.retain(|pod| !pod.is_leaving() && draft.slot(*pod).is_to_be_replaced());
     queue.sort_by_key(|pod| {
-        let duty = &draft.slot(*pod).duty;
-        let since = duty.request().map(|request| request.since);
+        let replacement = draft.slot(*pod).replacement();
+        let since = replacement.request().map(|request| request.since);
         (
             Priority::of(draft, *pod),
-            duty.way().is_none(),
+            replacement.method().is_none(),
             is_up(draft, *pod),
             since,
             *pod,
@@ -150,10 +152,10 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     let Some((&busy, others)) = queue.split_first() else {
         return;
     };
-    if let Duty::Replace(request) = draft.slot(busy).duty {
+    if let Replacement::Requested(request) = *draft.slot(busy).replacement() {
         search::advance(draft, busy, request);
     }
-    if let Duty::Leave(strategy, _) = draft.slot(busy).duty {
+    if let Replacement::Leaving(strategy, _) = *draft.slot(busy).replacement() {
         leave_first::advance(draft, busy, strategy);
     }
     for pod in others {
@@ -176,7 +178,7 @@ fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
         return Some(WaitingReason::MembershipUnsettled { why });
     }
     let is_automatic = matches!(
-        draft.slot(pod).duty.cause(),
+        draft.slot(pod).replacement().cause(),
         Some(ReplaceCause::Policy | ReplaceCause::Update | ReplaceCause::Maintenance)
     );
     if is_automatic && status.gap().is_some() && !draft.model.is_witnessed_down(pod) {
@@ -186,8 +188,8 @@ fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
         return Some(WaitingReason::MembershipUnsettled { why });
     }
     let (busy, _) = draft.state.slots.iter().find(|(other, slot)| {
-        let joins = other.is_leaving() || slot.membership.joins();
-        *other != pod && (slot.membership.is_lost() || joins && !is_down)
+        let joins = other.is_leaving() || slot.membership().joins();
+        *other != pod && (slot.membership().is_lost() || joins && !is_down)
     })?;
     Some(WaitingReason::OneAtATime { busy })
 }

@@ -8,7 +8,7 @@ use super::{cancel, has_begun, request_now, validate};
 use crate::floor::priority::Priority;
 use crate::health::history;
 use crate::model::Model;
-use crate::model::state::{HowToReplace, ReplaceCause, Slot};
+use crate::model::state::{ReplaceCause, ReplaceOptions, Slot};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -26,8 +26,8 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
         if !history::counts_for_replacement(draft.model, pod) {
             continue;
         }
-        let (slot, how) = (draft.slot(pod), HowToReplace::default());
-        match due_at(draft.model, slot).filter(|_| slot.deployed) {
+        let (slot, how) = (draft.slot(pod), ReplaceOptions::default());
+        match due_at(draft.model, slot).filter(|_| slot.is_deployed()) {
             Some(due) if draft.now() < due => draft.wake_at(due),
             Some(_) if validate(draft.model, pod, how, ReplaceCause::Policy).is_ok() => {
                 return request_now(draft, pod, how, ReplaceCause::Policy);
@@ -41,7 +41,7 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
 fn keep_returned_members(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
-        let is_pending = slot.duty.cause() == Some(ReplaceCause::Policy)
+        let is_pending = slot.replacement().cause() == Some(ReplaceCause::Policy)
             && !pod.is_leaving()
             && !has_begun(slot);
         if is_pending && slot.votes() && draft.model.finding(pod).is_up() {
@@ -54,7 +54,7 @@ fn keep_returned_members(draft: &mut Draft<'_>) {
 /// has no witness or the scheduler sees no majority.
 #[must_use]
 pub fn due_at(model: &Model, slot: &Slot) -> Option<Timestamp> {
-    slot.down_since?;
+    slot.down_since()?;
     let after = Duration::from_millis(model.target.replace_after_ms?);
     model.history(slot.name()).counted_downtime.reaches(after)
 }

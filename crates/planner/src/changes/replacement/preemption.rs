@@ -31,10 +31,11 @@ pub(crate) fn free_agent_for_repair(draft: &mut Draft<'_>) {
 
 fn has_unused_reservation(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
-    let is_vacant =
-        slot.membership == Membership::Absent && !slot.runs() && !slot.notes().was_used;
+    let is_vacant = *slot.membership() == Membership::Absent
+        && !slot.runs()
+        && !slot.notes().was_used;
     Priority::of(draft, pod) != Priority::Repair
-        && slot.placement.is_some()
+        && slot.placement().is_some()
         && is_vacant
         && !draft.accept_in_flight(pod)
 }

@@ -13,7 +13,7 @@ use super::{SEARCH_TIMEOUT, facts};
 use crate::health::{member_list, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::state::{HowToReplace, Membership, PersistedState, ReplaceCause};
+use crate::model::state::{Membership, PersistedState, ReplaceCause, ReplaceOptions};
 use crate::places::exclusion;
 
 pub(crate) struct Preview {
@@ -26,13 +26,13 @@ pub(crate) struct Preview {
 pub(crate) fn preview(
     model: &Assessment<'_>,
     pod: SlotName,
-    how: HowToReplace,
+    how: ReplaceOptions,
 ) -> Preview {
     let facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
     let slot = &model.state.slots[pod];
     let choice = choose(facts);
-    let mut sentences = if slot.placement.is_none()
-        && slot.membership == Membership::Absent
+    let mut sentences = if slot.placement().is_none()
+        && *slot.membership() == Membership::Absent
     {
         vec![
             "The pod has no member now, and gets one as soon as an agent fits".to_owned(),

@@ -1,19 +1,19 @@
 //! The step of a replacement that has no strategy yet: it looks at offers until one can be stored.
 
+use crate::model::state::ReplaceInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::state::{self, Input};
 use super::strategy::{self, Choice, Refusal, Strategy, Wait};
 use super::{SEARCH_TIMEOUT, facts, give_up, is_up, join_first, obstacle, preview};
 use crate::health::member_list;
-use crate::model::state::{Replace, ReplaceCause};
+use crate::model::state::{ReplaceCause, ReplaceRequest};
 use crate::places::offers_refused;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
-pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: Replace) {
+pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequest) {
     let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);
     let searched = now.since(request.since);
     // The last replacement may need the successor of a member that is down.
@@ -25,7 +25,9 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: Replace) {
     if let Some(reason) = obstacle(draft, pod).or(unsettled) {
         // The search begins with the member's turn. Coarse steps spare the state store.
         if searched > SEARCH_TIMEOUT / 2 && (is_down || is_up(draft, pod)) {
-            state::apply(draft.slot_mut(pod), Input::RestartSearch(now));
+            draft
+                .slot_mut(pod)
+                .apply_replacement(ReplaceInput::RestartSearch(now));
         }
         return draft.poll(pod, reason);
     }
@@ -39,7 +41,9 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: Replace) {
     }
     match choice {
         Choice::Use(strategy) => {
-            state::apply(draft.slot_mut(pod), Input::Choose(strategy.exchange()));
+            draft
+                .slot_mut(pod)
+                .apply_replacement(ReplaceInput::Choose(strategy.method()));
             // The new member is placed in the next pass.
             draft.keeps_offers |= strategy != Strategy::InPlace;
             draft.wake_in(Duration::from_secs(1));
@@ -59,7 +63,9 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: Replace) {
         Choice::Refuse(Refusal::ExcludedHost) => {
             let why = preview::excluded_host(draft.model, &draft.state, pod);
             let why = format!("no other agent has offered enough resources, and {why}");
-            state::apply(draft.slot_mut(pod), Input::GiveUp(why));
+            draft
+                .slot_mut(pod)
+                .apply_replacement(ReplaceInput::GiveUp(why));
         }
         Choice::Refuse(
             Refusal::SoleVoter | Refusal::NoOtherAgent | Refusal::NoCapacity,
@@ -68,7 +74,9 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: Replace) {
             if request.cause == ReplaceCause::Update {
                 // The update gives its own advice.
                 let (cause, _) = reason.cause_and_remedies();
-                state::apply(draft.slot_mut(pod), Input::GiveUp(cause));
+                draft
+                    .slot_mut(pod)
+                    .apply_replacement(ReplaceInput::GiveUp(cause));
                 draft.poll(pod, reason);
             } else {
                 give_up(draft, pod, &reason.to_string());

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use super::SEARCH_TIMEOUT;
-use crate::model::state::{Exchange, HowToReplace, NewPlace};
+use crate::model::state::{NewPlace, ReplaceMethod, ReplaceOptions};
 
 /// How long a request without an alternative waits for a port that is in use.
 const PORT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -22,7 +22,7 @@ const PORT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The request, and the member that it is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
-    pub(super) how: HowToReplace,
+    pub(super) how: ReplaceOptions,
     pub(super) is_by_operator: bool,
     pub(super) health: Health,
     /// Whether `node.placement_constraint` would refuse the member's host for a new member.
@@ -166,11 +166,13 @@ impl Strategy {
     }
 
     /// The form in which the strategy is persisted.
-    pub(super) fn exchange(self) -> Exchange {
+    pub(super) fn method(self) -> ReplaceMethod {
         match self {
-            Self::JoinFirst => Exchange::JoinFirst,
-            Self::Evict | Self::TakeOverAgent | Self::OtherVolume => Exchange::LeaveFirst,
-            Self::InPlace => Exchange::InPlace,
+            Self::JoinFirst => ReplaceMethod::JoinFirst,
+            Self::Evict | Self::TakeOverAgent | Self::OtherVolume => {
+                ReplaceMethod::LeaveFirst
+            }
+            Self::InPlace => ReplaceMethod::InPlace,
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::health::readings::Readings;
 use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::observed::LearnerProgress;
-use crate::model::state::{Exchange, Membership};
+use crate::model::state::{Membership, ReplaceMethod};
 use crate::model::time::Timestamp;
 use crate::places::{fallback, placing};
 use crate::turn::draft::Draft;
@@ -24,10 +24,10 @@ const LOST_AFTER: Duration = Duration::from_secs(60);
 /// Records how much of the log each learner has applied, and how much of the database it has received.
 pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
     for (pod, slot) in model.state.slots.iter() {
-        let Some(placement) = &slot.placement else {
+        let Some(placement) = slot.placement() else {
             continue;
         };
-        let Membership::Learner(enrolled) = &slot.membership else {
+        let Membership::Learner(enrolled) = slot.membership() else {
             continue;
         };
         let applied = model
@@ -65,10 +65,10 @@ pub(crate) fn is_stuck(draft: &Draft<'_>, pod: SlotName) -> bool {
     let Some(progress) = draft.model.seen(pod).learner else {
         return false;
     };
-    let is_current = slot.membership.is_learner()
-        && slot.membership.member_id() == Some(progress.member_id);
+    let is_current = slot.membership().is_learner()
+        && slot.membership().member_id() == Some(progress.member_id);
     is_current
-        && slot.wish.paused.is_none()
+        && slot.paused().is_none()
         && draft.is_reachable(pod)
         && draft.now().since(progress.since) >= STUCK_AFTER
 }
@@ -78,9 +78,9 @@ pub(crate) fn is_stuck(draft: &Draft<'_>, pod: SlotName) -> bool {
 pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
     for (index, progress) in draft.model.seen_of_all(|seen| seen.learner) {
         let slot = draft.slot(index);
-        let is_learner = slot.membership.is_learner()
-            && slot.membership.member_id() == Some(progress.member_id);
-        if !is_learner || slot.wish.paused.is_some() || slot.is_to_be_replaced() {
+        let is_learner = slot.membership().is_learner()
+            && slot.membership().member_id() == Some(progress.member_id);
+        if !is_learner || slot.paused().is_some() || slot.is_to_be_replaced() {
             continue;
         }
         let patience = match draft.is_reachable(index) {
@@ -97,8 +97,7 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         let blocked = links::failed(draft.model).find(|link| link.to == index);
         let agent = draft
             .slot(index)
-            .placement
-            .as_ref()
+            .placement()
             .map(|place| place.agent_id.clone());
         if let Some((link, agent)) = blocked.as_ref().zip(agent) {
             giving_up::avoid(draft, agent, &link.cause);
@@ -112,9 +111,9 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
             && blocked.is_none()
             && !tries_elsewhere
         {
-            Exchange::InPlace
+            ReplaceMethod::InPlace
         } else {
-            Exchange::LeaveFirst
+            ReplaceMethod::LeaveFirst
         };
         super::repair(draft.slot_mut(index), how);
     }
@@ -135,17 +134,17 @@ fn has_outdated_member_list(draft: &Draft<'_>, index: SlotName) -> bool {
 pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let slot = draft.slot(index);
-        let place = slot.placement.as_ref();
+        let place = slot.placement();
         let suits = place.is_none_or(|place| {
             fallback::accepts(draft.model, &draft.state, index, place)
         });
         let is_formed = draft.state.cluster.is_formed();
-        if suits || !is_formed || index.is_leaving() || slot.wish.paused.is_some() {
+        if suits || !is_formed || index.is_leaving() || slot.paused().is_some() {
             continue;
         }
-        match slot.membership {
+        match slot.membership() {
             Membership::Learner(_) if !slot.is_to_be_replaced() => {
-                super::repair(draft.slot_mut(index), Exchange::LeaveFirst);
+                super::repair(draft.slot_mut(index), ReplaceMethod::LeaveFirst);
             }
             Membership::Absent if !slot.runs() && !draft.accept_in_flight(index) => {
                 let why = "the options need another reservation";

@@ -8,7 +8,7 @@ use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::state::{HowToReplace, NewPlace, ReplaceCause};
+use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
 /// Why a member cannot be replaced.
@@ -84,7 +84,7 @@ pub enum CancelRefusal {
 pub fn validate(
     model: &Assessment<'_>,
     pod: SlotName,
-    how: HowToReplace,
+    how: ReplaceOptions,
     cause: ReplaceCause,
 ) -> Result<NewPlace, ReplaceRefusal> {
     let state = &model.state;
@@ -100,7 +100,7 @@ pub fn validate(
     if !state.cluster.is_formed() {
         return Err(ReplaceRefusal::NotFormed);
     }
-    if slot.wish.paused.is_some() {
+    if slot.paused().is_some() {
         return Err(ReplaceRefusal::Paused(pod));
     }
     if let Some(reason) = plan_order::obstacle_to_repair(state, pod) {
@@ -132,7 +132,7 @@ pub fn validate(
         }
         Choice::Use(_) | Choice::Wait(_) => {}
     }
-    if !slot.membership.has_vote() {
+    if !slot.membership().has_vote() {
         return Ok(how.place);
     }
     stopping::judge(model, pod)?;
@@ -146,7 +146,7 @@ pub fn validate(
 /// Whether the old member itself keeps its successor from every other agent, by its zone or its address.
 pub(crate) fn can_move_only_by_force(model: &Assessment<'_>, pod: SlotName) -> bool {
     let may_move = |force| {
-        let how = HowToReplace {
+        let how = ReplaceOptions {
             place: NewPlace::Any,
             force,
         };
@@ -177,7 +177,7 @@ pub fn validate_cancel(
             !member_list::is_being_removed(model, pod)
         }
         // The old member has left, and the new one is joining.
-        (None, Some(slot)) if slot.deployed && !slot.votes() => false,
+        (None, Some(slot)) if slot.is_deployed() && !slot.votes() => false,
         (None, _) => return Err(CancelRefusal::NotReplaced),
     };
     is_in_time.then_some(()).ok_or(CancelRefusal::TooLate)

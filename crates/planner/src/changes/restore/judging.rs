@@ -254,11 +254,13 @@ fn is_stuck(model: &Model) -> bool {
             report.is_some_and(|it| matches!(it.phase, Phase::Crashed { .. }))
         };
         return model.clock.since(new.since) >= USUAL_START
-            || slots
-                .any(|(index, slot)| slot.failures.in_a_row > 0 || has_crashed(&index));
+            || slots.any(|(index, slot)| {
+                slot.failures().in_a_row > 0 || has_crashed(&index)
+            });
     }
     // Failures from before the members have stopped say nothing about the restored data.
-    !model.state.cluster.is_formed() && slots.any(|(_, slot)| slot.failures.in_a_row > 0)
+    !model.state.cluster.is_formed()
+        && slots.any(|(_, slot)| slot.failures().in_a_row > 0)
 }
 
 /// Whether the cluster can begin anew with the data of a member. The hosts of fenced pods never come

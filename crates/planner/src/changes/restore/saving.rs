@@ -75,10 +75,10 @@ pub(super) fn copies(
             && model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
             || state.volume_fault(*pod) == Some(VolumeFault::Missing);
         // A learner may be being promoted, or have the last copy.
-        let is_started = slot.membership.enrolled().is_some_and(|it| it.started);
+        let is_started = slot.membership().enrolled().is_some_and(|it| it.started);
         // An initial member may have served and ended while no scheduler listened.
         let is_member = is_started
-            || slot.votes() && (state.cluster.is_formed() || slot.launch.is_some());
+            || slot.votes() && (state.cluster.is_formed() || slot.launch().is_some());
         is_member && (serves || !is_gone && !is_empty)
     };
     let copies = state
@@ -116,8 +116,8 @@ pub(crate) fn record_stop(
     let of_members = state
         .slots
         .values()
-        .filter(|slot| slot.membership.member_id().is_some())
-        .filter_map(|slot| slot.placement.as_ref());
+        .filter(|slot| slot.membership().member_id().is_some())
+        .filter_map(|slot| slot.placement());
     // A removed member has nothing that the others lack, as long as enough of them are left.
     let is_complete =
         preview::safety_backup(model, &restore.fenced) == preview::SafetyBackup::Complete;
@@ -355,7 +355,7 @@ fn forget_deleted(state: &mut PersistedState) {
     let mut all = std::mem::take(&mut state.replaced);
     for data in &mut all {
         for copy in data.copies.clone() {
-            let current = state.slots.values().filter_map(|it| it.placement.as_ref());
+            let current = state.slots.values().filter_map(|it| it.placement());
             let exists = current
                 .chain(state.abandoned.iter().map(|it| &it.placement))
                 .any(|it| {
@@ -388,7 +388,7 @@ fn waits_for_space(state: &PersistedState) -> bool {
     let mut members = state
         .slots
         .values()
-        .filter_map(|it| it.membership.enrolled());
+        .filter_map(|it| it.membership().enrolled());
     state.restore.as_ref().is_some_and(|it| it.deletes_old)
         && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
         && members.any(|it| !it.started)

@@ -55,8 +55,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
             .slots
             .get(pod)
             .filter(|it| runs && it.votes() && !it.is_told_to_stop());
-        let Some((slot, place)) = slot.and_then(|it| Some((it, it.placement.as_ref()?)))
-        else {
+        let Some((slot, place)) = slot.and_then(|it| Some((it, it.placement()?))) else {
             return Err(format!("{pod} is not running"));
         };
         if slot.notes().host_gone || quorum_loss::is_host_away(model, pod) {
@@ -67,7 +66,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         }
         // Its executor and its etcdutl would write the data for other ones.
         let is_current =
-            slot.launched_launch_config() == Some(&target.launch_config(target.tls));
+            slot.launched_config() == Some(&target.launch_config(target.tls));
         if !is_current || slot.has_moved() || state.runs_as_found(slot) {
             return Err(format!("{pod} does not run with the current options"));
         }

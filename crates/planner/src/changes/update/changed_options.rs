@@ -34,7 +34,7 @@ pub(crate) fn append_to(
 fn previous_placement(state: &PersistedState, pod: SlotName) -> Option<&Placement> {
     let slot = state.slots.get(pod.leaving()).or(state.slots.get(pod))?;
     if slot.votes() {
-        return slot.placement.as_ref();
+        return slot.placement();
     }
     let former = state
         .abandoned

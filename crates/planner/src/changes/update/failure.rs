@@ -92,14 +92,13 @@ fn can_roll_back(draft: &Draft<'_>, pod: SlotName) -> bool {
 /// Whether the member's configuration is that of the current target, and not left from an earlier one.
 fn has_target_launch_config(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
-    let Some(current) = &slot.wish.launch_config else {
+    let Some(current) = slot.launch_config() else {
         return false;
     };
     let wanted = draft.model.target.launch_config_for(slot);
     // A successor may have the other members' configuration. Its reservation is the target's in any case.
     let is_launched_for_target = slot
-        .launch
-        .as_ref()
+        .launch()
         .is_none_or(|launch| launch.target == draft.model.target_id);
     if *current == wanted || (!slot.votes() && is_launched_for_target) {
         return true;

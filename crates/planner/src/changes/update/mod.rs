@@ -57,14 +57,14 @@ enum Method {
 
 /// `None` if the member has nothing to change, or if the target has failed on it.
 fn method(model: &Model, slot: &Slot) -> Option<Method> {
-    let is_launched_voter = slot.votes() && slot.launch.is_some();
+    let is_launched_voter = slot.votes() && slot.launch().is_some();
     if !is_launched_voter || launch_config::update_failure(model, slot).is_some() {
         return None;
     }
     if is_misplaced(model, slot) {
         return Some(Method::Move);
     }
-    match slot.placement.as_ref().zip(amounts::wanted(model, slot)) {
+    match slot.placement().zip(amounts::wanted(model, slot)) {
         Some((placement, needs)) if !amounts::lacking(placement, &needs).is_empty() => {
             Some(Method::Grow)
         }
@@ -84,8 +84,7 @@ fn is_misplaced(model: &Model, slot: &Slot) -> bool {
     let may_move = model.state.cluster.is_formed() && slot.votes();
     may_move
         && slot
-            .placement
-            .as_ref()
+            .placement()
             .is_some_and(|placement| !model.suits_place(placement))
 }
 
@@ -123,7 +122,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>) {
 /// A stop is taken back if the other members lose their quorum before it arrives. The member is then updated later.
 fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
-    if slot.runs() && !slot.is_told_to_stop() && slot.duty.request().is_none() {
+    if slot.runs() && !slot.is_told_to_stop() && slot.replacement().request().is_none() {
         amounts::set_resize(draft, pod, None);
         apply(draft, pod, UpdateInput::Withdraw);
     }

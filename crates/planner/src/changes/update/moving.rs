@@ -10,7 +10,7 @@ use super::{apply, failure, is_misplaced};
 use crate::changes::replacement::{self, stuck_learner};
 use crate::health::quorum;
 use crate::members::launch_config;
-use crate::model::state::{HowToReplace, NewPlace, ReplaceCause, UpdateFailure};
+use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions, UpdateFailure};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
@@ -20,14 +20,14 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn begin(draft: &mut Draft<'_>, pod: SlotName, permit: TrialPermit) {
     apply(draft, pod, UpdateInput::Move(&permit, draft.now()));
-    replacement::request_now(draft, pod, HowToReplace::default(), ReplaceCause::Update);
+    replacement::request_now(draft, pod, ReplaceOptions::default(), ReplaceCause::Update);
 }
 
 /// Cancels a replacement that an update has begun, if the target accepts the old member's reservation again.
 pub(super) fn cancel_unneeded(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
-        let needs = slot.placement.as_ref().map(|placement| placement.needs);
+        let needs = slot.placement().map(|placement| placement.needs);
         let has_right_size = needs.is_none_or(|needs| needs == draft.model.target.needs);
         if has_right_size && !is_misplaced(draft.model, slot) {
             keep_old_member(draft, pod);
@@ -42,7 +42,7 @@ pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: SlotName) -> bool {
     };
     // The model does not show yet what has left the cluster in this pass.
     let has_left = old.is_leaving() && !slot.votes();
-    let can_cancel = slot.duty.cause() == Some(ReplaceCause::Update)
+    let can_cancel = slot.replacement().cause() == Some(ReplaceCause::Update)
         && !has_left
         && replacement::validate_cancel(draft.model, old.current()).is_ok();
     if can_cancel {
@@ -61,7 +61,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
 
 fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
-    if let Some(why) = slot.duty.given_up().cloned() {
+    if let Some(why) = slot.replacement().given_up().cloned() {
         replacement::cancel(&mut draft.state, pod);
         apply(draft, pod, UpdateInput::Withdraw);
         // A member that was only to grow elsewhere waits for capacity again, as before its move.
@@ -70,7 +70,7 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
         }
         return;
     }
-    let is_cancelled = slot.duty.request().is_none();
+    let is_cancelled = slot.replacement().request().is_none();
     // The trial may be that of another target or scheduler, or the member may have been down at the time.
     let has_to_begin_again = !replacement::has_begun(slot)
         && (trial::is_outstanding(draft, pod) || is_only_unseen(draft, pod));
@@ -118,15 +118,15 @@ fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
 fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
     let slot = draft.slot(pod);
     let is_of_earlier_target = slot
-        .placement
-        .as_ref()
+        .placement()
         .is_some_and(|placement| !draft.model.suits_place(placement));
     if is_of_earlier_target || !slot.is_moved_by_update() {
         return None;
     }
     // An executor that refuses its ports or its volume leaves no launch behind, and the pod tries another agent.
-    if slot.launch.is_none() && slot.failures.in_a_row >= launch_config::FAILED_STARTS {
-        let (count, last) = (slot.failures.in_a_row, slot.failures.last.as_ref()?);
+    if slot.launch().is_none() && slot.failures().in_a_row >= launch_config::FAILED_STARTS
+    {
+        let (count, last) = (slot.failures().in_a_row, slot.failures().last.as_ref()?);
         return Some(cause!(
             "the new member was refused {count} times in a row: {last}"
         ));
@@ -150,7 +150,7 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     let Ok(place) = replacement::validate(
         draft.model,
         pod,
-        HowToReplace::default(),
+        ReplaceOptions::default(),
         ReplaceCause::Update,
     ) else {
         return;

@@ -53,7 +53,7 @@ fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
 }
 
 fn may_affect_peers(slot: &Slot) -> bool {
-    let (Some(old), Some(new)) = (launch_config::proven(slot), &slot.wish.launch_config)
+    let (Some(old), Some(new)) = (launch_config::proven(slot), slot.launch_config())
     else {
         return false;
     };

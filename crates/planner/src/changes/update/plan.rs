@@ -12,9 +12,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::state::{
-    Failures, HowToReplace, PersistedState, ReplaceCause, Slot, Slots,
-};
+use crate::model::state::{PersistedState, ReplaceCause, ReplaceOptions, Slot, Slots};
 use crate::model::target::{LaunchConfig, Target};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
@@ -93,10 +91,12 @@ impl Procedure for Plan {
         }
         let is_done = |slot: &Slot| {
             let has_launch_config = target.is_launch_config_of(slot);
-            slot.launch.is_some() && has_launch_config && !differs(model, slot)
+            slot.launch().is_some() && has_launch_config && !differs(model, slot)
         };
         let is_next = |(index, slot): (SlotName, &Slot)| {
-            let is_forced = state.overrides.is_forced(PlanName::Update, slot.pod.slot());
+            let is_forced = state
+                .overrides
+                .is_forced(PlanName::Update, slot.pod().slot());
             differs(model, slot) && !is_forced && !is_spared(model, index)
         };
         let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
@@ -130,14 +130,14 @@ impl Procedure for Plan {
     /// Tries the update again with the present target. Members that have it already are not
     /// restarted.
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
-        for slot in slots.values_mut().filter(|slot| slot.pod.slot() == step) {
-            slot.failures = Failures::default();
+        for slot in slots.values_mut().filter(|slot| slot.pod().slot() == step) {
+            slot.clear_failures();
             let Some(failure) = slot.update_failure().cloned() else {
                 continue;
             };
             slot.apply_update(&failure.target, UpdateInput::ClearFailure);
             if !failure.is_rolled_back() {
-                slot.wish.restart_asked = slot.runs();
+                slot.repeat_restart();
             }
         }
     }
@@ -151,13 +151,9 @@ impl Procedure for Plan {
         let is_rolled_out = || {
             model.state.slots.values().all(|slot| {
                 !differs(model, slot)
-                    && slot
-                        .wish
-                        .launch_config
-                        .as_ref()
-                        .is_some_and(|launch_config| {
-                            launch_config.tls == model.target.tls
-                        })
+                    && slot.launch_config().is_some_and(|launch_config| {
+                        launch_config.tls == model.target.tls
+                    })
             })
         };
         (authentication::is_pending(model) && is_rolled_out()).then(|| {
@@ -196,7 +192,7 @@ fn prepare_move(
     let reason = match replacement::validate(
         draft.model,
         pod,
-        HowToReplace::default(),
+        ReplaceOptions::default(),
         ReplaceCause::Update,
     ) {
         Ok(_) if moving::is_only_unseen(draft, pod) => WaitingReason::WaitingForOthers {

@@ -14,7 +14,7 @@ use crate::health::assess;
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::state::{Enrolled, Membership, Slot, Wish};
+use crate::model::state::{Enrolled, Membership, Slot};
 use crate::model::target::LaunchConfig;
 use crate::places::placing::fit;
 
@@ -53,8 +53,7 @@ fn staying_slot(model: &Model, pod: SlotName) -> Option<&Slot> {
 }
 
 fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
-    slot.placement
-        .as_ref()
+    slot.placement()
         .is_some_and(|placement| model.suits_place(placement))
 }
 
@@ -62,11 +61,11 @@ fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
 fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<SlotName> {
     let mut pods = BTreeSet::new();
     let voters = || model.state.slots.values().filter(|slot| slot.votes());
-    let replaced =
-        voters().filter(|slot| slot.is_to_be_replaced() || slot.duty.has_successor());
-    pods.extend(replaced.map(|slot| slot.pod));
+    let replaced = voters()
+        .filter(|slot| slot.is_to_be_replaced() || slot.replacement().has_successor());
+    pods.extend(replaced.map(|slot| slot.pod()));
     // A scale-in removes the highest pod first.
-    let highest = voters().map(|slot| slot.pod).max();
+    let highest = voters().map(|slot| slot.pod()).max();
     pods.extend(highest.filter(|pod| pod.0 >= circumstances.previous_members));
     pods.into_iter()
         .map(SlotName::Current)
@@ -90,7 +89,7 @@ impl<'a> DryRun<'a> {
         run.model.state.slots = Default::default();
         let mut joining = Vec::new();
         for pod in (0..target.members).map(SlotName::of) {
-            match staying_slot(original, pod).filter(|slot| slot.launch.is_some()) {
+            match staying_slot(original, pod).filter(|slot| slot.launch().is_some()) {
                 Some(slot) if slot.votes() => run.keep(slot),
                 Some(slot) if !has_suitable_placement(original, slot) => {
                     run.count(pod, Method::Move);
@@ -100,7 +99,7 @@ impl<'a> DryRun<'a> {
                     run.added.push(pod);
                     joining.push((
                         pod,
-                        Some(slot).filter(|slot| slot.membership.is_learner()),
+                        Some(slot).filter(|slot| slot.membership().is_learner()),
                     ));
                 }
                 None => {
@@ -129,29 +128,27 @@ impl<'a> DryRun<'a> {
         self.model
             .state
             .slots
-            .insert(slot.pod.slot(), slot.settled());
+            .insert(slot.pod(), slot.clone().settled());
     }
 
     /// Gives a pod a voter: its `learner`, or a new member.
     fn join(&mut self, pod: SlotName, learner: Option<&Slot>) {
         // The plans only ask whether a member votes and has been launched, and never for its identity.
-        let mut slots = self.model.state.slots.values();
-        let mut slot = learner.cloned().unwrap_or_else(|| Slot {
-            pod: pod.pod(),
-            wish: Wish {
-                launch_config: Some(self.launch_config_of_new_member(pod)),
-                ..Wish::default()
-            },
-            launch: slots.find_map(|slot| slot.launch.clone()),
-            ..Slot::default()
+        let mut slot = learner.cloned().unwrap_or_else(|| {
+            let mut slots = self.model.state.slots.values();
+            let launch = slots.find_map(|slot| slot.launch().cloned());
+            let mut slot =
+                Slot::adopted(Default::default(), Membership::Absent, None, launch);
+            slot.set_launch_config(Some(self.launch_config_of_new_member(pod)));
+            slot
         });
-        slot.membership = Membership::Voter(Enrolled {
+        slot.observe_membership(Membership::Voter(Enrolled {
             member_id: MemberId(0),
             peer_url: String::new(),
             launched: true,
             started: true,
-        });
-        self.keep(&slot);
+        }));
+        self.model.state.slots.insert(pod.pod(), slot.settled());
     }
 
     /// It can lack the target's etcd and TLS, so that the new member restarts too.
@@ -175,7 +172,7 @@ impl<'a> DryRun<'a> {
             let (model, state) = (&self.model, &self.model.state);
             let mut due: Vec<&Slot> = state.slots.values().collect();
             due.retain(|slot| procedure.is_due(model, state, slot));
-            let Some(next) = due.iter().min_by_key(|slot| self.rank(slot.pod.slot()))
+            let Some(next) = due.iter().min_by_key(|slot| self.rank(slot.pod().slot()))
             else {
                 return;
             };
@@ -184,18 +181,19 @@ impl<'a> DryRun<'a> {
 
             let method = self.choose_method(&slot);
             let (model, state) = (&self.model, &self.model.state);
-            slot.wish.launch_config = match method {
-                Method::Move => Some(self.launch_config_of_new_member(slot.pod.slot())),
+            let config = match method {
+                Method::Move => Some(self.launch_config_of_new_member(slot.pod().slot())),
                 Method::Restart | Method::Grow => {
                     procedure.launch_config(model, state, &slot)
                 }
             };
+            slot.set_launch_config(config);
             if state.cluster.is_formed() {
                 // The reservation is as the target needs it from now on, so nothing is left to compare.
-                slot.placement = None;
+                slot.vacate();
             }
-            self.count(slot.pod.slot(), method);
-            self.model.state.slots.insert(slot.pod.slot(), slot);
+            self.count(slot.pod().slot(), method);
+            self.model.state.slots.insert(slot.pod(), slot);
         }
     }
 
@@ -209,12 +207,12 @@ impl<'a> DryRun<'a> {
     /// A member that cannot grow on its agent moves if the target allows it. Otherwise it is a misfit.
     fn choose_method(&mut self, slot: &Slot) -> Method {
         let method = method(&self.model, slot).unwrap_or(Method::Restart);
-        let (Method::Grow, Some(placement)) = (method, &slot.placement) else {
+        let (Method::Grow, Some(placement)) = (method, slot.placement()) else {
             return method;
         };
         let totals = &self.circumstances.totals;
         let Some(misfit) =
-            fit::on_own_agent(&self.model, totals, slot.pod.slot(), placement)
+            fit::on_own_agent(&self.model, totals, slot.pod().slot(), placement)
         else {
             return method;
         };

@@ -17,7 +17,7 @@ use crate::changes::replacement;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
 use crate::model::retries::{Call, OperationKind};
-use crate::model::state::{HowToReplace, ReplaceCause, Resize, ResizeStage, Slot};
+use crate::model::state::{ReplaceCause, ReplaceOptions, Resize, ResizeStage, Slot};
 use crate::model::target::Needs;
 use crate::places::{amounts, offers_refused, placing, reserving};
 use crate::turn::draft::Draft;
@@ -40,7 +40,7 @@ enum Room {
 }
 
 fn room(draft: &Draft<'_>, slot: &Slot, lacking: &Bundle) -> Room {
-    let (Some(session), Some(placement)) = (draft.model.session(), &slot.placement)
+    let (Some(session), Some(placement)) = (draft.model.session(), slot.placement())
     else {
         return Room::Unknown;
     };
@@ -90,7 +90,7 @@ fn without_room(
     let replacement = replacement::validate(
         draft.model,
         index,
-        HowToReplace::default(),
+        ReplaceOptions::default(),
         ReplaceCause::Update,
     );
     if !draft.model.target.move_on_resize {
@@ -130,7 +130,7 @@ fn hostname(slot: &Slot) -> Hostname {
 pub(crate) fn obstacle(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let slot = draft.slot(index);
     let to = amounts::wanted(draft.model, slot)?;
-    let placement = slot.placement.as_ref()?;
+    let placement = slot.placement()?;
     let lacking = amounts::lacking(placement, &to);
     match &placement.resize {
         Some(resize) if resize.to == to => match &resize.stage {
@@ -174,7 +174,7 @@ pub(crate) enum Next {
 pub(crate) fn prepare(draft: &mut Draft<'_>, index: SlotName) -> Next {
     let slot = draft.slot(index);
     let (Some(to), Some(placement)) =
-        (amounts::wanted(draft.model, slot), &slot.placement)
+        (amounts::wanted(draft.model, slot), slot.placement())
     else {
         return Next::Restart;
     };
@@ -210,7 +210,7 @@ fn ask(draft: &mut Draft<'_>, index: SlotName, to: Needs) -> Next {
     let now = draft.now();
     let slot = draft.slot(index);
     let hostname = hostname(slot);
-    let Some(placement) = slot.placement.clone() else {
+    let Some(placement) = slot.placement().cloned() else {
         return Next::Restart;
     };
     let lacking = amounts::lacking(&placement, &to);

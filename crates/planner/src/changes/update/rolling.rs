@@ -229,7 +229,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         let Some(slot) = slot.filter(|slot| slot.votes()) else {
             return Some(Cause::NotVoter(index));
         };
-        if slot.wish.restart_asked || slot.is_to_be_replaced() {
+        if slot.restart().is_some() || slot.is_to_be_replaced() {
             return Some(Cause::Restarting(index));
         }
     }
@@ -239,7 +239,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
 /// Whether a member runs with its new launch configuration, and answers, but has no leader.
 fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
-    let launch = slot.launch.as_ref().zip(slot.updating());
+    let launch = slot.launch().zip(slot.updating());
     launch.is_some_and(|(launch, updating)| launch.generation > updating.generation)
         && draft.model.responds(index)
         && quorum::leader(draft.model).is_none()

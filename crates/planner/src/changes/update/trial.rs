@@ -62,9 +62,8 @@ pub(crate) fn run_trial(
     plan: PlanName,
     launch_config: Option<&LaunchConfig>,
 ) -> Tried {
-    let Some(launch_config) = launch_config
-        .or(draft.slot(index).wish.launch_config.as_ref())
-        .cloned()
+    let Some(launch_config) =
+        launch_config.or(draft.slot(index).launch_config()).cloned()
     else {
         return Tried::GoOn(TrialPermit(()));
     };
@@ -189,7 +188,7 @@ pub(super) fn is_waiver(model: &Model, command: &PlanCommand) -> bool {
 }
 
 fn trial_id(model: &Model, slot: &Slot) -> String {
-    format!("{}/{}", model.target_id.0, slot.generation.0)
+    format!("{}/{}", model.target_id.0, slot.generation().0)
 }
 
 /// An operator who retries may have corrected the cause of a refusal.
@@ -224,7 +223,7 @@ fn request(
     let running = slot.running();
     let launch = running.filter(|it| it.stop_asked.is_none() && !it.paused)?;
 
-    let present = slot.wish.launch_config.as_ref();
+    let present = slot.launch_config();
     let is_same_etcd =
         present.is_some_and(|it| it.program.has_same_etcd(&launch_config.program));
     let is_same_tuning = present.is_some_and(|it| it.tuning == launch_config.tuning);
@@ -232,7 +231,7 @@ fn request(
     let has_files = launch_config.tuning.certificate.is_some();
     // A member with another user is a new one, and the old one may have to leave first.
     let wanted = &draft.model.target.user;
-    let placement = slot.placement.as_ref();
+    let placement = slot.placement();
     let owner = placement.and_then(|placement| placement.user.as_ref());
     let is_other = owner.is_some_and(|owner| owner != wanted) && !wanted.is_empty();
     let user = (plan == PlanName::Update && is_other).then(|| wanted.clone());

@@ -6,7 +6,7 @@ use etcd_backoff::Backoff;
 use etcd_launch::{MemberId, PodGeneration};
 use serde::{Deserialize, Serialize};
 
-use super::TargetId;
+use super::{Slot, TargetId};
 use crate::model::offer::{AgentId, ExecutorId, Megabytes, TaskId};
 use crate::model::time::Timestamp;
 
@@ -129,6 +129,113 @@ impl Failures {
         self.retry_at = Some(now.plus(back_off(self.in_a_row)));
         self.in_a_row += 1;
         self.last = Some(why.to_owned());
+    }
+}
+
+impl Slot {
+    /// The newest launch. Its task may have ended.
+    pub fn launch(&self) -> Option<&Launch> {
+        self.launch.as_ref()
+    }
+
+    /// The newest launch, if its task runs. Its etcd may be paused, or may have crashed.
+    pub fn running(&self) -> Option<&Launch> {
+        self.launch().filter(|launch| launch.end.is_none())
+    }
+
+    /// Whether its task runs, as far as Mesos has reported.
+    pub fn runs(&self) -> bool {
+        self.running().is_some()
+    }
+
+    /// Whether the running task was launched for another member than the pod has now.
+    pub(crate) fn runs_as_former_member(&self) -> bool {
+        let running = self.running().filter(|launch| !launch.paused);
+        let launched_as = running.and_then(|launch| launch.member_id);
+        launched_as.is_some() && launched_as != self.membership.member_id()
+    }
+
+    /// Whether the scheduler has told the newest task to stop. It may have ended since.
+    pub(crate) fn is_told_to_stop(&self) -> bool {
+        self.launch()
+            .is_some_and(|launch| launch.stop_asked.is_some())
+    }
+
+    /// How the newest launch has ended. `None` while it runs.
+    pub(crate) fn last_end(&self) -> Option<&LaunchEnd> {
+        self.launch()?.end.as_ref()
+    }
+
+    /// Records a launch before it is sent.
+    pub(crate) fn begin_launch(&mut self, launch: Launch) {
+        if let Some(enrolled) = self.membership.enrolled_mut() {
+            enrolled.launched = true;
+        }
+        self.launch = Some(launch);
+    }
+
+    /// Takes over the task of the slot that had this volume before a quorum named the members.
+    pub(crate) fn inherit_launch(&mut self, former: &Slot) {
+        let member_id = self.membership.member_id();
+        if let Some(enrolled) = self.membership.enrolled_mut() {
+            enrolled.launched = former.runs();
+        }
+        self.generation = former.generation;
+        self.launch_config.clone_from(&former.launch_config);
+        self.launch = former.launch.clone().map(|it| Launch { member_id, ..it });
+    }
+
+    /// The agent or the executor has reported the task.
+    pub(crate) fn confirm_launch(&mut self) {
+        self.change_launch(|launch| launch.seen = true);
+    }
+
+    /// The executor runs no etcd. Of a task that was adopted, Mesos does not tell that.
+    pub(crate) fn confirm_paused_launch(&mut self) {
+        self.change_launch(|launch| launch.paused = true);
+    }
+
+    /// Records a stop before its first KILL is sent. The first cause stays.
+    pub(crate) fn begin_stop(&mut self, cause: StopCause) {
+        self.change_launch(|launch| {
+            launch.stop_asked = launch.stop_asked.or(Some(cause))
+        });
+    }
+
+    pub(crate) fn withdraw_stop(&mut self) {
+        self.change_launch(|launch| launch.stop_asked = None);
+    }
+
+    pub(crate) fn end_launch(&mut self, end: LaunchEnd) {
+        self.change_launch(|launch| launch.end = Some(end));
+    }
+
+    /// If the task still runs, it belongs to no slot from now on, and is killed when Mesos reports it.
+    pub(crate) fn forget_launch(&mut self) -> Option<Launch> {
+        self.launch.take()
+    }
+
+    fn change_launch(&mut self, change: impl FnOnce(&mut Launch)) {
+        if let Some(launch) = &mut self.launch {
+            change(launch);
+        }
+    }
+
+    /// The recent failures of its launches.
+    pub fn failures(&self) -> &Failures {
+        &self.failures
+    }
+
+    pub(crate) fn record_failure(&mut self, why: &str, now: Timestamp) {
+        self.failures.note(why, now);
+    }
+
+    pub(crate) fn delay_launch(&mut self, until: Timestamp) {
+        self.failures.retry_at = Some(until);
+    }
+
+    pub(crate) fn clear_failures(&mut self) {
+        self.failures = Failures::default();
     }
 }
 

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 
-use super::formats::StoredFate;
 use crate::model::offer::{
     AgentId, Attributes, BaseReservation, Bundle, Disk, DiskKind, Domain, Hostname,
     Megabytes, Offer, OperationId, ReservationId, TaskId, VolumeId,
@@ -60,8 +59,7 @@ pub struct Placement {
     /// Since when more than `needs` may be reserved. The surplus must be given back.
     #[serde(default)]
     pub over_since: Option<Timestamp>,
-    /// What has happened there. It is stored with the slot.
-    #[serde(skip)]
+    /// What has happened there.
     pub notes: PlaceNotes,
 }
 
@@ -71,7 +69,6 @@ pub struct Placement {
 pub struct PlaceNotes {
     /// Whether etcd may have been started there as a voter, with any member id. Then the
     /// volume may have important data even if the present member has never started.
-    #[serde(rename = "place_was_used")]
     pub was_used: bool,
     /// An operator has said that the host is gone for good.
     pub host_gone: bool,
@@ -268,7 +265,6 @@ pub struct AbandonedPlacement {
     /// The reason.
     pub why: String,
     /// Whether it is kept.
-    #[serde(flatten)]
     pub fate: Fate,
     /// The members that were there. If a pod uses the place again, their data is set
     /// aside.
@@ -312,9 +308,8 @@ impl AbandonedPlacement {
     }
 }
 
-/// The duty of an old place.
+/// Whether an old place is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "StoredFate", into = "StoredFate")]
 pub enum Fate {
     /// Its data may be the newest. It is kept until the voters are seen to have all of that.
     Keep,

@@ -18,7 +18,6 @@ pub struct Staging {
     /// The token of the next cluster.
     pub token: ClusterToken,
     /// Its initial members, in the order of their pods.
-    #[serde(rename = "founders")]
     pub initial_members: Vec<InitialMember>,
     /// As in [`super::Incarnation`].
     pub first_raft_index: Option<u64>,

@@ -1,15 +1,16 @@
-//! A slot: one reservation, and the member that lives in it.
+//! A member slot: one reservation, and the member that runs on it.
+//!
+//! Its transitions are beside the types that they change: in `desired.rs`, `launch.rs`, `membership.rs`,
+//! `replacement.rs` and `update.rs`.
 
 use std::collections::BTreeSet;
 
-use etcd_launch::{
-    LogPosition, MemberId, PodGeneration, PodIndex, SlotName, SupersededIdentity,
-};
+use etcd_launch::{PodGeneration, PodIndex, SlotName, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Duty, Failures, Launch, LaunchEnd, Membership, PlaceNotes, Placement, Update,
-    UpdateFailure, Wish,
+    AbandonedPlacement, Failures, Launch, Membership, Paused, PlaceNotes, Placement,
+    PlacementStage, Reached, Replacement, RestartRequest, SlotId, Update, UpdateFailure,
 };
 use crate::model::offer::Hostname;
 use crate::model::target::LaunchConfig;
@@ -18,179 +19,165 @@ use crate::model::time::Timestamp;
 /// A pod has one slot, and two while a new member joins beside the old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
-    /// The pod.
-    #[serde(skip)]
-    pub pod: PodIndex,
-    /// Whether the member stays or leaves.
-    #[serde(default)]
-    pub duty: Duty,
-    /// What the next launch is made of.
-    #[serde(flatten)]
-    pub wish: Wish,
-    /// The update in progress.
-    pub update: Update,
-    /// The last target that has failed here.
-    pub update_failure: Option<UpdateFailure>,
-    /// Incremented with every new place and every launch.
-    pub generation: PodGeneration,
-    /// The reservation.
-    pub placement: Option<Placement>,
-    /// The member in the cluster.
-    pub membership: Membership,
-    /// The newest launch.
-    pub launch: Option<Launch>,
-    /// Its recent failures.
-    pub failures: Failures,
-    /// The former members. Their ids are never used again, and their data on the volume may be
-    /// set aside.
-    pub superseded: BTreeSet<SupersededIdentity>,
-    /// Since when the member is known to be down.
-    pub down_since: Option<Timestamp>,
-    /// Whether the pod's step of the deploy plan is complete: its member was a healthy
-    /// voter. An operator can restart the step. After it is complete, the recovery plan
-    /// takes care of the pod.
-    #[serde(default)]
-    pub deployed: bool,
-    /// How far the log of the member is known to have come.
-    pub reached: Option<Reached>,
+    pub(super) id: SlotId,
+    pub(super) generation: PodGeneration,
+    pub(super) placement: Option<Placement>,
+    pub(super) deployed: bool,
+    pub(super) down_since: Option<Timestamp>,
+
+    pub(super) membership: Membership,
+    pub(super) superseded: BTreeSet<SupersededIdentity>,
+    pub(super) reached: Option<Reached>,
+
+    pub(super) launch: Option<Launch>,
+    pub(super) failures: Failures,
+
+    pub(super) launch_config: Option<LaunchConfig>,
+    pub(super) restart: Option<RestartRequest>,
+    pub(super) paused: Option<Paused>,
+
+    pub(super) replacement: Replacement,
+    pub(super) update: Update,
+    pub(super) update_failure: Option<UpdateFailure>,
 }
 
 impl Slot {
-    /// What a preview keeps of a slot whose procedures have ended.
-    pub(crate) fn settled(&self) -> Slot {
+    /// A slot that a scheduler without state has found. Without a task, `generation` has to exceed that of any earlier one.
+    pub(crate) fn adopted(
+        generation: PodGeneration,
+        membership: Membership,
+        placement: Option<Placement>,
+        launch: Option<Launch>,
+    ) -> Self {
         Slot {
-            wish: self.wish.clone(),
-            update_failure: self.update_failure.clone(),
-            placement: self.placement.clone(),
-            membership: self.membership.clone(),
-            launch: self.launch.clone(),
+            generation,
+            membership,
+            placement,
+            launch,
+            deployed: true,
             ..Slot::default()
         }
     }
 
-    /// The configurations of the next launch and of a rollback.
-    pub(crate) fn launch_configs_mut(
-        &mut self,
-    ) -> impl Iterator<Item = &mut LaunchConfig> {
-        let attempt = self.update.attempt_mut();
-        let previous = attempt.and_then(|attempt| attempt.previous_config.as_mut());
-        self.wish.launch_config.as_mut().into_iter().chain(previous)
+    /// What a preview keeps of a slot whose procedures have ended.
+    pub(crate) fn settled(self) -> Slot {
+        Slot {
+            launch_config: self.launch_config,
+            restart: self.restart,
+            paused: self.paused,
+            update_failure: self.update_failure,
+            placement: self.placement,
+            membership: self.membership,
+            launch: self.launch,
+            ..Slot::default()
+        }
+    }
+
+    /// The ID, which stays the same when the name changes.
+    pub fn id(&self) -> SlotId {
+        self.id
+    }
+
+    /// The pod that has the slot.
+    pub fn pod(&self) -> PodIndex {
+        self.id.pod()
     }
 
     /// What operators call it: `etcd-2`, or `etcd-2-leaving` beside its successor.
     pub fn name(&self) -> SlotName {
-        match self.duty.has_successor() {
-            true => SlotName::Leaving(self.pod),
-            false => SlotName::Current(self.pod),
+        if self.replacement.has_successor() {
+            SlotName::Leaving(self.pod())
+        } else {
+            SlotName::Current(self.pod())
         }
     }
 
-    /// What is noted of its place.
-    pub fn notes(&self) -> PlaceNotes {
-        let placement = self.placement.as_ref();
-        placement.map(|it| it.notes).unwrap_or_default()
+    /// Incremented with every new reservation and every launch.
+    pub fn generation(&self) -> PodGeneration {
+        self.generation
     }
 
-    /// Notes something of its place, if it has one.
-    pub fn note(&mut self, note: impl FnOnce(&mut PlaceNotes)) {
+    /// Voids the effects and reports of all earlier launches and reservations.
+    pub(crate) fn next_generation(&mut self) {
+        self.generation = self.generation.next();
+    }
+
+    /// Continues the count of the slot that this one takes the place of.
+    pub(crate) fn with_generation(self, generation: PodGeneration) -> Self {
+        Slot { generation, ..self }
+    }
+
+    /// The reservation with its volume.
+    pub fn placement(&self) -> Option<&Placement> {
+        self.placement.as_ref()
+    }
+
+    /// The reservation, whose stages and resizes belong to `places/`.
+    pub(crate) fn placement_mut(&mut self) -> Option<&mut Placement> {
+        self.placement.as_mut()
+    }
+
+    /// Gives the slot a reservation, and returns the one that it had.
+    pub(crate) fn assign(&mut self, placement: Placement) -> Option<Placement> {
+        self.next_generation();
+        self.placement.replace(placement)
+    }
+
+    /// Gives the slot a volume that its pod has left before, and returns the reservation that it had.
+    pub(crate) fn reassign(
+        &mut self,
+        mut former: AbandonedPlacement,
+    ) -> Option<Placement> {
+        former.placement.stage = PlacementStage::Confirmed;
+        former.placement.notes.was_used = true;
+        self.superseded.extend(former.superseded);
+        self.assign(former.placement)
+    }
+
+    /// Takes the reservation out of the slot.
+    pub(crate) fn vacate(&mut self) -> Option<Placement> {
+        let placement = self.placement.take()?;
+        self.next_generation();
+        Some(placement)
+    }
+
+    /// What is noted of its reservation.
+    pub fn notes(&self) -> PlaceNotes {
+        self.placement().map(|it| it.notes).unwrap_or_default()
+    }
+
+    /// Notes something of its reservation, if it has one.
+    pub(crate) fn note(&mut self, note: impl FnOnce(&mut PlaceNotes)) {
         if let Some(placement) = &mut self.placement {
             note(&mut placement.notes);
         }
     }
 
-    /// Records that etcd was started on the volume, or may have been.
-    pub(crate) fn note_started(&mut self) {
-        let votes = !self.membership.is_learner();
-        if let Some(enrolled) = self.membership.enrolled_mut() {
-            enrolled.started = true;
-            self.note(|place| place.was_used |= votes);
-        }
-    }
-
-    /// Whether its member is a voter that has its data. [`Membership::has_vote`] also counts
-    /// lost members.
-    pub(crate) fn votes(&self) -> bool {
-        self.membership.has_vote() && !self.membership.is_lost()
-    }
-
-    /// Whether the host of the pod's member has another address than the other members know.
-    pub fn has_moved(&self) -> bool {
-        let known = self.membership.enrolled().and_then(|enrolled| {
-            let (_, known) = enrolled.peer_url.split_once("://")?;
-            Some(known.rsplit_once(':')?.0)
-        });
-        let address = self.placement.as_ref().map(|it| it.address.as_str());
-        let address = address.filter(|address| !address.is_empty());
-        known.zip(address).is_some_and(|(known, now)| known != now)
-    }
-
-    /// The newest launch, if its task runs. Its etcd may be paused, or may have crashed.
-    pub fn running(&self) -> Option<&Launch> {
-        self.launch.as_ref().filter(|launch| launch.end.is_none())
-    }
-
-    /// Whether its task runs, as far as Mesos has reported.
-    pub fn runs(&self) -> bool {
-        self.running().is_some()
-    }
-
-    /// Whether the running task was launched for another member than the pod has now.
-    pub(crate) fn runs_as_former_member(&self) -> bool {
-        let running = self.running().filter(|launch| !launch.paused);
-        let launched_as = running.and_then(|launch| launch.member_id);
-        launched_as.is_some() && launched_as != self.membership.member_id()
-    }
-
-    /// Whether the scheduler has told the newest task to stop. It may have ended since.
-    pub(crate) fn is_told_to_stop(&self) -> bool {
-        let launch = self.launch.as_ref();
-        launch.is_some_and(|launch| launch.stop_asked.is_some())
-    }
-
-    /// How the newest launch has ended. `None` while it runs.
-    pub(crate) fn last_end(&self) -> Option<&LaunchEnd> {
-        self.launch.as_ref()?.end.as_ref()
-    }
-
-    /// Whether the member has to make way for another one.
-    pub fn is_to_be_replaced(&self) -> bool {
-        !matches!(self.duty, Duty::Serve | Duty::ServeOn(_))
-    }
-
-    /// The host of its place.
     pub(crate) fn hostname(&self) -> Option<Hostname> {
-        let placement = self.placement.as_ref()?;
-        Some(placement.hostname.clone())
+        Some(self.placement()?.hostname.clone())
     }
 
-    /// How far the log of the pod's present member is known to have come.
-    pub fn reached(&self) -> Option<LogPosition> {
-        let reached = self.reached.as_ref()?;
-        let member_id = self.membership.member_id()?;
-        (reached.member_id == member_id).then_some(reached.position)
+    /// Whether the pod's step of the plan `deploy` is complete, because its member was a healthy voter. From then on, the
+    /// plan `recovery` takes care of the pod.
+    pub fn is_deployed(&self) -> bool {
+        self.deployed
     }
 
-    /// The launch configuration of the last launch. `launch_config` may already be the one for the next
-    /// launch.
-    pub fn launched_launch_config(&self) -> Option<&LaunchConfig> {
-        let updating = self.updating().filter(|updating| {
-            let launch = self.launch.as_ref();
-            launch.is_none_or(|launch| launch.generation <= updating.generation)
-        });
-        updating.map_or(self.wish.launch_config.as_ref(), |it| {
-            it.previous_config.as_ref()
-        })
+    /// The member serves. Its deployment is not complete while a restart is requested.
+    pub(crate) fn complete_deployment(&mut self) {
+        self.deployed |= self.restart.is_none();
     }
-}
 
-/// How far a member's log is known to have come on its disk. etcd itself does not notice
-/// an older copy of its data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reached {
-    /// The member. The position says nothing about other members.
-    pub member_id: MemberId,
-    /// The position in the log.
-    pub position: LogPosition,
-    /// When it was recorded.
-    pub at: Timestamp,
+    pub(crate) fn repeat_deployment(&mut self) {
+        self.deployed = false;
+    }
+
+    /// Since when the member is known to be down.
+    pub fn down_since(&self) -> Option<Timestamp> {
+        self.down_since
+    }
+
+    pub(crate) fn track_downtime(&mut self, is_down: bool, now: Timestamp) {
+        self.down_since = is_down.then(|| self.down_since.unwrap_or(now));
+    }
 }

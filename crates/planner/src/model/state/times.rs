@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{
-    Duty, Failures, Maintenance, PersistedState, Placement, PlacementStage, ResizeStage,
-    Restore, Slot, Stage, back_off,
+    Failures, Maintenance, PersistedState, Placement, PlacementStage, Replacement,
+    ResizeStage, Restore, Slot, Stage, back_off,
 };
 use crate::model::time::Timestamp;
 
@@ -110,12 +110,12 @@ fn of_failures(failures: &mut Failures, visit: Visitor<'_>) {
 }
 
 fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
-    match &mut slot.duty {
-        Duty::Serve | Duty::ServeOn(_) | Duty::Leave(_, None) => {}
-        Duty::Replace(request) | Duty::Leave(_, Some(request)) | Duty::Stay(request) => {
-            visit(&mut request.since, Past)
-        }
-        Duty::HandOver(request, since) => {
+    match &mut slot.replacement {
+        Replacement::Idle | Replacement::GivenUp(_) | Replacement::Leaving(_, None) => {}
+        Replacement::Requested(request)
+        | Replacement::Leaving(_, Some(request))
+        | Replacement::Cancelled(request) => visit(&mut request.since, Past),
+        Replacement::HandingOver(request, since) => {
             past([Some(&mut request.since), Some(since)], visit)
         }
     }
@@ -134,7 +134,7 @@ fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
     of_failures(&mut slot.failures, visit);
     past(
         [
-            slot.wish.paused.as_mut().map(|paused| &mut paused.since),
+            slot.paused.as_mut().map(|paused| &mut paused.since),
             slot.update
                 .attempt_mut()
                 .map(|updating| &mut updating.since),

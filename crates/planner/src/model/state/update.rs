@@ -3,7 +3,7 @@
 use etcd_launch::PodGeneration;
 use serde::{Deserialize, Serialize};
 
-use super::{Failures, Resize, ResizeStage, Slot, TargetId};
+use super::{Failures, Resize, ResizeStage, RestartRequest, Slot, TargetId};
 use crate::model::target::{LaunchConfig, Needs};
 use crate::model::time::Timestamp;
 
@@ -166,7 +166,7 @@ impl Slot {
         let launch = self.launch.as_ref();
         let is_relaunched =
             launch.is_some_and(|launch| launch.generation > attempt.generation);
-        let has_old_member = !is_relaunched || self.duty.request().is_some();
+        let has_old_member = !is_relaunched || self.replacement.request().is_some();
         if !self.votes() || (self.is_moved_by_update() && has_old_member) {
             UpdateStage::Moving
         } else if is_relaunched {
@@ -202,7 +202,7 @@ impl Slot {
                 self.update = Update::Restarting(
                     self.next_attempt(restart.at, restart.previous_needs),
                 );
-                self.wish.launch_config = Some(restart.launch_config);
+                self.launch_config = Some(restart.launch_config);
                 self.failures = Failures::default();
             }
             (Move(_permit, at), Idle | Restarting | Moving | Observing) => {
@@ -216,7 +216,7 @@ impl Slot {
             (Withdraw, Restarting | Moving) => {
                 // A member that was to move has never had the new configuration.
                 if let Update::Restarting(attempt) = std::mem::take(&mut self.update) {
-                    self.wish.launch_config = attempt.previous_config;
+                    self.launch_config = attempt.previous_config;
                 }
             }
             (Finish, Restarting | Moving | Observing) => self.update = Update::Idle,
@@ -247,7 +247,7 @@ impl Slot {
             Some(unproven) => {
                 (&unproven.previous_config, unproven.previous_needs.or(needs))
             }
-            None => (&self.wish.launch_config, needs),
+            None => (&self.launch_config, needs),
         };
         UpdateAttempt {
             since,
@@ -274,27 +274,9 @@ impl Slot {
                 missing_since: None,
             });
         }
-        self.wish.launch_config = attempt.previous_config;
-        self.wish.restart_asked = true;
+        self.launch_config = attempt.previous_config;
+        self.request_restart(RestartRequest::Normal);
         self.failures = Failures::default();
-    }
-
-    /// A successor takes over the unfinished update of its old member.
-    pub(crate) fn take_update_of(&mut self, old: &mut Slot) {
-        self.update = std::mem::take(&mut old.update);
-    }
-
-    /// The successor is given up. Its pause and its failure stay with the pod, and so does its update if another successor
-    /// will follow.
-    pub(crate) fn take_back(&mut self, successor: &Slot) {
-        if self.update == Update::Idle && self.is_to_be_replaced() {
-            self.update = successor.update.clone();
-        }
-        self.update_failure = successor
-            .update_failure
-            .clone()
-            .or(self.update_failure.take());
-        self.wish.paused = self.wish.paused.take().or(successor.wish.paused.clone());
     }
 }
 

@@ -27,9 +27,7 @@ fn places(
 ) -> Vec<&Placement> {
     let slots = state.slots.iter();
     let slots = slots.filter(|(other, _)| !leaves_first || *other != index);
-    slots
-        .filter_map(|(_, slot)| slot.placement.as_ref())
-        .collect()
+    slots.filter_map(|(_, slot)| slot.placement()).collect()
 }
 
 /// Whether a present offer from another agent suits the member's successor.
@@ -73,7 +71,7 @@ pub(crate) fn could_move_with(
     let places = places(&draft.state, index, leaves_first);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
     let rules = Rules::of(draft, target, index, &spots);
-    let own = draft.slot(index).placement.as_ref().map(|it| &it.agent_id);
+    let own = draft.slot(index).placement().map(|it| &it.agent_id);
     let mut refusals = draft.refusals.get(&index).cloned().unwrap_or_default();
     let offers = draft.untaken_offers().into_iter();
     let now = draft.calendar();
@@ -107,7 +105,7 @@ pub(crate) fn could_stay_with(
     let places = places(&draft.state, index, true);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
     let rules = Rules::of(draft, target, index, &spots);
-    let Some(own) = &draft.slot(index).placement else {
+    let Some(own) = draft.slot(index).placement() else {
         return Ok(());
     };
     let mut refusals = BTreeMap::new();
@@ -144,7 +142,7 @@ pub(crate) fn may_be_elsewhere(
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
     let slots = state.slots.values();
     let taken: Vec<&AgentId> = slots
-        .filter_map(|slot| Some(&slot.placement.as_ref()?.agent_id))
+        .filter_map(|slot| Some(&slot.placement()?.agent_id))
         .collect();
     let constraints = model.target.placement.constraints();
     agents.values().any(|agent| {

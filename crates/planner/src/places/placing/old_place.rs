@@ -9,7 +9,7 @@ use super::may_be_elsewhere;
 use crate::model::effect::Operation;
 use crate::model::observed::{RoomSeen, VolumeSeen};
 use crate::model::offer::{AgentId, Offer, OfferId};
-use crate::model::state::{AbandonedPlacement, Fate, Placement, PlacementStage};
+use crate::model::state::{AbandonedPlacement, Fate, Placement};
 use crate::places::fallback;
 use crate::turn::draft::Draft;
 
@@ -30,10 +30,9 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
         })
     };
     let others = draft.state.slots.values();
-    let others: Vec<&Placement> =
-        others.filter_map(|slot| slot.placement.as_ref()).collect();
+    let others: Vec<&Placement> = others.filter_map(|slot| slot.placement()).collect();
     // The executor would refuse data of an unknown member.
-    let known = !draft.slot(index).superseded.is_empty();
+    let known = !draft.slot(index).superseded().is_empty();
     let knows_data = |old: &AbandonedPlacement| known || !old.superseded.is_empty();
     let found = draft.state.abandoned.iter().rposition(|old| {
         let is_free =
@@ -55,13 +54,7 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
         return false;
     }
     let old = draft.state.abandoned.remove(found);
-    let mut placement = old.placement;
-    placement.stage = PlacementStage::Confirmed;
-    let slot = draft.slot_mut(index);
-    slot.generation = slot.generation.next();
-    slot.placement = Some(placement);
-    slot.superseded.extend(old.superseded);
-    slot.note(|place| place.was_used = true);
+    draft.slot_mut(index).reassign(old);
     let seen = VolumeSeen {
         present: true,
         since: draft.now(),

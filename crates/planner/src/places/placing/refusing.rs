@@ -6,7 +6,7 @@ use etcd_launch::SlotName;
 
 use crate::model::offer::{AgentId, Bundle, Disk, Offer};
 use crate::model::refusal::OfferRefusal;
-use crate::model::state::{Duty, PersistedState};
+use crate::model::state::{PersistedState, Replacement};
 use crate::model::target::{DiskRequirement, Target};
 use crate::model::time::Timestamp;
 use crate::model::{Model, address};
@@ -73,8 +73,9 @@ impl<'a> Rules<'a> {
     fn awaits_another(&self) -> bool {
         let slots = &self.state.slots;
         let mut names = [self.pod, self.pod.leaving()].into_iter();
-        let since =
-            names.find_map(|name| Some(slots.get(name)?.duty.request().as_ref()?.since));
+        let since = names.find_map(|name| {
+            Some(slots.get(name)?.replacement().request().as_ref()?.since)
+        });
         let is_new = |since| self.now.since(since) < PREFERS_OTHERS_FOR;
         since.is_some_and(is_new) && self.has_free_agent(|_| true)
     }
@@ -85,11 +86,11 @@ impl<'a> Rules<'a> {
         staying: &[Spot<'_>],
         offer: &Offer,
     ) -> bool {
-        let Some(Duty::HandOver(_, since)) = self
+        let Some(Replacement::HandingOver(_, since)) = self
             .state
             .slots
             .get(self.pod.leaving())
-            .map(|slot| &slot.duty)
+            .map(|slot| slot.replacement())
         else {
             return false;
         };
@@ -109,7 +110,7 @@ impl<'a> Rules<'a> {
         let Some(agents) = self.model.observed.agents.as_ref() else {
             return false;
         };
-        let places = slots.values().filter_map(|slot| slot.placement.as_ref());
+        let places = slots.values().filter_map(|slot| slot.placement());
         let taken: Vec<&AgentId> = places.map(|place| &place.agent_id).collect();
         let constraints = self.target.placement.constraints();
         agents.values().any(|agent| {
@@ -175,7 +176,7 @@ impl<'a> Rules<'a> {
             .state
             .slots
             .values()
-            .filter_map(|slot| slot.placement.as_ref());
+            .filter_map(|slot| slot.placement());
         let is_shared = places.any(|place| {
             place.address == offer.address
                 && place.agent_id != offer.agent_id

@@ -50,7 +50,7 @@ pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Conditio
 fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Condition> {
     let state = &model.state;
     let slot = state.slots.get(index);
-    let not_replaced = slot.and_then(|slot| slot.duty.given_up());
+    let not_replaced = slot.and_then(|slot| slot.replacement().given_up());
     if let (PlanName::Recovery, Some(why)) = (plan, not_replaced) {
         return Some(Condition::new(
             Code::NotReplaced,
@@ -62,7 +62,7 @@ fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Con
         return None;
     }
     let is_undone = match plan {
-        PlanName::Deploy => !slot.is_some_and(|slot| slot.deployed),
+        PlanName::Deploy => !slot.is_some_and(|slot| slot.is_deployed()),
         PlanName::Recovery => needs_recovery(model, index),
         PlanName::Update => {
             slot.is_some_and(|slot| !model.target.is_launch_config_of(slot))

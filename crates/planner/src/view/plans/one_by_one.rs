@@ -55,7 +55,7 @@ fn rolling_step(
     let failure = state
         .slots
         .values()
-        .filter(|slot| plan == PlanName::Update && slot.pod.slot() == index)
+        .filter(|slot| plan == PlanName::Update && slot.pod().slot() == index)
         .find_map(|slot| launch_config::update_failure(model, slot));
     let is_forced = state.overrides.is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
@@ -75,7 +75,7 @@ fn rolling_step(
         && !slot.is_some_and(|slot| {
             let is_untouched =
                 slot.updating().is_none() && slot.update_failure().is_none();
-            slot.deployed && (slot.votes() || is_untouched)
+            slot.is_deployed() && (slot.votes() || is_untouched)
         })
         && !is_forced
     {

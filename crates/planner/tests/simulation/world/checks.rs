@@ -34,7 +34,7 @@ impl World {
             .state
             .slots
             .values()
-            .filter_map(|pod| Some(&pod.placement.as_ref()?.hostname))
+            .filter_map(|pod| Some(&pod.placement()?.hostname))
             .collect();
         let distinct: BTreeSet<_> = hosts.iter().collect();
         if distinct.len() != hosts.len() {
@@ -172,7 +172,7 @@ impl World {
         let state = &self.model.state;
         let asked = state.rolling_restart.as_ref().map(|asked| asked.since);
         let restarted_since = |pod: &etcd_planner::model::state::Slot| {
-            let issued = pod.launch.as_ref().map(|launch| launch.issued);
+            let issued = pod.launch().map(|launch| launch.issued);
             asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
         };
         let decided = state.abandoned.iter().all(|place| {
@@ -186,7 +186,7 @@ impl World {
                 && !(state.unread_volumes.contains(id) && is_offered())
         });
         let nobody_else = decided
-            && state.slots.values().len() == usize::from(self.model.target.members);
+            && state.slots.values().count() == usize::from(self.model.target.members);
         matches!(state.cluster, Cluster::Formed(_))
             && state.maintenance.open().is_none()
             && state.authority.rotation.is_none()
@@ -200,24 +200,21 @@ impl World {
                 .map(SlotName::of)
                 .all(|index| {
                     state.slots.get(index).is_some_and(|pod| {
-                        pod.deployed
-                            && !pod.wish.restart_asked
-                            && pod.duty.request().is_none()
-                            && pod.duty.way().is_none()
-                            && pod.wish.paused.is_none()
+                        pod.is_deployed()
+                            && pod.restart().is_none()
+                            && pod.replacement().request().is_none()
+                            && pod.replacement().method().is_none()
+                            && pod.paused().is_none()
                             && restarted_since(pod)
-                            && pod
-                                .launch
-                                .as_ref()
-                                .is_some_and(|it| it.stop_asked.is_none())
-                            && pod.wish.launch_config.as_ref()
+                            && pod.launch().is_some_and(|it| it.stop_asked.is_none())
+                            && pod.launch_config()
                                 == Some(
                                     &self
                                         .model
                                         .target
                                         .launch_config(self.model.target.tls),
                                 )
-                            && pod.placement.as_ref().is_some_and(|placement| {
+                            && pod.placement().is_some_and(|placement| {
                                 placement.needs == self.model.target.needs
                                     && placement.user.as_ref()
                                         == Some(&self.model.target.user)
@@ -285,10 +282,7 @@ impl World {
     /// is reserved but what is to be given back.
     fn check_reserved(&self) -> Result<(), String> {
         let state = &self.model.state;
-        let of_pods = state
-            .slots
-            .values()
-            .filter_map(|pod| pod.placement.as_ref());
+        let of_pods = state.slots.values().filter_map(|pod| pod.placement());
         let of_pods: BTreeMap<&ReservationId, &Placement> =
             of_pods.map(|at| (&at.reservation_id, at)).collect();
         let given_up = state
@@ -348,7 +342,7 @@ impl World {
     pub(super) fn is_older_copy(&self, wal: &Wal) -> bool {
         let mut pods = self.stored.slots.values();
         let its =
-            pods.find(|pod| pod.membership.member_id() == Some(wal.identity.member_id));
+            pods.find(|pod| pod.membership().member_id() == Some(wal.identity.member_id));
         let reached = its.and_then(|pod| pod.reached());
         reached.is_some_and(|reached| wal.log < reached.index)
     }

@@ -38,10 +38,10 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     let log = reached.map(|it| it.index).max().unwrap_or_default();
     for (name, slot) in state.slots.iter() {
         let (placement, identity) = (
-            slot.placement.clone().unwrap(),
+            slot.placement().cloned().unwrap(),
             state.identity_of(name).unwrap(),
         );
-        let is_learner = !slot.membership.has_vote();
+        let is_learner = !slot.membership().has_vote();
         let url = format!("http://{}:2380", placement.address);
         let cluster = world.etcd.clusters.entry(identity.cluster_id).or_default();
         cluster.committed = log;
@@ -54,7 +54,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
             wal: Some(crate::etcd::Wal::new(identity, log, FIRST_ETCD.minor)),
             ..Disk::default()
         };
-        let agent = reserve(&mut world, slot.pod.slot(), &placement, disk);
+        let agent = reserve(&mut world, slot.pod().slot(), &placement, disk);
         if let Some(launch) = slot.running() {
             let task = task(
                 launch,

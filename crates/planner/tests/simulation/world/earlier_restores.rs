@@ -97,11 +97,11 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         reserve(&mut world, former.pod.slot(), &former.placement, disk);
     }
     for slot in state.slots.values() {
-        let Some(placement) = &slot.placement else {
+        let Some(placement) = slot.placement() else {
             continue;
         };
         let disk = disk_of(&placement.reservation_id);
-        let agent = reserve(&mut world, slot.pod.slot(), placement, disk);
+        let agent = reserve(&mut world, slot.pod().slot(), placement, disk);
         let Some(launch) = slot.running() else {
             continue;
         };

@@ -416,7 +416,7 @@ impl World {
             return;
         }
         for (index, pod) in self.model.state.slots.iter() {
-            let member_id = pod.membership.member_id();
+            let member_id = pod.membership().member_id();
             let mut clusters = self.etcd.clusters.values();
             let member = clusters.find_map(|it| it.members.get(&member_id?));
             let Some(member) = member.filter(|member| member.serving) else {

@@ -8,7 +8,7 @@ use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::event::TaskStatus;
 use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::model::state::{Cluster, HowToReplace, NewPlace, VolumeFault};
+use etcd_planner::model::state::{Cluster, NewPlace, ReplaceOptions, VolumeFault};
 
 use super::sources::Source;
 use super::{TaskPhase, World};
@@ -348,7 +348,7 @@ impl World {
                 });
             }
         }
-        let how = HowToReplace {
+        let how = ReplaceOptions {
             place: NewPlace::Elsewhere,
             force: false,
         };
@@ -372,7 +372,7 @@ impl World {
             .state
             .slots
             .values()
-            .filter(|slot| slot.membership.has_vote());
+            .filter(|slot| slot.membership().has_vote());
         let mut tasks =
             members.filter_map(|slot| self.tasks.get(&slot.running()?.task_id));
         tasks.any(|task| self.hidden.expired.contains(&task.agent))
@@ -417,9 +417,7 @@ impl World {
                     .is_some_and(|launch| launch.task_id == status.task_id)
             });
             self.hidden.known_read_only.extend(
-                slot.and_then(|slot| {
-                    Some(slot.placement.as_ref()?.reservation_id.clone())
-                }),
+                slot.and_then(|slot| Some(slot.placement()?.reservation_id.clone())),
             );
         }
     }

@@ -7,7 +7,7 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::quorum;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{Cluster, HowToReplace, RestoreStage};
+use etcd_planner::model::state::{Cluster, ReplaceOptions, RestoreStage};
 
 use super::World;
 
@@ -221,7 +221,7 @@ impl World {
             Operation::Reseed => Command::Reseed { pod, fenced },
             Operation::Replace => Command::ReplacePod {
                 pod,
-                how: HowToReplace::default(),
+                how: ReplaceOptions::default(),
                 dry_run: false,
             },
             Operation::Restart => Command::RestartPod { pod },
@@ -274,7 +274,7 @@ impl World {
     }
 
     pub(super) fn agent_of(&self, pod: SlotName) -> Option<usize> {
-        self.agent_number(&self.stored.slots.get(pod)?.placement.as_ref()?.agent_id)
+        self.agent_number(&self.stored.slots.get(pod)?.placement()?.agent_id)
     }
 
     fn kill_a_members_host(&mut self) {

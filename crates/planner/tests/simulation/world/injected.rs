@@ -94,8 +94,8 @@ impl World {
     }
 
     fn faults_of(&self, slot: &Slot, cluster: &Cluster) -> Option<Vec<Injected>> {
-        let (pod, place) = (slot.name(), slot.placement.as_ref()?);
-        let member_id = slot.membership.enrolled()?.member_id;
+        let (pod, place) = (slot.name(), slot.placement()?);
+        let member_id = slot.membership().enrolled()?.member_id;
         let member = cluster.members.get(&member_id)?;
         let agent = self
             .agents
@@ -125,7 +125,7 @@ impl World {
                 _ => return None,
             };
             // Without a quorum, a learner is not launched, so nobody looks at its volume.
-            let is_launched = slot.wish.paused.is_none()
+            let is_launched = slot.paused().is_none()
                 && (!member.is_learner || cluster.leader.is_some());
             // A running task is still finding it out.
             return (is_launched && slot.running().is_none()).then(|| vec![of_pod(code)]);
@@ -147,7 +147,7 @@ impl World {
         } else if member.hangs {
             // Without a quorum, a learner would not answer anyway.
             let is_expected_to_answer =
-                slot.membership.has_vote() || cluster.leader.is_some();
+                slot.membership().has_vote() || cluster.leader.is_some();
             faults.extend(is_expected_to_answer.then_some(Injected::Hang(pod)));
         } else {
             if self.hidden.expired.contains(&agent) && member.serving {

@@ -203,11 +203,7 @@ impl World {
         let Some(&RestoreSource::Member { pod, identity }) = restore.source() else {
             return None;
         };
-        let volume = model.state.slots[pod]
-            .placement
-            .as_ref()?
-            .reservation_id
-            .clone();
+        let volume = model.state.slots[pod].placement()?.reservation_id.clone();
         let held = self
             .agents
             .iter()
@@ -234,7 +230,7 @@ impl World {
             // No command starts from a learner's data. A restore saves it, which `check_deleted` holds it to.
             let is_learner = |wal: &&Wal| {
                 self.stored.slots.values().any(|slot| {
-                    matches!(&slot.membership, Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
+                    matches!(slot.membership(), Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
                 })
             };
             let mut all = wals(agent, true).filter(|wal| !is_learner(wal));
@@ -277,12 +273,11 @@ impl World {
     /// Checks what the next stored state decides: the source of a rollback, and the agent of a learner.
     pub(super) fn check_choices(&mut self, next: &PersistedState) -> Result<(), String> {
         for (pod, slot) in next.slots.iter() {
-            let before = self.stored.slots.get(pod).map(|slot| &slot.membership);
-            let is_new = matches!(slot.membership, Membership::Adding { .. })
+            let before = self.stored.slots.get(pod).map(|slot| slot.membership());
+            let is_new = matches!(slot.membership(), Membership::Adding { .. })
                 && before == Some(&Membership::Absent);
             let agent = slot
-                .placement
-                .as_ref()
+                .placement()
                 .and_then(|placement| self.agent_number(&placement.agent_id));
             if let Some(agent) = agent.filter(|_| is_new)
                 && self.agents[agent].is_dead

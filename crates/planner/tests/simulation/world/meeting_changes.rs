@@ -7,8 +7,8 @@ use etcd_planner::health::assess;
 use etcd_planner::health::member_status;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::HowToReplace;
 use etcd_planner::model::state::ReplaceCause;
+use etcd_planner::model::state::ReplaceOptions;
 
 use super::World;
 
@@ -128,8 +128,7 @@ impl World {
         }
         for (pod, slot) in self.stored.slots.clone().iter() {
             let agent = slot
-                .placement
-                .as_ref()
+                .placement()
                 .and_then(|placement| self.agent_number(&placement.agent_id));
             if agent.is_some_and(|agent| self.agents[agent].is_dead) {
                 self.request_replacement(pod);
@@ -138,7 +137,7 @@ impl World {
     }
 
     fn request_replacement(&mut self, pod: SlotName) {
-        let how = HowToReplace::default();
+        let how = ReplaceOptions::default();
         if replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
             .is_ok()
         {

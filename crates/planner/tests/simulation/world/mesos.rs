@@ -403,7 +403,7 @@ impl World {
             Effect::RenewCertificates { pod, .. } => {
                 let signed_by = self.stored.authority.signs_for_peers();
                 let pod = self.stored.slots.get(*pod);
-                let id = pod.and_then(|pod| pod.membership.member_id());
+                let id = pod.and_then(|pod| pod.membership().member_id());
                 let mut clusters = self.etcd.clusters.values_mut();
                 if let Some(member) = clusters.find_map(|it| it.members.get_mut(&id?)) {
                     member.tls.signed_by = signed_by;

@@ -12,7 +12,7 @@ use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::retained::VolumeState;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::{
-    EndKind, HowToReplace, MaintenanceRequest, Membership, NewPlace, Placement, Slot,
+    EndKind, MaintenanceRequest, Membership, NewPlace, Placement, ReplaceOptions, Slot,
 };
 use etcd_planner::model::versions;
 
@@ -115,8 +115,13 @@ impl World {
             for plan in forced {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(plan));
             }
-            let mut pods = self.model.state.slots.values();
-            if pods.any(|pod| pod.update_failure().is_some()) {
+            if self
+                .model
+                .state
+                .slots
+                .values()
+                .any(|pod| pod.update_failure().is_some())
+            {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(PlanName::Update));
             }
             // Also those that are not wanted any more: a paused one does not leave.
@@ -149,7 +154,7 @@ impl World {
 
     /// An agent has returned as another one, without the pod's reservation.
     fn give_up_unknown_agents(&mut self) {
-        for place in self.stored.slots.values().flat_map(|slot| &slot.placement) {
+        for place in self.stored.slots.values().flat_map(|slot| slot.placement()) {
             let has_it = |it: &Agent| {
                 it.id == place.agent_id || it.reserved.contains_key(&place.reservation_id)
             };
@@ -229,12 +234,12 @@ impl World {
 
     /// The right disk is gone, so members with an older one begin anew.
     fn reset_older_copies(&mut self) {
-        let how = HowToReplace {
+        let how = ReplaceOptions {
             place: NewPlace::InPlace,
             force: false,
         };
         let pods = self.model.state.slots.iter().filter(|(_, pod)| {
-            let end = pod.launch.as_ref().and_then(|launch| launch.end.as_ref());
+            let end = pod.launch().and_then(|launch| launch.end.as_ref());
             end.is_some_and(|end| end.kind == EndKind::DataBehind)
         });
         // Or those that are silent while the others serve.
@@ -287,7 +292,7 @@ impl World {
             NewPlace::Elsewhere,
         ][self.pick(4)];
         let force = self.chance.once_in(4);
-        let how = HowToReplace { place, force };
+        let how = ReplaceOptions { place, force };
         let taken =
             replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
                 .is_ok();
@@ -318,7 +323,7 @@ impl World {
         let by = || "alice".to_owned();
         let replace = |place, force| Event::ReplaceAsked {
             pod,
-            how: HowToReplace { place, force },
+            how: ReplaceOptions { place, force },
         };
         let event = match which {
             0 => Event::PauseAsked { pod, by: by() },
@@ -574,7 +579,7 @@ impl World {
     fn work_by_hand(&mut self) {
         let members = u64::from(self.model.target.members);
         let pod = SlotName::of(u16::try_from(self.pick(members)).unwrap());
-        let member = self.model.state.slots.get(pod).map(|pod| &pod.membership);
+        let member = self.model.state.slots.get(pod).map(|pod| pod.membership());
         let enrolled = member.and_then(Membership::enrolled).cloned();
         match (self.pick(4), enrolled) {
             (0 | 1, _) => {
@@ -597,7 +602,7 @@ impl World {
                         .state
                         .slots
                         .values()
-                        .any(|it| it.wish.paused.is_some()) => {}
+                        .any(|it| it.paused().is_some()) => {}
             (_, Some(enrolled)) => {
                 let added_again = self.chance.once_in(2);
                 let done = self.remove_by_hand(enrolled.member_id);
@@ -616,10 +621,10 @@ impl World {
         let pods = self.model.state.slots.values();
         let known: BTreeSet<MemberId> = pods
             .clone()
-            .filter_map(|pod| pod.membership.member_id())
+            .filter_map(|pod| pod.membership().member_id())
             .collect();
         let adding: Vec<String> = pods
-            .filter_map(|pod| match &pod.membership {
+            .filter_map(|pod| match pod.membership() {
                 Membership::Adding { peer_url } => Some(peer_url.clone()),
                 _ => None,
             })
@@ -707,7 +712,7 @@ impl World {
         command: Option<&PlanCommand>,
     ) -> Result<(), String> {
         let deploying = |state: &PersistedState, index: SlotName| {
-            let deployed = state.slots.get(index).is_some_and(|pod| pod.deployed);
+            let deployed = state.slots.get(index).is_some_and(|pod| pod.is_deployed());
             !deployed && !state.overrides.is_forced(PlanName::Deploy, index)
         };
         let wanted = (0..self.model.target.members).map(SlotName::of);
@@ -718,7 +723,7 @@ impl World {
             return Ok(());
         }
         let is_held = |(index, slot): (SlotName, &Slot)| {
-            matches!(slot.membership, Membership::InitialMember(_))
+            matches!(slot.membership(), Membership::InitialMember(_))
                 && deploying(next, index)
         };
         if self.stored.cluster == Cluster::Unborn && next.slots.iter().any(is_held) {
@@ -733,13 +738,13 @@ impl World {
             // An old member that gets its pod back brings its place along.
             let old = self.stored.slots.get(index.leaving());
             let is_new = |place: &Placement| {
-                let old = old.and_then(|old| old.placement.as_ref());
+                let old = old.and_then(|old| old.placement());
                 old.is_none_or(|old| old.reservation_id != place.reservation_id)
             };
-            let placed = before.placement.is_none()
-                && after.placement.as_ref().is_some_and(is_new);
-            let added = before.membership == Membership::Absent
-                && matches!(after.membership, Membership::Adding { .. });
+            let placed =
+                before.placement().is_none() && after.placement().is_some_and(is_new);
+            let added = *before.membership() == Membership::Absent
+                && matches!(after.membership(), Membership::Adding { .. });
             if placed || added {
                 return Err(format!("{index} was begun while the plan was paused"));
             }

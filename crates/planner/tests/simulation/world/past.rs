@@ -11,7 +11,7 @@ use etcd_planner::health::quorum;
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{Cluster, HowToReplace};
+use etcd_planner::model::state::{Cluster, ReplaceOptions};
 
 use super::World;
 
@@ -161,7 +161,7 @@ impl World {
         let command = match operation {
             Operation::Replace => Command::ReplacePod {
                 pod: fenced[0],
-                how: HowToReplace::default(),
+                how: ReplaceOptions::default(),
                 dry_run: false,
             },
             Operation::Restore(_) | Operation::Rollback => Command::Restore {
@@ -234,7 +234,7 @@ impl World {
             .is_some_and(|restore| restore.is_under_way());
         state.cluster.is_formed()
             && !is_restoring
-            && state.slots.values().len() == usize::from(members)
+            && state.slots.values().count() == usize::from(members)
             && (0..members)
                 .all(|pod| member_status::of(&self.model, SlotName::of(pod)).is_serving())
     }

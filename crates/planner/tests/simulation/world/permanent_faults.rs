@@ -76,15 +76,15 @@ impl World {
             self.break_host(agent);
         }
         self.run_until(REPAIRED_WITHIN, |world| {
-            let mut tasks = world
+            world
                 .model
                 .state
                 .slots
                 .values()
-                .filter_map(|slot| world.tasks.get(&slot.running()?.task_id));
-            tasks.all(|task| !world.permanent.by_agent.contains_key(&task.agent))
+                .filter_map(|slot| world.tasks.get(&slot.running()?.task_id))
+                .all(|task| !world.permanent.by_agent.contains_key(&task.agent))
                 && Verdict::of(&world.conditions()) == Verdict::Healthy
-                && world.model.state.slots.values().len()
+                && world.model.state.slots.values().count()
                     == usize::from(world.model.target.members)
         })?;
         // Within one cluster, each step has checked that no acknowledged write is lost.

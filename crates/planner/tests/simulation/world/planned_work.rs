@@ -4,7 +4,7 @@ use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{HowToReplace, NewPlace};
+use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
 use super::World;
 
@@ -24,15 +24,14 @@ impl World {
         let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
         let replace = |place| Command::ReplacePod {
             pod,
-            how: HowToReplace {
+            how: ReplaceOptions {
                 place,
                 force: false,
             },
             dry_run: false,
         };
         let host = self.model.state.slots[pod]
-            .placement
-            .as_ref()
+            .placement()
             .unwrap()
             .hostname
             .clone();

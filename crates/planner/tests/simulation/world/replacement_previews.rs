@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use etcd_launch::{MemberId, SlotName};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::offer::VolumeId;
-use etcd_planner::model::state::{HowToReplace, NewPlace};
+use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
 use super::World;
 use crate::chance::by_seed;
@@ -35,7 +35,7 @@ enum Twist {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplacementCase {
     pub(crate) members: u16,
-    how: HowToReplace,
+    how: ReplaceOptions,
     spare: SpareAgent,
     twist: Twist,
 }
@@ -63,7 +63,7 @@ impl ReplacementCase {
         );
         ReplacementCase {
             members,
-            how: HowToReplace { place, force },
+            how: ReplaceOptions { place, force },
             spare: by_seed(seed, &[Free, Missing, Full, Free, Missing]),
             twist: by_seed(
                 seed,
@@ -289,8 +289,8 @@ impl World {
     ) -> Result<Outcome, String> {
         let slot = &self.stored.slots[pod];
         let (old_id, placement) = (
-            slot.membership.member_id().unwrap(),
-            slot.placement.as_ref().unwrap(),
+            slot.membership().member_id().unwrap(),
+            slot.placement().unwrap(),
         );
         let initial: BTreeSet<MemberId> = self
             .current_cluster()
@@ -348,7 +348,7 @@ impl World {
             .stored
             .slots
             .values()
-            .any(|slot| slot.duty.request().is_some());
+            .any(|slot| slot.replacement().request().is_some());
         Ok(outcome)
     }
 }

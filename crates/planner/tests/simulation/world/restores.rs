@@ -104,7 +104,7 @@ impl World {
         let is_reported = |pod: &SlotName| {
             let state = &self.model.state;
             let slot = &state.slots[*pod];
-            let place = slot.placement.as_ref();
+            let place = slot.placement();
             let held = self
                 .agents
                 .iter()

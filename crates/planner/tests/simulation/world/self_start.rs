@@ -104,7 +104,7 @@ impl World {
         let recorded = recorded.cluster_id;
         let is_known = |member: MemberId| {
             let mut slots = copy.state.slots.values();
-            slots.any(|slot| slot.membership.member_id() == Some(member))
+            slots.any(|slot| slot.membership().member_id() == Some(member))
         };
         // After a shrink alone, nothing runs that the copy lacks, and the scheduler carries on.
         let must_hold = serving.iter().any(|(_, member)| !is_known(*member));

@@ -37,7 +37,7 @@ impl World {
             else {
                 continue;
             };
-            if !slot.membership.has_vote() || !self.is_sound_and_seen(task) {
+            if !slot.membership().has_vote() || !self.is_sound_and_seen(task) {
                 continue;
             }
             let since = before.get(id).copied().unwrap_or(self.tick);

@@ -49,7 +49,7 @@ impl World {
             .state
             .slots
             .values()
-            .filter(|slot| slot.membership.has_vote());
+            .filter(|slot| slot.membership().has_vote());
         let mut tasks =
             voters.filter_map(|slot| self.tasks.get(&slot.running()?.task_id));
         tasks.any(|task| {
@@ -101,15 +101,15 @@ impl World {
         for (pod, slot) in state
             .slots
             .iter()
-            .filter(|(_, slot)| slot.wish.paused.is_none())
+            .filter(|(_, slot)| slot.paused().is_none())
         {
-            let id = slot.membership.enrolled().map(|member| member.member_id);
+            let id = slot.membership().enrolled().map(|member| member.member_id);
             let Some((id, member)) = id.and_then(|id| cluster.members.get_key_value(&id))
             else {
                 continue;
             };
             // Only a probe tells of a promotion, and learners get no client check.
-            if member.is_learner || is_misled && !slot.membership.has_vote() {
+            if member.is_learner || is_misled && !slot.membership().has_vote() {
                 continue;
             }
             let task_id = slot.running().map(|launch| &launch.task_id);

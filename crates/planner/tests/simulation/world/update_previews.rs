@@ -127,12 +127,12 @@ impl World {
     fn stage(&self) -> String {
         let mut text = String::new();
         for (name, slot) in self.stored.slots.iter() {
-            let placement = slot.placement.as_ref();
-            let launch = slot.launch.as_ref();
+            let placement = slot.placement();
+            let launch = slot.launch();
             let progress = (
-                discriminant(&slot.duty),
-                discriminant(&slot.membership),
-                slot.generation,
+                discriminant(slot.replacement()),
+                discriminant(slot.membership()),
+                slot.generation(),
                 slot.updating().is_some(),
                 placement.map(|placement| discriminant(&placement.stage)),
                 placement.and_then(|placement| {
@@ -181,10 +181,10 @@ impl World {
     fn voters_by_pod(&self) -> BTreeMap<SlotName, MemberId> {
         let slots = self.model.state.slots.values();
         let voters = slots.filter(|slot| {
-            slot.membership.has_vote() && slot.membership.enrolled().is_some()
+            slot.membership().has_vote() && slot.membership().enrolled().is_some()
         });
         voters
-            .filter_map(|slot| Some((slot.pod.slot(), slot.membership.member_id()?)))
+            .filter_map(|slot| Some((slot.pod().slot(), slot.membership().member_id()?)))
             .collect()
     }
 

@@ -42,8 +42,8 @@ impl World {
 
     fn lose_a_zone(&mut self) -> Result<(), String> {
         let placement = self.stored.slots[SlotName::of(0)]
-            .placement
-            .clone()
+            .placement()
+            .cloned()
             .unwrap();
         let is_there = |it: &Agent| it.domain == placement.domain && !it.is_dead;
         let mut zone: Vec<usize> = (0..self.agents.len()).collect();

@@ -123,7 +123,7 @@ async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing(
             .slots
             .get_mut(SlotName::of(1))
             .unwrap();
-        slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::Roll);
+        slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     });
     site.restart_member();
     drop(permit);
@@ -141,7 +141,7 @@ async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
             .slots
             .get_mut(SlotName::of(1))
             .unwrap();
-        slot.launch.as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);
+        slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);
     });
     site.restart_member();
     assert!(site.snapshot(&breaker, 2).await.is_ok());

@@ -139,7 +139,7 @@ impl Site {
             .slots
             .get_mut(POD)
             .unwrap()
-            .placement
+            .edit_placement()
             .as_mut()
             .unwrap();
         (placement.address, placement.needs.client_port) =
@@ -338,11 +338,11 @@ fn with_versions(versions: [&str; 3]) -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.target.program.version = EtcdVersion::parse(versions[0]);
     for (slot, version) in published.state.slots.values_mut().zip(versions) {
-        slot.wish.launch_config.as_mut().unwrap().program.version =
+        slot.edit_launch_config().as_mut().unwrap().program.version =
             EtcdVersion::parse(version);
         published
             .probes
-            .get_mut(&slot.pod.slot())
+            .get_mut(&slot.pod().slot())
             .unwrap()
             .answer
             .as_mut()
@@ -378,11 +378,11 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
     let last_is_down: Change = |published| drop(published.probes.pop_last());
     let may_roll_back: Change = |published| {
         let slot = published.state.slots.get_mut(POD).unwrap();
-        let mut from = slot.wish.launch_config.clone();
+        let mut from = slot.launch_config().cloned();
         from.as_mut().unwrap().program.version = EtcdVersion::parse("3.4.16");
         *slot.edit_update() = Update::Restarting(UpdateAttempt {
             since: samples::NOW,
-            generation: slot.generation,
+            generation: slot.generation(),
             previous_config: from,
             previous_needs: None,
         });

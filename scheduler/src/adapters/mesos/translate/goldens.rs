@@ -79,7 +79,7 @@ fn placement() -> Placement {
     let pod = state.slots.remove(SlotName::of(0)).unwrap();
     Placement {
         role: Some("etcd-role".into()),
-        ..pod.placement.unwrap()
+        ..pod.placement().unwrap().clone()
     }
 }
 

@@ -63,9 +63,9 @@ impl Store {
                 .updating()
                 .into_iter()
                 .filter_map(|it| it.previous_config.as_ref());
-            for launch_config in slot.wish.launch_config.iter().chain(previous) {
+            for launch_config in slot.launch_config().into_iter().chain(previous) {
                 let Some(executor) = &launch_config.program.executor else {
-                    pods.insert(slot.pod.slot());
+                    pods.insert(slot.pod().slot());
                     continue;
                 };
                 let is_being_replaced = wanted
@@ -77,7 +77,7 @@ impl Store {
                     None => is_scheduler_outdated || is_being_replaced,
                 };
                 if is_outdated {
-                    pods.insert(slot.pod.slot());
+                    pods.insert(slot.pod().slot());
                 }
             }
         }

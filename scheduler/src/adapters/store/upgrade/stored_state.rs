@@ -1,11 +1,11 @@
 //! Reads the state of an earlier release, together with the targets that its conversion needs.
 
-use etcd_planner::PersistedState;
+use etcd_planner::model::state::TargetId;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::state::{self, Targets};
-use crate::adapters::store::{Store, StoreError, StoredState, StoredTarget, option_keys};
+use crate::adapters::store::{Store, StoreError, StoredState};
 
 #[derive(Deserialize)]
 struct EarlierEntry {
@@ -26,30 +26,15 @@ impl Store {
                 targets.insert(id.0, stored.target);
             }
         }
-        let mut state = state::convert(&entry.record, &targets)
+        let current = TargetId::deserialize(&entry.record["target"]).ok();
+        let options = current.map(|id| self.options(&id)).transpose()?.flatten();
+        let role = options.map(|options| options.service.role());
+        let state = state::convert(&entry.record, &targets, role.as_deref())
             .map_err(|error| self.damaged(format!("{what} cannot be parsed: {error}")))?;
-        if let Some(current) = self.target(&state.target)? {
-            add_roles_and_networks(&mut state, &current);
-        }
+
         Ok(StoredState {
             version: entry.version,
             state,
         })
-    }
-}
-
-/// The first records named neither, since they could not be changed. So they are those of the current target.
-fn add_roles_and_networks(state: &mut PersistedState, current: &StoredTarget) {
-    let options = option_keys::read(&current.options).ok();
-    let slots = state.slots.values_mut();
-    let in_use = slots.filter_map(|slot| slot.placement.as_mut());
-    let former = state.abandoned.iter_mut().map(|it| &mut it.placement);
-    for placement in in_use.chain(former) {
-        if placement.role.is_none() {
-            placement.role = options.as_ref().map(|options| options.service.role());
-        }
-        if placement.network.is_none() {
-            placement.network = Some(current.target.network.clone());
-        }
     }
 }

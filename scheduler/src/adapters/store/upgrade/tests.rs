@@ -43,7 +43,7 @@ fn entries(store: &Store) -> BTreeMap<String, Value> {
     entries
 }
 
-/// Starts this release with the options of the last start, these changes, and its own executor.
+/// Starts this release with the options of t***he last start, these changes, and its own executor.
 fn start(store: &Store, changes: &Value) -> Result<Beginning, BeginError> {
     let last = serde_json::from_slice(&release::read("entries/start-options.json"));
     let file = etcd_config::merged(last.unwrap(), changes).to_string();
@@ -249,7 +249,7 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
     let entry: Value =
         serde_json::from_slice(&release::read("entries/current.json")).unwrap();
     let mut stored = entry["record"].clone();
-    let intact = super::state::convert(&stored, &Default::default()).unwrap();
+    let intact = super::state::convert(&stored, &Default::default(), None).unwrap();
     let cluster_id = stored["cluster"]["Formed"]["cluster_id"].clone();
     for slot in stored["pods"].as_object_mut().unwrap().values_mut() {
         let member_id = slot["launch"]["member_id"].clone();
@@ -257,11 +257,11 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
         slot["superseded"] = json!([{"cluster_id": cluster_id, "member_id": member_id}]);
     }
 
-    let repaired = super::state::convert(&stored, &Default::default()).unwrap();
+    let repaired = super::state::convert(&stored, &Default::default(), None).unwrap();
     assert_eq!(repaired.slots.values().count(), 3);
     for (name, slot) in repaired.slots.iter() {
-        let member = intact.slots[name].membership.enrolled().unwrap();
-        assert_eq!(slot.membership, Membership::Voter(member.clone()));
-        assert!(slot.superseded.is_empty());
+        let member = intact.slots[name].membership().enrolled().unwrap();
+        assert_eq!(*slot.membership(), Membership::Voter(member.clone()));
+        assert!(slot.superseded().is_empty());
     }
 }

@@ -155,11 +155,11 @@ fn without_data() -> Published {
     published.healthy.clear();
     published.probes.clear();
     for pod in published.state.slots.values_mut() {
-        let member_id = pod.membership.member_id().unwrap();
+        let member_id = pod.membership().member_id().unwrap();
         let why = "its disk was empty".to_owned();
-        pod.membership = Membership::Lost {
+        *pod.edit_membership() = Membership::Lost {
             member_id,
-            why,
+            why: why.into(),
             may_return: None,
         };
     }

@@ -87,7 +87,7 @@ fn is_rolled_out(model: &Model) -> bool {
     let slots = || model.state.slots.values();
     let is_at = |stage| {
         slots().all(|slot| {
-            slot.launched_launch_config()
+            slot.launched_config()
                 .is_some_and(|launch_config| launch_config.tls == stage)
         })
     };
@@ -107,7 +107,8 @@ fn is_rolled_out(model: &Model) -> bool {
 fn is_trying_new_options(slot: &Slot) -> bool {
     let updating = slot.updating();
     updating.is_some_and(|updating| {
-        slot.is_moved_by_update() || updating.previous_config != slot.wish.launch_config
+        slot.is_moved_by_update()
+            || updating.previous_config.as_ref() != slot.launch_config()
     })
 }
 

@@ -23,15 +23,15 @@ pub(super) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
     let mut surplus = state
         .slots
         .values()
-        .filter(|slot| u64::from(slot.pod.0) >= count);
+        .filter(|slot| u64::from(slot.pod().0) >= count);
     state.cluster.is_formed()
         && !state.is_cluster_unknown()
-        && surplus.all(|slot| !slot.deployed && !slot.membership.has_vote())
+        && surplus.all(|slot| !slot.is_deployed() && !slot.membership().has_vote())
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::SlotName;
+
     use etcd_planner::model::state::Slot;
 
     use super::*;
@@ -45,7 +45,9 @@ mod tests {
             options
         };
         let mut state = samples::formed_state();
-        state.slots.insert(SlotName::of(3), Slot::default());
+        state
+            .slots
+            .insert(etcd_launch::PodIndex(3), Slot::default());
         let shrink_to = |count, state| {
             validate_change(&with_count(5), &with_count(count), Asked::AtStart, state)
         };

@@ -438,7 +438,7 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
         .target
         .launch_config(etcd_launch::TlsStage::Off);
     let pods = state.slots.values_mut();
-    pods.for_each(|pod| pod.wish.launch_config = Some(launch_config.clone()));
+    pods.for_each(|pod| *pod.edit_launch_config() = Some(launch_config.clone()));
     service.store.save(&state, stored.version).unwrap();
 
     let skipping = served("c", "3.6.14", "f");

@@ -135,16 +135,12 @@ pub(super) fn target_of_members(
     let slot = state
         .slots
         .values()
-        .filter(|slot| slot.wish.launch_config.is_some() && slot.placement.is_some())
+        .filter(|slot| slot.launch_config().is_some() && slot.placement().is_some())
         .min_by_key(|slot| {
             slot.updating().is_some() || slot.update_failure().is_some()
         })?;
-    let (launch_config, placement) = slot
-        .wish
-        .launch_config
-        .as_ref()
-        .zip(slot.placement.as_ref())?;
-    let highest_pod = state.slots.values().map(|slot| slot.pod.0).max()?;
+    let (launch_config, placement) = slot.launch_config().zip(slot.placement())?;
+    let highest_pod = state.slots.values().map(|slot| slot.pod().0).max()?;
     let of_start = target(&started.options, launch_config.program.clone());
     let target = Target {
         members: highest_pod + 1,

@@ -28,7 +28,7 @@ fn vary<T: Copy, V: Copy>(items: &mut Vec<T>, values: &[V], set: fn(&mut T, V)) 
 fn plain(voters: usize) -> Facts {
     Facts {
         request: Request {
-            how: HowToReplace::default(),
+            how: ReplaceOptions::default(),
             is_by_operator: true,
             health: Health::Serving,
             is_host_excluded: false,

@@ -47,7 +47,7 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     // A member that joins late reports a copy that nobody knew of, and the others are asked only then.
     let slots = draft.state.slots.values();
     let steady =
-        slots.filter(|slot| slot.failures.in_a_row == 0 && slot.updating().is_none());
+        slots.filter(|slot| slot.failures().in_a_row == 0 && slot.updating().is_none());
     let joined =
         steady.filter_map(|slot| slot.running().filter(|launch| !launch.follows_stop));
     let since = born

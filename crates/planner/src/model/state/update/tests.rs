@@ -122,7 +122,7 @@ fn slot_in(state: UpdateStage) -> Slot {
                 membership: Membership::Voter(voter),
                 ..Slot::default()
             };
-            slot.wish.launch_config = Some(launch_config(1));
+            slot.launch_config = Some(launch_config(1));
             (slot, None)
         }
         UpdateStage::Restarting => {
@@ -183,7 +183,7 @@ fn a_rollback_skips_a_configuration_that_has_not_proved_healthy() {
     slot.apply_update(&target(), restart(launch_config(3)));
     launch(&mut slot);
     slot.apply_update(&target(), UpdateInput::RollBack(String::new()));
-    assert_eq!(slot.wish.launch_config, Some(launch_config(1)));
+    assert_eq!(slot.launch_config, Some(launch_config(1)));
     assert_eq!(slot.update_stage(&TargetId("t3".into())), UpdateStage::Idle);
 }
 

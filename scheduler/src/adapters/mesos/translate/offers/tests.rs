@@ -234,7 +234,7 @@ fn placement_in(offer: &Offer, network: Network) -> Placement {
         base: offer.base.clone(),
         disk: offer.disks.first().cloned(),
         network: Some(network),
-        ..pod.placement.unwrap()
+        ..pod.placement().unwrap().clone()
     }
 }
 

@@ -18,6 +18,8 @@ pub(super) struct Record {
     pub(super) target: String,
     pub(super) cluster: Cluster,
     pub(super) pods: BTreeMap<u16, Seat>,
+    pub(super) abandoned: Vec<Abandoned>,
+    pub(super) staging: Option<Staging>,
     #[serde(flatten)]
     pub(super) unchanged: Fields,
 }
@@ -46,6 +48,12 @@ pub(super) struct Seat {
     #[serde(default)]
     pub(super) duty: Duty,
     pub(super) recipe: Option<Fields>,
+    pub(super) restart_asked: bool,
+    #[serde(default)]
+    pub(super) restart_forced: bool,
+    pub(super) paused: Option<Paused>,
+    #[serde(default)]
+    pub(super) deployed: bool,
     pub(super) updating: Option<Updating>,
     pub(super) kept_back: Option<KeptBack>,
     pub(super) placement: Option<Fields>,
@@ -53,6 +61,14 @@ pub(super) struct Seat {
     pub(super) launch: Option<Fields>,
     pub(super) superseded: BTreeSet<SupersededIdentity>,
     pub(super) reached: Option<Reached>,
+
+    // These were about the reservation.
+    #[serde(default)]
+    pub(super) place_was_used: bool,
+    #[serde(default)]
+    pub(super) host_gone: bool,
+    pub(super) left_for: Option<u64>,
+    pub(super) holds: Option<Fields>,
 
     // Format 2 has replaced these by `duty`, and by a field of the membership.
     pub(super) replace: Option<Fields>,
@@ -67,7 +83,7 @@ pub(super) struct Seat {
     pub(super) unchanged: Fields,
 }
 
-#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[derive(Default, PartialEq, Deserialize)]
 pub(super) enum Duty {
     #[default]
     Serve,
@@ -98,7 +114,7 @@ pub(super) struct KeptBack {
 /// How the text of an update's failure began if the new member had found no agent.
 pub(super) const NO_AGENT: &str = "no agent can hold the new member";
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize)]
 pub(super) enum Membership {
     Absent,
     Founder(Enrolled),
@@ -128,3 +144,48 @@ pub(super) struct Reached {
     #[serde(flatten)]
     pub(super) unchanged: Fields,
 }
+
+#[derive(Deserialize)]
+pub(super) struct Paused {
+    pub(super) by: String,
+    pub(super) since: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Abandoned {
+    pub(super) placement: Fields,
+    #[serde(default)]
+    pub(super) awaits_approval: bool,
+    #[serde(default)]
+    pub(super) can_be_missed: bool,
+    #[serde(flatten)]
+    pub(super) unchanged: Fields,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Staging {
+    pub(super) founders: Value,
+    #[serde(flatten)]
+    pub(super) unchanged: Fields,
+}
+
+/// The texts that stood for an initiator other than an operator, with their variants in format 5.
+pub(super) const INITIATORS: [(&str, &str); 5] = [
+    ("the search for the newest data", "VolumeComparison"),
+    ("the maintenance schedule of Mesos", "MaintenanceWindow"),
+    ("`agent drain`", "Drain"),
+    ("service.reseed_after", "ReseedPolicy"),
+    ("backup.restore_from", "RestoreFrom"),
+];
+
+/// The texts that stood for the cause of a replacement, with their variants in format 5.
+pub(super) const REPLACE_CAUSES: [(&str, &str); 5] = [
+    ("an operator asked for another member", "Operator"),
+    (
+        "it was down for longer than service.replace_after",
+        "Policy",
+    ),
+    ("the new options need another reservation", "Update"),
+    ("an operator drains its agent", "Drain"),
+    ("Mesos wants its agent to be empty", "Maintenance"),
+];

@@ -17,18 +17,21 @@ use self::format4::{Fields, Record};
 /// The stored targets, by their IDs.
 pub(crate) type Targets = BTreeMap<String, Target>;
 
-/// The state in the current format.
+/// The state in the current format. `role` is the Mesos role of the service.
 pub(crate) fn convert(
     stored: &Value,
     targets: &Targets,
+    role: Option<&str>,
 ) -> serde_json::Result<PersistedState> {
     let mut record = Record::deserialize(stored)?;
-    repairs::apply(&mut record, targets)?;
+    repairs::apply(&mut record, targets, role)?;
     let changed = json!({
         "format": STATE_FORMAT,
         "target": record.target,
         "cluster": record.cluster,
-        "pods": slots::convert(record.pods),
+        "slots": slots::convert(record.pods),
+        "abandoned": record.abandoned.into_iter().map(slots::abandoned).collect::<Value>(),
+        "staging": record.staging.map(|it| merge(it.unchanged, json!({"initial_members": it.founders}))),
     });
     serde_json::from_value(merge(record.unchanged, changed))
 }

@@ -2,17 +2,45 @@
 
 use etcd_launch::{MemberId, SupersededIdentity, TlsStage};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Targets;
 use super::format4::{Cluster, Duty, Enrolled, LEAVING, Membership, Record, Seat};
 
-pub(super) fn apply(record: &mut Record, targets: &Targets) -> serde_json::Result<()> {
+pub(super) fn apply(
+    record: &mut Record,
+    targets: &Targets,
+    role: Option<&str>,
+) -> serde_json::Result<()> {
     for (number, seat) in &mut record.pods {
         convert_format_1(seat, *number >= LEAVING)?;
         add_launch_config(seat, targets)?;
     }
+    add_roles_and_networks(record, targets, role);
     reinstate_members(record, targets)
+}
+
+/// The first states named neither, since they could not be changed. So they are those of the current target.
+fn add_roles_and_networks(record: &mut Record, targets: &Targets, role: Option<&str>) {
+    let Some(target) = targets.get(&record.target) else {
+        return;
+    };
+    let in_use = record
+        .pods
+        .values_mut()
+        .filter_map(|seat| seat.placement.as_mut());
+    let former = record
+        .abandoned
+        .iter_mut()
+        .map(|former| &mut former.placement);
+    for placement in in_use.chain(former) {
+        for (key, default) in [("role", json!(role)), ("network", json!(target.network))]
+        {
+            if placement.get(key).is_none_or(Value::is_null) {
+                placement.insert(key.to_owned(), default);
+            }
+        }
+    }
 }
 
 fn convert_format_1(seat: &mut Seat, is_leaving: bool) -> serde_json::Result<()> {

@@ -2,31 +2,118 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::format4::{KeptBack, NO_AGENT, Seat, Updating};
+use super::format4::{
+    Abandoned, Duty, INITIATORS, KeptBack, LEAVING, Membership, NO_AGENT, REPLACE_CAUSES,
+    Seat, Updating,
+};
 use super::merge;
 
 pub(super) fn convert(seats: BTreeMap<u16, Seat>) -> Value {
-    let slots = seats.into_iter();
-    slots
-        .map(|(number, seat)| (number.to_string(), slot(seat)))
-        .collect()
+    let last_serial = seats.keys().next_back().copied().unwrap_or_default();
+    let mut pods = Map::new();
+    // The keys are sorted, so a pod's current slot comes before its leaving one.
+    for (number, seat) in seats {
+        let (key, slot) = ((number % LEAVING).to_string(), slot(number, seat));
+        let pod = match pods.remove(&key) {
+            Some(current) => {
+                json!({"HandingOver": {"old": slot, "new": current["Single"]}})
+            }
+            None if number >= LEAVING => json!({"Leaving": slot}),
+            None => json!({"Single": slot}),
+        };
+        pods.insert(key, pod);
+    }
+    json!({"pods": pods, "last_serial": last_serial})
 }
 
-fn slot(seat: Seat) -> Value {
+/// The ID of the slot that was stored under this number.
+pub(super) fn slot_id(number: u16) -> Value {
+    json!({"pod": number % LEAVING, "serial": number})
+}
+
+pub(super) fn initiator(by: &str) -> Value {
+    match INITIATORS.iter().find(|(text, _)| *text == by) {
+        Some((_, variant)) => json!(variant),
+        None => json!({"Operator": by}),
+    }
+}
+
+pub(super) fn abandoned(former: Abandoned) -> Value {
+    // Why a volume could go was not stored, so it goes only while the voters have a quorum.
+    let fate = match (former.awaits_approval, former.can_be_missed) {
+        (true, _) => "KeepForOperator",
+        (false, false) => "Keep",
+        (false, true) => "Superseded",
+    };
+    let placement = merge(former.placement, json!({"notes": {}}));
+    merge(
+        former.unchanged,
+        json!({"placement": placement, "fate": fate}),
+    )
+}
+
+fn slot(number: u16, seat: Seat) -> Value {
+    let notes = json!({"notes": {
+        "was_used": seat.place_was_used,
+        "host_gone": seat.host_gone,
+        "left_for": seat.left_for,
+        "holds": seat.holds,
+    }});
+    let restart = if seat.restart_forced {
+        "Forced"
+    } else {
+        "Normal"
+    };
     let changed = json!({
-        "duty": seat.duty,
-        "launch_config": seat.recipe,
-        "update": seat.updating.map_or(json!("Idle"), update),
-        "update_failure": seat.kept_back.map(update_failure),
-        "placement": seat.placement,
-        "membership": seat.membership,
-        "launch": seat.launch,
+        "id": slot_id(number),
+        "placement": seat.placement.map(|placement| merge(placement, notes)),
+        "deployed": seat.deployed,
+        "membership": membership(seat.membership),
         "superseded": seat.superseded,
         "reached": seat.reached,
+        "launch": seat.launch,
+        "launch_config": seat.recipe,
+        "restart": seat.restart_asked.then_some(restart),
+        "paused": seat.paused.map(|it| json!({"by": initiator(&it.by), "since": it.since})),
+        "replacement": replacement(seat.duty),
+        "update": seat.updating.map_or(json!("Idle"), update),
+        "update_failure": seat.kept_back.map(update_failure),
     });
     merge(seat.unchanged, changed)
+}
+
+fn membership(membership: Membership) -> Value {
+    match membership {
+        Membership::Absent => json!("Absent"),
+        Membership::Founder(member) => json!({"InitialMember": member}),
+        Membership::Adding { peer_url } => json!({"Adding": {"peer_url": peer_url}}),
+        Membership::Learner(member) => json!({"Learner": member}),
+        Membership::Voter(member) => json!({"Voter": member}),
+        Membership::Lost {
+            member_id,
+            why,
+            may_return,
+        } => {
+            let why = match REPLACE_CAUSES.iter().find(|(text, _)| *text == why) {
+                Some((_, cause)) => json!({"Replaced": cause}),
+                None => json!({"Unusable": why}),
+            };
+            json!({"Lost": {"member_id": member_id, "why": why, "may_return": may_return}})
+        }
+    }
+}
+
+fn replacement(duty: Duty) -> Value {
+    match duty {
+        Duty::Serve => json!("Idle"),
+        Duty::ServeOn(why) => json!({"GivenUp": why}),
+        Duty::Replace(request) => json!({"Requested": request}),
+        Duty::Leave(method, request) => json!({"Leaving": [method, request]}),
+        Duty::HandOver(request, since) => json!({"HandingOver": [request, since]}),
+        Duty::Stay(request) => json!({"Cancelled": request}),
+    }
 }
 
 fn update(updating: Updating) -> Value {

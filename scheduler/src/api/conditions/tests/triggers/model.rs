@@ -175,7 +175,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             agents.remove(1);
         });
         let slot = scenario.model.state.slots.get_mut(POD).unwrap();
-        slot.placement.as_mut().unwrap().domain = Some(Domain {
+        slot.edit_placement().as_mut().unwrap().domain = Some(Domain {
             region: "north".into(),
             zone: "north-1".into(),
         });
@@ -230,7 +230,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
                 .slots
                 .get_mut(pod)
                 .unwrap()
-                .placement
+                .edit_placement()
                 .as_mut()
                 .unwrap()
                 .resize = Some(resize.clone());
@@ -352,7 +352,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.model.target.restore_from = Some("latest".into());
         scenario.model.state.cluster = Cluster::Unborn;
         for slot in scenario.model.state.slots.values_mut() {
-            (slot.membership, slot.launch) = (Membership::Absent, None);
+            (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
         }
         let why = "there is no complete backup".to_owned();
         scenario.model.observed.rebuild_failure = Some((scenario.model.clock, why));
@@ -431,7 +431,7 @@ fn enable_tls(scenario: &mut Scenario) {
     let model = &mut scenario.model;
     model.target.tls = TlsStage::On;
     for slot in model.state.slots.values_mut() {
-        slot.wish.launch_config = Some(model.target.launch_config(TlsStage::On));
+        *slot.edit_launch_config() = Some(model.target.launch_config(TlsStage::On));
     }
 }
 

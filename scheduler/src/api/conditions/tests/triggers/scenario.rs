@@ -34,7 +34,7 @@ impl Scenario {
         scenario.subscribe();
         let members = PODS.map(|pod| {
             let member = scenario.model.state.slots[pod]
-                .membership
+                .membership()
                 .enrolled()
                 .unwrap();
             MemberSeen {
@@ -86,7 +86,7 @@ impl Scenario {
         self.apply(Event::HealthReported(HealthReport {
             format: FORMAT,
             pod,
-            generation: samples::formed_state().slots[pod].generation,
+            generation: samples::formed_state().slots[pod].generation(),
             links: Default::default(),
             is_data_deleted: false,
             diagnostics,
@@ -160,7 +160,7 @@ impl Scenario {
         end: TaskEnd,
         refusal: Option<Refusal>,
     ) {
-        let launch = self.model.state.slots[pod].launch.clone().unwrap();
+        let launch = self.model.state.slots[pod].launch().cloned().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id,
             agent_id: Some(launch.agent_id),
@@ -174,7 +174,7 @@ impl Scenario {
 
     /// The executor reports that etcd has exited once more.
     pub(super) fn crash(&mut self, pod: SlotName, crashes: u32) {
-        let launch = self.model.state.slots[pod].launch.clone().unwrap();
+        let launch = self.model.state.slots[pod].launch().cloned().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id,
             agent_id: Some(launch.agent_id),
@@ -240,8 +240,8 @@ impl Scenario {
 /// Where the pod is in the healthy model.
 pub(super) fn placement(pod: SlotName) -> Placement {
     samples::formed_state().slots[pod]
-        .placement
-        .clone()
+        .placement()
+        .cloned()
         .unwrap()
 }
 

@@ -161,7 +161,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         let mut published = Published::clone(&scheduler.state.published());
         published.state.authentication = true;
         for slot in published.state.slots.values_mut() {
-            let placement = slot.placement.as_mut().unwrap();
+            let placement = slot.edit_placement().as_mut().unwrap();
             placement.address = Ipv4Addr::LOCALHOST.to_string();
             placement.needs.client_port = port;
         }

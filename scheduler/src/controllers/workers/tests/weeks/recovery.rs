@@ -55,7 +55,7 @@ impl World {
         let mut model = samples::healthy_model();
         let pod = etcd_launch::SlotName::of(0);
         let slot = model.state.slots.get_mut(pod).unwrap();
-        let placement = slot.placement.take().unwrap();
+        let placement = slot.edit_placement().take().unwrap();
         model.state.abandoned.push(AbandonedPlacement {
             pod: pod.pod(),
             placement,

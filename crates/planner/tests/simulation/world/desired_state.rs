@@ -6,25 +6,26 @@ use etcd_planner::{Model, PersistedState};
 
 pub(super) fn check(model: &Model, next: &PersistedState) -> Result<(), String> {
     for (pod, before) in model.state.slots.iter() {
-        if let Some(wish) = next
+        if let Some(request) = next
             .slots
             .get(pod)
             .and_then(|after| dropped(model, before, after))
         {
-            return Err(format!("{pod} has lost its {wish}"));
+            return Err(format!("{pod} has lost its {request}"));
         }
     }
     Ok(())
 }
 
 fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
-    let (old, new) = (&before.wish, &after.wish);
     let same_task = after
         .running()
-        .filter(|_| before.generation == after.generation);
+        .filter(|_| before.generation() == after.generation());
     let is_rolled =
         same_task.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll));
-    let is_operators = old.paused.as_ref().is_some_and(|pause| pause.by == "alice");
+    let is_operators = before
+        .paused()
+        .is_some_and(|pause| pause.by.to_string() == "alice");
     // An update that has only found no agent continues once there is one.
     let has_failed = before.update_failure().is_some_and(|failure| {
         failure.target == model.target_id && failure.cause != FailureCause::NoAgent
@@ -32,9 +33,11 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
     let losses = [
         (
             "restart",
-            old.restart_asked && !new.restart_asked && same_task.is_some(),
+            before.restart().is_some()
+                && after.restart().is_none()
+                && same_task.is_some(),
         ),
-        ("pause", is_operators && new.paused.is_none()),
+        ("pause", is_operators && after.paused().is_none()),
         (
             "failed target",
             has_failed && after.update_failure().is_none(),
@@ -42,12 +45,12 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
         (
             "update",
             before.updating().is_some_and(|update| {
-                !before.is_moved_by_update() && update.generation == before.generation
+                !before.is_moved_by_update() && update.generation == before.generation()
             }) && after.updating().is_none()
                 && is_rolled,
         ),
     ];
     losses
         .into_iter()
-        .find_map(|(wish, is_lost)| is_lost.then_some(wish))
+        .find_map(|(request, is_lost)| is_lost.then_some(request))
 }

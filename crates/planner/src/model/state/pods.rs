@@ -1,0 +1,215 @@
+//! The pods of a service, each with one or two member slots.
+
+use std::collections::BTreeMap;
+use std::ops::Index;
+
+use etcd_launch::{PodIndex, SlotName};
+use serde::{Deserialize, Serialize};
+
+use super::Slot;
+use crate::model::time::Timestamp;
+
+/// Identifies a slot for as long as it exists. Its [`SlotName`] changes when it gets or loses a successor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotId {
+    pod: PodIndex,
+    serial: u32,
+}
+
+impl SlotId {
+    /// The pod that has the slot, or had it.
+    pub fn pod(self) -> PodIndex {
+        self.pod
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Pod {
+    Single(Box<Slot>),
+    /// A new member joins while the old one still serves.
+    HandingOver {
+        old: Box<Slot>,
+        new: Box<Slot>,
+    },
+    /// A scale-in or an uninstall has removed the new member's slot first.
+    Leaving(Box<Slot>),
+}
+
+/// A pod's current slot and its leaving one.
+type Pair<T> = (Option<T>, Option<T>);
+
+impl Pod {
+    fn slots(&self) -> Pair<&Slot> {
+        match self {
+            Pod::Single(slot) => (Some(slot), None),
+            Pod::HandingOver { old, new } => (Some(new), Some(old)),
+            Pod::Leaving(old) => (None, Some(old)),
+        }
+    }
+
+    fn slots_mut(&mut self) -> Pair<&mut Slot> {
+        match self {
+            Pod::Single(slot) => (Some(slot), None),
+            Pod::HandingOver { old, new } => (Some(new), Some(old)),
+            Pod::Leaving(old) => (None, Some(old)),
+        }
+    }
+}
+
+fn select<T>((current, leaving): Pair<T>, name: SlotName) -> Option<T> {
+    match name {
+        SlotName::Current(_) => current,
+        SlotName::Leaving(_) => leaving,
+    }
+}
+
+/// All member slots. They are listed by the numbers of their pods, and the leaving ones come last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Slots {
+    pods: BTreeMap<PodIndex, Pod>,
+    last_serial: u32,
+}
+
+impl Slots {
+    /// The slot with this name.
+    pub fn get(&self, name: SlotName) -> Option<&Slot> {
+        select(self.pods.get(&name.pod())?.slots(), name)
+    }
+
+    /// The slot with this name, for a transition.
+    pub fn get_mut(&mut self, name: SlotName) -> Option<&mut Slot> {
+        select(self.pods.get_mut(&name.pod())?.slots_mut(), name)
+    }
+
+    /// Whether a slot has this name.
+    pub fn has(&self, name: SlotName) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// What a slot is called now. `None` if it has been removed.
+    pub fn name_of(&self, id: SlotId) -> Option<SlotName> {
+        let mut slots = self.values();
+        slots.find(|slot| slot.id == id).map(Slot::name)
+    }
+
+    /// All slots.
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = &Slot> + Clone {
+        let pairs = self.pods.values().map(Pod::slots);
+        let current = pairs.clone().filter_map(|(current, _)| current);
+        current.chain(pairs.filter_map(|(_, leaving)| leaving))
+    }
+
+    /// All slots, for transitions.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Slot> {
+        let (current, leaving): (Vec<_>, Vec<_>) =
+            self.pods.values_mut().map(Pod::slots_mut).unzip();
+        current.into_iter().chain(leaving).flatten()
+    }
+
+    /// The names of all slots.
+    pub fn names(&self) -> impl DoubleEndedIterator<Item = SlotName> + Clone {
+        self.values().map(Slot::name)
+    }
+
+    /// All slots with their names.
+    pub fn iter(&self) -> impl Iterator<Item = (SlotName, &Slot)> + Clone {
+        self.values().map(|slot| (slot.name(), slot))
+    }
+
+    /// Whether there is no slot.
+    pub fn is_empty(&self) -> bool {
+        self.pods.is_empty()
+    }
+
+    /// Gives a pod a slot: the leaving one if it has a successor, and otherwise the current one. If the pod has that slot
+    /// already, the new contents keep its ID.
+    pub fn insert(&mut self, pod: PodIndex, mut slot: Slot) {
+        let (mut current, mut leaving) = self.take(pod);
+        let position = if slot.replacement.has_successor() {
+            &mut leaving
+        } else {
+            &mut current
+        };
+        slot.id = position
+            .as_ref()
+            .map_or_else(|| self.next_id(pod), |former| former.id);
+        *position = Some(Box::new(slot));
+        self.put(pod, (current, leaving));
+    }
+
+    /// Removes a slot, and with its last one the pod.
+    pub fn remove(&mut self, name: SlotName) -> Option<Slot> {
+        let (mut current, mut leaving) = self.take(name.pod());
+        let removed = select((Some(&mut current), Some(&mut leaving)), name)?.take();
+        self.put(name.pod(), (current, leaving));
+        removed.map(|slot| *slot)
+    }
+
+    /// Removes all slots. Their IDs are not used again.
+    pub(crate) fn clear(&mut self) {
+        self.pods.clear();
+    }
+
+    /// Adds the slot in which a successor joins, if the pod's member is to leave after that.
+    pub(crate) fn add_successor(&mut self, pod: PodIndex, now: Timestamp) {
+        let (mut current, mut leaving) = self.take(pod);
+        if leaving.is_none()
+            && let Some(old) = &mut current
+            && let Some(new) = old.begin_handover(now)
+        {
+            let id = self.next_id(pod);
+            leaving = current.replace(Box::new(Slot { id, ..new }));
+        }
+        self.put(pod, (current, leaving));
+    }
+
+    /// Removes the successor's slot, and returns it. The old member's is the pod's current slot again.
+    pub(crate) fn remove_successor(&mut self, pod: PodIndex) -> Option<Slot> {
+        let (mut old, new) = match self.take(pod) {
+            (Some(new), Some(old)) => (old, new),
+            unchanged => {
+                self.put(pod, unchanged);
+                return None;
+            }
+        };
+        old.end_handover(&new);
+        self.put(pod, (Some(old), None));
+        Some(*new)
+    }
+
+    fn next_id(&mut self, pod: PodIndex) -> SlotId {
+        self.last_serial += 1;
+        SlotId {
+            pod,
+            serial: self.last_serial,
+        }
+    }
+
+    fn take(&mut self, pod: PodIndex) -> Pair<Box<Slot>> {
+        match self.pods.remove(&pod) {
+            None => (None, None),
+            Some(Pod::Single(slot)) => (Some(slot), None),
+            Some(Pod::HandingOver { old, new }) => (Some(new), Some(old)),
+            Some(Pod::Leaving(old)) => (None, Some(old)),
+        }
+    }
+
+    fn put(&mut self, index: PodIndex, slots: Pair<Box<Slot>>) {
+        let pod = match slots {
+            (None, None) => return,
+            (Some(slot), None) => Pod::Single(slot),
+            (Some(new), Some(old)) => Pod::HandingOver { old, new },
+            (None, Some(old)) => Pod::Leaving(old),
+        };
+        self.pods.insert(index, pod);
+    }
+}
+
+impl Index<SlotName> for Slots {
+    type Output = Slot;
+
+    fn index(&self, name: SlotName) -> &Slot {
+        self.get(name)
+            .unwrap_or_else(|| panic!("no member slot is called {name}"))
+    }
+}

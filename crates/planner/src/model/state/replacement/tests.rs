@@ -1,0 +1,174 @@
+use crate::model::state::Slots;
+use etcd_launch::PodIndex;
+use etcd_launch::SlotName;
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::model::state::{ReplaceCause, ReplaceOptions};
+
+const POD: PodIndex = PodIndex(1);
+const OLD: Timestamp = Timestamp(1);
+const NEW: Timestamp = Timestamp(2);
+
+/// A row for each input, and a column for each of `states`. `-` ignores the input, and each `*` is a new time.
+const TABLE: &str = "
+                  Idle        GivenUp     Requested   Repair      InPlace     JoinFirst     HandingOver    Cancelled
+    Request       Requested*  Requested*  Requested*  Requested*  Requested*  Requested*    -              -
+    Choose        Repair      Repair      InPlace     Repair      InPlace     InPlace       -              -
+    Reconsider    -           -           -           -           Requested   Requested     -              -
+    RestartSearch -           -           Requested*  -           -           -             HandingOver**  -
+    MemberLeft    -           -           Idle        Idle        Idle        Idle          -              -
+    Promoted      -           -           -           Idle        -           -             -              -
+    Cancel        -           Idle        Idle        Idle        Idle        Idle          Cancelled      -
+    PauseInstead  Idle        Idle        Idle        Idle        Idle        Idle          -              -
+    GiveUp        GivenUp     GivenUp     GivenUp     Idle        GivenUp     GivenUp       -              -
+    SlotAdded     -           -           -           -           -           HandingOver*  -              -
+    SlotRemoved   -           -           -           -           -           -             Requested      Idle
+";
+
+fn request(since: Timestamp) -> ReplaceRequest {
+    ReplaceRequest {
+        since,
+        how: ReplaceOptions::default(),
+        cause: ReplaceCause::Drain,
+    }
+}
+
+fn states() -> [Replacement; 8] {
+    [
+        Replacement::Idle,
+        Replacement::GivenUp(String::new()),
+        Replacement::Requested(request(OLD)),
+        Replacement::Leaving(ReplaceMethod::InPlace, None),
+        Replacement::Leaving(ReplaceMethod::InPlace, Some(request(OLD))),
+        Replacement::Leaving(ReplaceMethod::JoinFirst, Some(request(OLD))),
+        Replacement::HandingOver(request(OLD), OLD),
+        Replacement::Cancelled(request(OLD)),
+    ]
+}
+
+/// The match does not compile without a new input.
+fn inputs() -> impl Iterator<Item = ReplaceInput> {
+    std::iter::successors(Some(ReplaceInput::Request(request(NEW))), |input| {
+        Some(match input {
+            ReplaceInput::Request(_) => ReplaceInput::Choose(ReplaceMethod::InPlace),
+            ReplaceInput::Choose(_) => ReplaceInput::Reconsider,
+            ReplaceInput::Reconsider => ReplaceInput::RestartSearch(NEW),
+            ReplaceInput::RestartSearch(_) => ReplaceInput::MemberLeft,
+            ReplaceInput::MemberLeft => ReplaceInput::Promoted,
+            ReplaceInput::Promoted => ReplaceInput::Cancel,
+            ReplaceInput::Cancel => ReplaceInput::PauseInstead,
+            ReplaceInput::PauseInstead => ReplaceInput::GiveUp(String::new()),
+            ReplaceInput::GiveUp(_) => return None,
+        })
+    })
+}
+
+fn variant(value: &impl std::fmt::Debug) -> String {
+    format!("{value:?}")
+        .chars()
+        .take_while(char::is_ascii_alphabetic)
+        .collect()
+}
+
+fn label(state: &Replacement) -> String {
+    let name = match state {
+        Replacement::Leaving(_, None) => "Repair".to_owned(),
+        Replacement::Leaving(strategy, Some(_)) => variant(strategy),
+        Replacement::Idle
+        | Replacement::GivenUp(_)
+        | Replacement::Requested(_)
+        | Replacement::HandingOver(..)
+        | Replacement::Cancelled(_) => variant(state),
+    };
+    name + &"*".repeat(format!("{state:?}").matches(&format!("{NEW:?}")).count())
+}
+
+/// A pod whose oldest slot is in this state.
+fn pod_in(state: &Replacement) -> Slots {
+    let mut slots = Slots::default();
+    slots.insert(POD, Slot::default());
+    slots.insert(
+        POD,
+        Slot {
+            replacement: state.clone(),
+            ..Slot::default()
+        },
+    );
+    slots
+}
+
+/// The name of each input, with the state that it leads to if it applies.
+fn transitions(state: &Replacement) -> Vec<(String, Option<Replacement>)> {
+    let mut all: Vec<_> = inputs()
+        .map(|input| (variant(&input), state.next(input)))
+        .collect();
+
+    let (mut added, mut removed) = (pod_in(state), pod_in(state));
+    added.add_successor(POD, NEW);
+    removed.remove_successor(POD);
+    for (input, slots) in [("SlotAdded", added), ("SlotRemoved", removed)] {
+        let oldest = slots.values().next_back().unwrap();
+        let next = (slots != pod_in(state)).then(|| oldest.replacement.clone());
+        all.push((input.to_owned(), next));
+    }
+    all
+}
+
+#[test]
+fn a_slot_keeps_its_id_when_it_is_renamed() {
+    let mut slots = pod_in(&Replacement::Leaving(
+        ReplaceMethod::JoinFirst,
+        Some(request(OLD)),
+    ));
+    let old = slots[POD.slot()].id();
+    slots.add_successor(POD, NEW);
+    let new = slots[POD.slot()].id();
+    assert_eq!(slots.name_of(old), Some(SlotName::Leaving(POD)));
+
+    slots.remove_successor(POD);
+    assert_eq!(slots.name_of(old), Some(POD.slot()));
+    assert_eq!(slots.name_of(new), None);
+}
+
+#[test]
+fn every_state_and_input() {
+    let mut rows = vec![Vec::from_iter(states().iter().map(label))];
+    let columns = states().map(|state| transitions(&state));
+    for (row, (input, _)) in columns[0].iter().enumerate() {
+        let cells = columns
+            .iter()
+            .map(|column| column[row].1.as_ref().map_or("-".to_owned(), label));
+        rows.push([input.clone()].into_iter().chain(cells).collect());
+    }
+    let expected = TABLE
+        .trim()
+        .lines()
+        .map(|row| Vec::from_iter(row.split_whitespace()));
+    assert_eq!(rows, Vec::from_iter(expected));
+}
+
+#[test]
+fn the_diagram_has_exactly_the_transitions() {
+    let note = include_str!("../../../../../../docs/development/design/member-slots.md");
+    let arrows = note
+        .lines()
+        .filter_map(|line| line.trim().split_once(" : "));
+    let drawn: BTreeSet<String> = arrows
+        .flat_map(|(arrow, inputs)| {
+            inputs
+                .split(", ")
+                .map(move |input| format!("{arrow} : {input}"))
+        })
+        .collect();
+    let mut actual = BTreeSet::new();
+    for state in states() {
+        for (input, next) in transitions(&state) {
+            let next = next.map(|next| variant(&next));
+            if let Some(next) = next.filter(|next| *next != variant(&state)) {
+                actual.insert(format!("{} --> {next} : {input}", variant(&state)));
+            }
+        }
+    }
+    assert_eq!(drawn, actual);
+}
