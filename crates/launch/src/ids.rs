@@ -259,6 +259,11 @@ hexadecimal_id! {
     ClusterId
 }
 
+impl ClusterId {
+    /// Stands for a cluster that is being adopted, where a protocol needs an ID. etcd uses no ID 0.
+    pub const UNKNOWN: ClusterId = ClusterId(0);
+}
+
 /// The `initial-cluster-token` of one attempt to form the cluster. It is never used
 /// twice, since etcd could not tell apart two clusters with the same token.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

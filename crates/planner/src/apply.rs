@@ -2,10 +2,10 @@
 
 use crate::model::state::Initiator;
 use crate::model::state::RestartRequest;
+use crate::model::state::RestoreRequest;
 use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 
-use crate::changes::lifecycle::transition::Request;
 use crate::changes::lifecycle::{
     adoption, comparison, readers, rebuild, reseed, switching,
 };
@@ -145,8 +145,7 @@ impl Model {
             Event::RestorePrepared { since, from } => {
                 if self
                     .state
-                    .restore
-                    .as_ref()
+                    .restore()
                     .is_some_and(|restore| restore.since == since)
                 {
                     restore::staging::set_candidate(self, &from);
@@ -193,22 +192,15 @@ impl Model {
                 fenced,
                 by,
             } => {
-                let request = Request {
-                    by,
-                    since: now,
-                    fenced,
+                let request = RestoreRequest {
                     deletes_old,
                     without_saving,
+                    ..self.restore_request(by, &fenced, now)
                 };
                 switching::request_restore(&mut self.state, backup, request);
             }
             Event::ReseedAsked { pod, fenced, by } => {
-                let request = Request {
-                    by,
-                    since: now,
-                    fenced,
-                    ..Request::default()
-                };
+                let request = self.restore_request(by, &fenced, now);
                 reseed::request(self, pod, request);
             }
             Event::VolumesDiscarded { pod } => {
@@ -234,6 +226,19 @@ impl Model {
         if self.started.is_none() {
             self.started = Some(now);
             self.state.clamp_times(now);
+        }
+    }
+
+    fn restore_request(
+        &self,
+        by: String,
+        fenced: &[SlotName],
+        now: Timestamp,
+    ) -> RestoreRequest {
+        let slots = fenced.iter().filter_map(|name| self.state.slots.get(*name));
+        RestoreRequest {
+            fenced: slots.map(Slot::id).collect(),
+            ..RestoreRequest::new(Initiator::Operator(by), now)
         }
     }
 

@@ -200,7 +200,7 @@ fn without_cluster(model: &Model) -> Option<Condition> {
     let cause = match model.state.lifecycle() {
         Lifecycle::Adopting
         | Lifecycle::Running
-        | Lifecycle::Staging(..)
+        | Lifecycle::Staging
         | Lifecycle::Joining => {
             return None;
         }

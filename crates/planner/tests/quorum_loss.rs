@@ -34,7 +34,7 @@ use agents::{T0, decide, subscribed, target};
 #[track_caller]
 fn check(voters: &str, expected: &str) {
     let mut model = subscribed(target(""));
-    model.state.cluster = Cluster::Formed(Incarnation {
+    model.state.cluster = Cluster::formed(Incarnation {
         first_raft_index: None,
         token: ClusterToken("dcos-1".into()),
         cluster_id: ClusterId(1),

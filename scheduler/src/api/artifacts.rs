@@ -24,9 +24,9 @@ use crate::state::task::spawn_detached;
 /// members that begin with it have started.
 fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     let published = state.published();
-    let restore = published.state.restore.as_ref()?;
+    let restore = published.state.restore()?;
     let source = match restore.stage {
-        RestoreStage::Preparing if published.state.staging.is_some() => {
+        RestoreStage::Checking(_) if published.state.staging.is_some() => {
             state.backups.restore.candidate()?
         }
         _ => restore.source()?.clone(),

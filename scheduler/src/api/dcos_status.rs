@@ -60,7 +60,7 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
     }
     if !state.cluster.is_formed() {
         let needs_operator = has(|fault| fault.is_fault() && fault.needs_operator());
-        return match (state.restore.is_some(), needs_operator) {
+        return match (state.restore().is_some(), needs_operator) {
             (true, true) => DcosStatus::Unavailable,
             (true, false) => DcosStatus::Restoring,
             _ if has(lacks_resources) => DcosStatus::DeployingAwaitingResources,

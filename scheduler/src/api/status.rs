@@ -2,6 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::{Cluster, Membership, Slot, SnapshotTaken};
 
 use etcd_api::ServiceStatus;
@@ -116,18 +117,17 @@ fn mesos_status(link: &MesosLink) -> MesosStatus {
 
 /// Never shows the cluster token: with it, a foreign member could join.
 fn cluster_status(cluster: &Cluster) -> ClusterStatus {
-    let (state, why) = match cluster {
-        Cluster::Unborn => (ClusterState::Unborn, None),
-        Cluster::Forming(_) => (ClusterState::Forming, None),
-        Cluster::Abandoning { why, .. } => (ClusterState::Abandoning, Some(why.clone())),
-        Cluster::Formed(_) => (ClusterState::Formed, None),
+    let state = match cluster.phase() {
+        ClusterPhase::Absent => ClusterState::Unborn,
+        ClusterPhase::Forming => ClusterState::Forming,
+        ClusterPhase::Stopping => ClusterState::Abandoning,
+        ClusterPhase::Formed => ClusterState::Formed,
     };
-    let incarnation = cluster.incarnation();
     ClusterStatus {
         state,
-        cluster_id: incarnation.map(|incarnation| incarnation.cluster_id.to_string()),
-        since_ms: incarnation.map(|incarnation| incarnation.since.0),
-        why,
+        cluster_id: cluster.reported_id().map(|id| id.to_string()),
+        since_ms: cluster.since().map(|since| since.0),
+        why: cluster.why_stopping().map(str::to_owned),
     }
 }
 
@@ -277,7 +277,9 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
         }),
         operation: match PlanName::parse(plan.name) {
             Some(PlanName::Update) => Some(published.target_id.0.clone()),
-            Some(PlanName::Restore) => Some(published.state.restores.to_string()),
+            Some(PlanName::Restore) => {
+                Some(published.state.cluster.restores().to_string())
+            }
             _ => None,
         },
         waiting: waits.map(waiting),

@@ -195,17 +195,14 @@ impl Context {
     /// The id of the cluster. Empty before there is one.
     pub(crate) fn cluster_id(&self) -> String {
         let published = self.published.borrow();
-        let cluster = published.state.cluster.incarnation();
-        cluster
-            .map(|it| it.cluster_id.to_string())
-            .unwrap_or_default()
+        let cluster = published.state.cluster.reported_id();
+        cluster.map(|id| id.to_string()).unwrap_or_default()
     }
 
     pub(crate) fn prepares_restore(&self) -> bool {
         let state = &self.published.borrow().state;
-        let restore = state.restore.as_ref();
-        state.staging.is_some()
-            || restore.is_some_and(|it| it.stage == RestoreStage::Preparing)
+        let restore = state.restore();
+        state.staging.is_some() || restore.is_some_and(|it| it.awaits_check())
     }
 
     /// Waits until the workers' state is saved for the next scheduler, or that has timed out.

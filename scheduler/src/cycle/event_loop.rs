@@ -1,6 +1,7 @@
 //! The event loop: the single owner of the model. A turn takes in events, and then goes
 //! through the steps of [`cycle`].
 
+use etcd_planner::model::state::ClusterPhase;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -337,8 +338,8 @@ impl EventLoop {
     /// members there, and whether an agent says what became of an operation. Without the latter, a
     /// place that was given back counts as gone a minute later.
     fn waits_for_agents(&self, now: Timestamp) -> bool {
-        let is_new =
-            self.model.state.cluster == Cluster::Unborn && !self.model.target.new_cluster;
+        let is_new = self.model.state.cluster.phase() == ClusterPhase::Absent
+            && !self.model.target.new_cluster;
         let since = self.model.session().map(|session| session.since);
         let is_early = since.is_some_and(|it| now.since(it) < LISTS_AGENTS_WITHIN);
         self.model.observed.agents.is_none() && (is_new || is_early)
@@ -396,7 +397,7 @@ impl EventLoop {
         }
         cycle::carry_out(self, &turn_at(now)).await?;
         let state = &self.model.state;
-        let is_check_wanted = state.restore.as_ref().is_some_and(Restore::is_under_way)
+        let is_check_wanted = state.is_restoring()
             || etcd_planner::awaits_backup(state, &self.model.target);
         if !is_check_wanted {
             self.wiring

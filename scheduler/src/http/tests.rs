@@ -194,10 +194,8 @@ fn deploying() -> Service {
     model.state.slots.remove(third);
     model.see(third, |it| it.task = None);
     model.see(third, |it| it.set_probe(None));
-    let Cluster::Formed(incarnation) = model.state.cluster.clone() else {
-        panic!("the sample is formed")
-    };
-    model.state.cluster = Cluster::Forming(incarnation);
+    let incarnation = model.state.cluster.incarnation().unwrap().clone();
+    model.state.cluster = Cluster::bootstrapping(incarnation);
     let unique = OfferRefusal::Constraint {
         rule: "hostname UNIQUE".into(),
     };

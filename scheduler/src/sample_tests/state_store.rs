@@ -1,5 +1,6 @@
 //! The persisted state, the targets, and the entries that the state store reads itself.
 
+use etcd_planner::model::state::ClusterPhase;
 use std::collections::BTreeSet;
 
 use etcd_api::keys::{KeyRemark, PartialRestore, PartialState};
@@ -65,7 +66,7 @@ fn an_idle_service() {
     assert!(state.cluster.is_formed() && state.authentication);
     assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
     assert_eq!(
-        state.restore.as_ref().unwrap().stage,
+        state.restore().unwrap().stage.clone(),
         RestoreStage::Complete
     );
 
@@ -117,9 +118,8 @@ fn a_replacement_in_format_2() {
 #[test]
 fn a_restored_cluster_that_forms_in_format_3() {
     let state = record("entries/current.forming.json");
-    let Cluster::Forming(cluster) = &state.cluster else {
-        panic!("{:?}", state.cluster);
-    };
+    assert_eq!(state.cluster.phase(), ClusterPhase::Forming);
+    let cluster = state.cluster.incarnation().unwrap();
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
     // An operator has discarded the replaced data.
     assert_eq!(state.replaced[0].cluster_id.to_string(), RESTORED_CLUSTER);
@@ -131,26 +131,21 @@ fn a_staged_restore_in_format_4() {
     let state = record("entries/current.staging.json");
     assert!(state.cluster.is_formed());
     assert_eq!(cluster_id(&state), FIRST_CLUSTER);
-    let staging = state.staging.unwrap();
+    let staging = state.staging.clone().unwrap();
     assert_eq!(staging.token.0, "dcos-39660be8-2415-42de-a7b1-b2e29de47893");
     assert_eq!(staging.initial_members.len(), 3);
     assert_eq!(staging.first_raft_index, Some(179_916_187_687_400));
 
-    let stage = state.restore.unwrap().stage;
-    let RestoreStage::Restoring {
-        replaces: Some(replaces),
-        from:
-            RestoreSource::Backup {
-                id,
-                newer_revisions,
-                ..
-            },
+    let stage = state.restore().unwrap().stage.clone();
+    let RestoreStage::Restoring(RestoreSource::Backup {
+        id,
+        newer_revisions,
         ..
-    } = &stage
+    }) = &stage
     else {
         panic!("{stage:?}");
     };
-    assert_eq!(replaces.to_string(), FIRST_CLUSTER);
+    assert_eq!(state.cluster.id().unwrap().to_string(), FIRST_CLUSTER);
     assert_eq!((id.as_str(), *newer_revisions), (RESTORE_SOURCE, 5));
 }
 

@@ -17,7 +17,6 @@ use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
 
 use super::lifecycle::rollback;
-use super::lifecycle::transition::not_restored;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
@@ -30,7 +29,7 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     fn is_idle(&self, state: &PersistedState) -> bool {
-        state.restore.is_none()
+        state.restore().is_none()
     }
 
     fn is_left(
@@ -68,19 +67,21 @@ impl Procedure for Plan {
     }
 
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
-        let restore = model.state.restore.as_ref()?;
+        let restore = model.state.restore()?;
         let stages = model.state.cluster.is_formed();
         let doing = match staging::progress(model).filter(|_| stages) {
-            Some(progress) if restore.stage == RestoreStage::Preparing => {
+            Some(progress) if restore.awaits_check() => {
                 format!("checking backup {}, and {progress}", restore.what)
             }
             Some(progress) => progress,
-            None if restore.stage == RestoreStage::Preparing => {
+            None if restore.awaits_check() => {
                 format!("checking backup {}", restore.what)
             }
-            None if matches!(model.state.lifecycle(), Lifecycle::Staging(..)) => {
+            None if matches!(model.state.lifecycle(), Lifecycle::Staging) => {
                 match restore.source()? {
-                    RestoreSource::Member { .. } => format!("checking {}", restore.what),
+                    RestoreSource::Reseed(_) | RestoreSource::Rollback(_) => {
+                        format!("checking {}", restore.what)
+                    }
                     RestoreSource::Backup { .. } => {
                         "checking the members and their free disk space".to_owned()
                     }
@@ -92,10 +93,10 @@ impl Procedure for Plan {
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {
-        let restore = model.state.restore.iter();
+        let restore = model.state.restore().into_iter();
         let failed = restore.filter_map(|restore| match &restore.stage {
-            RestoreStage::Failed { why } => Some(not_restored(&restore.what, why)),
-            _ => restore.refused.clone(),
+            RestoreStage::Failed(why) => Some(restore.not_restored(why)),
+            _ => restore.error.clone(),
         });
         failed.collect()
     }
@@ -107,7 +108,7 @@ pub(crate) fn lacks_data(
     state: &PersistedState,
     pod: SlotName,
 ) -> bool {
-    let restore = state.restore.as_ref().filter(|it| it.is_under_way());
+    let restore = state.restore().filter(|it| it.is_under_way());
     restore.is_some_and(|_| {
         // A pod that growth has yet to add belongs to the plan `deploy`.
         let is_member = state.slots.get(pod).is_some_and(|slot| {

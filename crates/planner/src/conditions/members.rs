@@ -1,5 +1,6 @@
 //! The state of each member and its host, whatever its pod waits for.
 
+use crate::model::state::ClusterPhase;
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Verdict};
 use etcd_launch::SlotName;
 
@@ -109,10 +110,12 @@ fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
     if slot.is_being_compared() {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
     }
-    let is_slow_bootstrap = matches!(
-        &model.state.cluster,
-        Cluster::Forming(cluster) if model.clock.since(cluster.since) >= ADVISED_AFTER
-    );
+    let is_slow_bootstrap = model.state.cluster.phase() == ClusterPhase::Forming
+        && model
+            .state
+            .cluster
+            .since()
+            .is_some_and(|since| model.clock.since(since) >= ADVISED_AFTER);
     if !is_slow_bootstrap {
         return Condition::new(Code::MemberChanging, pod, status.to_string());
     }

@@ -25,7 +25,7 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
     let state = &model.state;
     let mut copies = Vec::new();
     for slot in state.slots.values() {
-        if state.cluster.is_formed() && state.is_cluster_unknown() {
+        if state.cluster.is_formed() && state.cluster.is_unknown() {
             copies.extend(of_adopted_member(model, slot));
         } else if state.cluster.is_formed() {
             copies.extend(of_member(model, slot));
@@ -257,7 +257,7 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
 
 /// What the task on a volume says in its label, while the state does not know the cluster. Only a slot has notes.
 fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
-    if !model.state.is_cluster_unknown() {
+    if !model.state.cluster.is_unknown() {
         return None;
     }
     let mut tasks = model.inventory.labels.tasks().iter();

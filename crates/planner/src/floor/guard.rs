@@ -1,6 +1,7 @@
 //! The quorum guard. A task is killed only with a [`StopPermit`], and a member is removed only with a
 //! [`RemovalPermit`]. Only this module can create them.
 
+use crate::model::state::ClusterPhase;
 use crate::model::state::RestartRequest;
 use etcd_launch::{MemberId, SlotName};
 
@@ -183,7 +184,7 @@ pub(super) fn unconditional_permit(
     pod: SlotName,
 ) -> Option<StopPermit> {
     let (state, slot) = (&draft.state, draft.slot(pod));
-    let ground = if matches!(state.cluster, Cluster::Abandoning { .. }) {
+    let ground = if state.cluster.phase() == ClusterPhase::Stopping {
         StopGround::ClusterEnding
     } else if state.uninstall.is_some() {
         StopGround::Uninstall
@@ -191,7 +192,7 @@ pub(super) fn unconditional_permit(
         StopGround::AlreadyStopping
     } else if slot.running().is_none_or(|launch| launch.paused) {
         StopGround::NoEtcd
-    } else if state.is_cluster_unknown() {
+    } else if state.cluster.is_unknown() {
         StopGround::NoCluster
     } else if slot.runs_as_former_member() || member_list::is_proven_learner(draft, pod) {
         StopGround::NoVoter

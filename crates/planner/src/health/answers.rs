@@ -37,8 +37,7 @@ pub(super) fn all(
 /// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
 /// leader, alarms, version and size must not count, and the member itself may well serve.
 pub(crate) fn validate(model: &mut Model, pod: SlotName, probe: &mut Probe) {
-    let cluster = model.state.cluster.incarnation();
-    let expected = cluster.filter(|_| !model.state.is_cluster_unknown());
+    let expected = model.state.cluster.incarnation();
     let foreign = probe.answer.as_ref().ok().filter(|answer| {
         expected.is_some_and(|expected| expected.cluster_id != answer.cluster_id)
     });
@@ -134,7 +133,7 @@ pub(crate) fn disputed_majority(
         let answer = current(model, source).filter(|answer| {
             answer.linearizable
                 && !answer.members.is_empty()
-                && !model.state.is_cluster_unknown()
+                && !model.state.cluster.is_unknown()
         })?;
         let disputed = disputed_pods(model, answer);
         (!disputed.is_empty() && is_majority(model, &unlisted(model, answer)))

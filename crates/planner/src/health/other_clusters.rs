@@ -93,7 +93,7 @@ fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
             former.any(|former| former.placement.reservation_id == task.reservation_id);
         // An adoption has ranked such a task. Otherwise its volume was given up knowingly, unless it has started since.
         let is_accounted_for = is_on_former_volume
-            && (state.is_cluster_unknown()
+            && (state.cluster.is_unknown()
                 || !task.is_reachable
                 || !may_be_later(model, task));
         !is_accounted_for && !knows(state, task.cluster_id)
@@ -103,10 +103,7 @@ fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
 /// Whether the state names this cluster, as its current one or as one that it has replaced.
 fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
     let names_it = |member: &SupersededIdentity| member.cluster_id == cluster;
-    let is_current = state
-        .cluster
-        .incarnation()
-        .is_some_and(|current| current.cluster_id == cluster);
+    let is_current = state.cluster.id() == Some(cluster);
     let is_in_slot = state.slots.values().any(|slot| {
         slot.superseded().iter().any(names_it)
             || slot
@@ -118,11 +115,11 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
         .abandoned
         .iter()
         .any(|former| former.superseded.iter().any(names_it));
-    let is_in_restore = state.restore.as_ref().is_some_and(|restore| {
-        matches!(restore.stage, RestoreStage::Restoring { replaces, .. } if replaces == Some(cluster))
-            || restore.before.iter().any(|source| {
-                matches!(source, RestoreSource::Member { identity, .. } if names_it(identity))
-            })
+    let is_in_restore = state.restore().is_some_and(|restore| {
+        restore
+            .before
+            .iter()
+            .any(|source| names_it(&source.identity))
     });
     let is_in_ledger = state.replaced.iter().any(|data| data.cluster_id == cluster);
     is_current || is_in_slot || is_on_former_volume || is_in_restore || is_in_ledger
@@ -138,8 +135,8 @@ fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
 ///
 /// The IDs of a cluster that has not formed say nothing, since an outdated state would choose new ones now.
 fn chosen_at(state: &PersistedState) -> Option<Timestamp> {
-    match state.cluster.incarnation() {
-        Some(cluster) if state.cluster.is_formed() => Some(cluster.since),
-        _ => state.restore.as_ref().map(|restore| restore.since),
+    if state.cluster.is_formed() {
+        return state.cluster.since();
     }
+    Some(state.restore()?.since)
 }

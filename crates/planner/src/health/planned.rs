@@ -74,8 +74,8 @@ pub(crate) fn is_subscribing(model: &Model) -> bool {
 
 /// Whether the cluster has just been bootstrapped or restored. Its members were down from its beginning.
 pub(super) fn is_new_cluster(model: &Model) -> bool {
-    let incarnation = model.state.cluster.incarnation();
-    incarnation.is_some_and(|cluster| is_recent(model, cluster.since, STARTS_WITHIN))
+    let since = model.state.cluster.since();
+    since.is_some_and(|since| is_recent(model, since, STARTS_WITHIN))
 }
 
 /// Whether the member has not served yet in a launch that is recent.

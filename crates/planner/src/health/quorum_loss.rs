@@ -334,10 +334,9 @@ fn listed<'b>(
 
 /// A restore that has not replaced this cluster yet is the remedy already.
 fn is_being_restored(model: &Assessment<'_>) -> bool {
-    let cluster = model.state.cluster.incarnation();
-    model.state.restore.as_ref().is_some_and(|restore| {
-        restore.is_under_way()
-            && cluster.is_some_and(|cluster| cluster.since < restore.since)
+    let since = model.state.cluster.since();
+    model.state.restore().is_some_and(|restore| {
+        restore.is_under_way() && since.is_some_and(|since| since < restore.since)
     })
 }
 

@@ -1,5 +1,6 @@
 //! Gives up places and members that are lost, or that a procedure no longer needs.
 
+use crate::model::state::ClusterPhase;
 use crate::model::state::LossCause;
 use etcd_launch::SlotName;
 
@@ -127,16 +128,16 @@ pub(crate) fn lose_member(
     index: SlotName,
     why: impl Into<LossCause>,
 ) {
-    match draft.state.cluster {
+    match draft.state.cluster.phase() {
         // No pod has a member id, or all ids are being cleared.
-        Cluster::Unborn | Cluster::Abandoning { .. } => {}
+        ClusterPhase::Absent | ClusterPhase::Stopping => {}
         // The pod stays an initial member without a place. `bootstrap::review_attempt` decides
         // what follows.
-        Cluster::Forming(_) => {
+        ClusterPhase::Forming => {
             draft.slot_mut(index).forget_launch();
             abandon_placement(draft, index, &why.into().to_string());
         }
-        Cluster::Formed(_) => {
+        ClusterPhase::Formed => {
             let slot = draft.slot_mut(index);
             if slot.membership().enrolled().is_some() {
                 slot.lose_member(why);

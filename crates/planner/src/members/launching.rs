@@ -1,5 +1,6 @@
 //! Launches pods on the places that they have.
 
+use crate::model::state::ClusterPhase;
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
 use etcd_launch::{
     ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, SlotName,
@@ -105,8 +106,8 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
 pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let born = matches!(
-        draft.state.cluster,
-        Cluster::Forming(_) | Cluster::Formed(_)
+        draft.state.cluster.phase(),
+        ClusterPhase::Forming | ClusterPhase::Formed
     );
     // The source of a later restore is not that of the other initial members.
     let is_undecided = draft.state.lifecycle().step() == Some(SwitchStep::Outdated);
@@ -284,8 +285,8 @@ fn launch_spec(
 ) -> Option<LaunchSpec> {
     let slot = draft.slot(index);
     let launch_config = slot.launch_config().cloned()?;
-    let start = match draft.state.cluster {
-        Cluster::Forming(_) => ClusterStart::New,
+    let start = match draft.state.cluster.phase() {
+        ClusterPhase::Forming => ClusterStart::New,
         // Once the cluster has formed, `new` would start another cluster.
         _ => ClusterStart::Existing,
     };
@@ -293,12 +294,8 @@ fn launch_spec(
     // An initial member may have been called started when it had only begun to restore. It restores nothing
     // if it has a log.
     let is_new = start == ClusterStart::New;
-    let deletes_old = (draft.state.restore.as_ref()).is_some_and(|it| it.deletes_old);
-    let new_revisions = draft
-        .state
-        .restore
-        .as_ref()
-        .map_or(0, Restore::new_revisions);
+    let deletes_old = (draft.state.restore()).is_some_and(|it| it.deletes_old);
+    let new_revisions = draft.state.restore().map_or(0, Restore::new_revisions);
     let mut restored_bytes = 0;
     let (restore_from, reseed_from) = match draft.state.restore_source() {
         _ if !is_new => (None, None),
@@ -309,7 +306,9 @@ fn launch_spec(
             restored_bytes = *bytes;
             (Some(path.clone()), None)
         }
-        Some(RestoreSource::Member { identity, .. }) => (None, Some(*identity)),
+        Some(RestoreSource::Reseed(source) | RestoreSource::Rollback(source)) => {
+            (None, Some(source.identity))
+        }
     };
     let deletes_old = deletes_old && restored_bytes > 0;
     let is_restored = restore_from.is_some() || reseed_from.is_some();

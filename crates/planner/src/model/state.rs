@@ -21,11 +21,11 @@ use crate::model::offer::{AgentId, FrameworkId, Hostname, ReservationId};
 use crate::model::overrides::Overrides;
 use crate::model::time::Timestamp;
 mod authority;
+mod cluster;
 mod desired;
 mod initiator;
 mod launch;
 mod ledger;
-mod lifecycle;
 mod maintenance;
 mod membership;
 mod placement;
@@ -38,16 +38,18 @@ mod slot;
 #[cfg(feature = "test-support")]
 mod test_support;
 mod times;
+mod transition;
 mod update;
 mod volume_fault;
 
 pub use authority::{Authority, Rotation, RotationStage};
+pub use cluster::{Cluster, ClusterPhase, Incarnation};
+pub(crate) use cluster::{Lifecycle, SwitchStep};
 pub use desired::{Paused, RestartRequest};
 pub use initiator::Initiator;
 pub(crate) use launch::back_off;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
 pub(crate) use ledger::{Clearance, LedgerInput, Protection};
-pub(crate) use lifecycle::{Current, Lifecycle, Source, SwitchStep};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
@@ -63,10 +65,11 @@ pub(crate) use replacement::ReplaceInput;
 pub use replacement::{
     NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions, ReplaceRequest, Replacement,
 };
-pub use restore::{Restore, RestoreSource, RestoreStage};
+pub use restore::{MemberData, Restore, RestoreSource, RestoreStage};
 pub use slot::Slot;
 #[cfg(feature = "test-support")]
 pub use test_support::SlotFields;
+pub(crate) use transition::{ClusterInput, RestoreRequest};
 pub use update::{FailureCause, FailureOutcome, Update, UpdateAttempt, UpdateFailure};
 pub(crate) use update::{UpdateInput, UpdatePermit, UpdateRestart, UpdateStage};
 pub use volume_fault::VolumeFault;
@@ -91,7 +94,7 @@ pub struct PersistedState {
     pub framework_user: Option<String>,
     /// The target that the service is being brought to.
     pub target: TargetId,
-    /// Whether the cluster has formed.
+    /// The cluster, with its newest restore.
     pub cluster: Cluster,
     /// The slots of all pods.
     pub slots: Slots,
@@ -114,18 +117,12 @@ pub struct PersistedState {
     /// The newest snapshot from before an upgrade.
     #[serde(default)]
     pub snapshot: Option<SnapshotTaken>,
-    /// The newest restore of a backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore: Option<Restore>,
     /// The cluster whose data that restore stages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staging: Option<Staging>,
     /// The data of replaced clusters that volumes still keep, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<ReplacedData>,
-    /// How many restores operators have asked for.
-    #[serde(default)]
-    pub restores: u32,
     /// The certificate authorities.
     #[serde(default)]
     pub authority: Authority,
@@ -173,7 +170,7 @@ impl PersistedState {
             framework_id: None,
             framework_user: None,
             target,
-            cluster: Cluster::Unborn,
+            cluster: Cluster::default(),
             slots: Slots::default(),
             abandoned: Vec::new(),
             avoided: BTreeMap::new(),
@@ -181,10 +178,8 @@ impl PersistedState {
             rolling_restart: None,
             maintenance: Maintenance::default(),
             snapshot: None,
-            restore: None,
             staging: None,
             replaced: Vec::new(),
-            restores: 0,
             authority: Authority::default(),
             authentication: false,
             authentication_in_doubt: false,
@@ -198,11 +193,6 @@ impl PersistedState {
             unread_volumes: BTreeSet::new(),
             volume_faults: BTreeMap::new(),
         }
-    }
-
-    /// Whether initial members may still restore data with a first raft index.
-    pub fn advances_raft_index(&self) -> bool {
-        matches!(&self.cluster, Cluster::Forming(it) if it.first_raft_index.is_some())
     }
 
     /// Gives the framework and each reservation without a user this one. A new state has none, and neither has a volume
@@ -260,16 +250,9 @@ impl PersistedState {
 
     /// Whether anything was ever begun under this state.
     pub fn has_begun(&self) -> bool {
-        self.cluster != Cluster::Unborn
+        self.cluster.phase() != ClusterPhase::Absent
             || self.uninstall.is_some()
             || self.slots.values().any(|slot| slot.generation.0 > 0)
-    }
-
-    /// Whether the service was taken over, and no member has told yet to which cluster the volumes
-    /// belong.
-    pub fn is_cluster_unknown(&self) -> bool {
-        let cluster = self.cluster.incarnation();
-        cluster.is_some_and(|it| it.cluster_id == ClusterId(0))
     }
 
     /// Whether an operator has allowed a scheduler without state to adopt a minority of the volumes.
@@ -282,7 +265,7 @@ impl PersistedState {
     /// voter's data, until a quorum has told who the members are.
     pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &AbandonedPlacement> {
         let places = self.abandoned.iter();
-        places.filter(|it| it.fate == Fate::KeepForOperator && !self.is_cluster_unknown())
+        places.filter(|it| it.fate == Fate::KeepForOperator && !self.cluster.is_unknown())
     }
 
     /// The volumes that an operator's command releases if it names their pod.
@@ -299,7 +282,7 @@ impl PersistedState {
     /// Whether a former voter's volume outlasts a restore's need for its agent: the cluster that would let it go has
     /// stopped, or its data is not saved yet.
     pub(crate) fn is_held_by_restore(&self, former: &AbandonedPlacement) -> bool {
-        let has_stopped = self.restore.is_some() && !self.cluster.is_formed();
+        let has_stopped = self.restore().is_some() && !self.cluster.is_formed();
         matches!(former.fate, Fate::Keep | Fate::Superseded)
             && (has_stopped || self.awaits_safety_backup(former))
     }
@@ -326,14 +309,55 @@ impl PersistedState {
             })
     }
 
-    /// Whether the cluster is being re-bootstrapped from the data in this member slot.
-    pub(crate) fn is_reseed_source(&self, slot: SlotName) -> bool {
-        matches!(self.restore_source(), Some(RestoreSource::Member { pod, .. }) if *pod == slot)
+    /// Whether initial members may still restore data with a first Raft index.
+    pub fn advances_raft_index(&self) -> bool {
+        let attempt = self.cluster.incarnation();
+        self.cluster.phase() == ClusterPhase::Forming
+            && attempt.is_some_and(|it| it.first_raft_index.is_some())
+    }
+
+    /// The newest restore or reseed. It may have ended.
+    pub fn restore(&self) -> Option<&Restore> {
+        self.cluster.restore()
     }
 
     /// What a cluster that is being restored begins with.
     pub(crate) fn restore_source(&self) -> Option<&RestoreSource> {
-        self.restore.as_ref()?.source()
+        self.restore()?.source()
+    }
+
+    /// Whether the cluster is being re-bootstrapped from the data in this member slot.
+    pub(crate) fn is_reseed_source(&self, name: SlotName) -> bool {
+        let source = self.restore().and_then(Restore::member);
+        source.is_some_and(|source| self.slots.name_of(source.slot) == Some(name))
+    }
+
+    /// The slots whose hosts an operator has declared to be off for the current restore.
+    pub(crate) fn fenced(&self) -> Vec<SlotName> {
+        let ids = self
+            .restore()
+            .into_iter()
+            .flat_map(|restore| &restore.fenced);
+        ids.filter_map(|id| self.slots.name_of(*id)).collect()
+    }
+
+    pub(crate) fn lifecycle(&self) -> Lifecycle {
+        self.cluster.lifecycle()
+    }
+
+    /// Whether a restore, reseed or rollback is in progress.
+    pub fn is_restoring(&self) -> bool {
+        self.cluster.is_restoring()
+    }
+
+    /// Whether the members of an unknown cluster may start or run, also while a restore is staged.
+    pub(crate) fn is_adopting(&self) -> bool {
+        self.cluster.is_formed() && self.cluster.is_unknown()
+    }
+
+    /// The cluster that has formed, unless it is still being adopted.
+    pub fn known_cluster(&self) -> Option<ClusterId> {
+        self.cluster.id().filter(|_| self.cluster.is_formed())
     }
 
     /// Gives the target another id. This happens when a new release stores more fields in
@@ -357,19 +381,18 @@ impl PersistedState {
     /// The ids of a pod's present member, without the cluster's token.
     pub(crate) fn ids_of(&self, pod: SlotName) -> Option<SupersededIdentity> {
         Some(SupersededIdentity {
-            cluster_id: self.cluster.incarnation()?.cluster_id,
+            cluster_id: self.cluster.reported_id()?,
             member_id: self.slots.get(pod)?.membership.member_id()?,
         })
     }
 
     /// The ids of a pod's present member. `None` before it has some.
     pub fn identity_of(&self, pod: SlotName) -> Option<Identity> {
-        let birth = self.cluster.incarnation()?;
-        let member = self.slots.get(pod)?.membership.member_id()?;
+        let ids = self.ids_of(pod)?;
         Some(Identity {
-            token: birth.token.clone(),
-            cluster_id: birth.cluster_id,
-            member_id: member,
+            token: self.cluster.token()?,
+            cluster_id: ids.cluster_id,
+            member_id: ids.member_id,
         })
     }
 }
@@ -377,66 +400,6 @@ impl PersistedState {
 /// The id of a stored target.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TargetId(pub String);
-
-/// The stage of the cluster. It forms once.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cluster {
-    /// No member was ever launched.
-    Unborn,
-    /// The initial members' ids are fixed, and they are being launched with
-    /// `initial-cluster-state=new`. No quorum has been seen yet.
-    Forming(Incarnation),
-    /// An initial member was lost before the cluster had a quorum. All initial members are being
-    /// stopped, then the cluster is `Unborn` again.
-    Abandoning {
-        /// The attempt that failed.
-        incarnation: Incarnation,
-        /// The reason, for operators.
-        why: String,
-    },
-    /// The cluster had a quorum. No member is ever launched with `new` again.
-    Formed(Incarnation),
-}
-
-impl Cluster {
-    /// The token and cluster id of the present attempt or cluster, if there is one.
-    pub fn incarnation(&self) -> Option<&Incarnation> {
-        match self {
-            Cluster::Unborn => None,
-            Cluster::Forming(incarnation)
-            | Cluster::Abandoning { incarnation, .. }
-            | Cluster::Formed(incarnation) => Some(incarnation),
-        }
-    }
-
-    fn incarnation_mut(&mut self) -> Option<&mut Incarnation> {
-        match self {
-            Cluster::Unborn => None,
-            Cluster::Forming(incarnation)
-            | Cluster::Abandoning { incarnation, .. }
-            | Cluster::Formed(incarnation) => Some(incarnation),
-        }
-    }
-
-    /// Whether the cluster has formed, and so may have data that clients count on.
-    pub fn is_formed(&self) -> bool {
-        matches!(self, Cluster::Formed(_))
-    }
-}
-
-/// One attempt to form the cluster. The successful one lasts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Incarnation {
-    /// A random token, never used again.
-    pub token: ClusterToken,
-    /// The cluster id, computed from the initial members before their first launch.
-    pub cluster_id: ClusterId,
-    /// When the ids were fixed.
-    pub since: Timestamp,
-    /// The raft index at which restored data begins. Initial members that disagree on it would diverge.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first_raft_index: Option<u64>,
-}
 
 /// A rolling restart that an operator asked for. It covers all members that were launched
 /// before.

@@ -12,6 +12,7 @@ mod old_place;
 
 mod refusing;
 
+use crate::model::state::ClusterPhase;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -131,10 +132,10 @@ pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<SlotName> {
 /// are fixed.
 pub(crate) fn wants_place(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
-    let stage_allows = match draft.state.cluster {
-        Cluster::Unborn => true,
-        Cluster::Forming(_) | Cluster::Abandoning { .. } => false,
-        Cluster::Formed(_) => *slot.membership() == Membership::Absent,
+    let stage_allows = match draft.state.cluster.phase() {
+        ClusterPhase::Absent => true,
+        ClusterPhase::Forming | ClusterPhase::Stopping => false,
+        ClusterPhase::Formed => *slot.membership() == Membership::Absent,
     };
     stage_allows
         && slot.placement().is_none()

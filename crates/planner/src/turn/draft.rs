@@ -253,7 +253,7 @@ impl<'m> Draft<'m> {
         debug_assert!(
             self.state.cluster.is_formed()
                 || !self.model.state.cluster.is_formed()
-                || self.state.restore.is_some(),
+                || self.state.restore().is_some(),
             "a formed cluster is given up only for other data"
         );
         debug_assert!(

@@ -87,7 +87,7 @@ fn tasks_of<'m>(model: &'m Assessment<'_>, cluster: ClusterId) -> Vec<&'m Labell
 
 fn recorded(model: &Model) -> String {
     match model.state.cluster.incarnation() {
-        Some(cluster) if !model.state.is_cluster_unknown() => {
+        Some(cluster) => {
             format!("cluster {}", cluster.cluster_id)
         }
         _ => "another cluster".to_owned(),

@@ -244,8 +244,8 @@ pub(crate) fn plan(
 }
 
 fn has_failed_restore(model: &Model) -> bool {
-    let restore = model.state.restore.as_ref();
-    restore.is_some_and(|restore| matches!(restore.stage, RestoreStage::Failed { .. }))
+    let restore = model.state.restore();
+    restore.is_some_and(|restore| restore.has_failed())
 }
 
 /// Why this part waits for an operator. Wider or narrower parts do not count.
@@ -302,7 +302,7 @@ fn deploy_step(
 ) -> StepView {
     let step = step(model, waiting, PlanName::Deploy, index);
     // A cluster that was adopted from its volumes has yet to serve.
-    if plan_order::is_deployed(&model.state, index) && !model.state.is_cluster_unknown() {
+    if plan_order::is_deployed(&model.state, index) && !model.state.cluster.is_unknown() {
         StepView {
             status: Status::Complete,
             waiting: None,

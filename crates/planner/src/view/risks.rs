@@ -1,5 +1,6 @@
 //! Faults that need an operator although the members may all answer.
 
+use crate::model::state::ClusterPhase;
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 use etcd_launch::SlotName;
 
@@ -14,7 +15,10 @@ use crate::model::state::{
 /// All that hold, the most urgent first.
 pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let state = &model.state;
-    if !matches!(state.cluster, Cluster::Forming(_) | Cluster::Formed(_)) {
+    if !matches!(
+        state.cluster.phase(),
+        ClusterPhase::Forming | ClusterPhase::Formed
+    ) {
         return Vec::new();
     }
     let unmanaged = state.unmanaged.iter().filter(|member| {

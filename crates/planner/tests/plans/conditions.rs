@@ -240,7 +240,7 @@ fn a_slow_bootstrap_is_no_fault() {
     let mut incarnation = run.model.state.cluster.incarnation().unwrap().clone();
     incarnation.since = run.now;
     let cluster_id = incarnation.cluster_id;
-    run.model.state.cluster = Cluster::Forming(incarnation);
+    run.model.state.cluster = Cluster::bootstrapping(incarnation);
     for pod in (0..3).map(SlotName::of) {
         let slot = run.model.state.slots.get_mut(pod).unwrap();
         *slot.edit_deployed() = false;

@@ -54,11 +54,11 @@ fn a_voter_that_has_been_silent_for_ten_seconds_does_not_count() {
 fn a_cluster_with_a_quorum_is_not_given_up_for_a_lost_initial_member() {
     let mut model = healthy();
     let born = model.state.cluster.incarnation().unwrap().clone();
-    model.state.cluster = Cluster::Forming(born.clone());
+    model.state.cluster = Cluster::bootstrapping(born.clone());
     let lost = model.state.slots.get_mut(ONE).unwrap();
     lost.edit_placement().as_mut().unwrap().stage = PlacementStage::GivenUp;
     effects(&mut model, NOW);
-    assert_eq!(model.state.cluster, Cluster::Formed(born));
+    assert_eq!(model.state.cluster, Cluster::formed(born));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use etcd_planner::Effect;
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::state::Initiator;
 use etcd_planner::model::state::{Membership, Restore, RestoreSource, RestoreStage};
 
 use super::resizing::{Run, whole};
@@ -14,7 +15,9 @@ use super::*;
 fn only_one_member_restores_a_snapshot_from_a_url() {
     let initial_members = |restore_from: Option<&str>, restore: Option<Restore>| {
         let mut model = service(DeployStrategy::Parallel, 0);
-        model.state.restore = restore;
+        if let Some(restore) = restore {
+            model.state.cluster = Cluster::switching(restore, None);
+        }
         model.target.restore_from = restore_from.map(str::to_owned);
         for index in 0..3 {
             let mut pod = pod(index);
@@ -48,9 +51,12 @@ fn initial_members_begin_with_the_same_data() {
     let launches = |initial_members: u16, restore: Option<Restore>| {
         let mut run = Run::new(|it| it.restore_from = Some("/backups/etcd.db".into()));
         let state = &mut run.model.state;
-        state.restore = restore;
+
         let incarnation = state.cluster.incarnation().unwrap().clone();
-        state.cluster = Cluster::Forming(incarnation);
+        state.cluster = match restore {
+            Some(restore) => Cluster::switching(restore, Some(incarnation)),
+            None => Cluster::bootstrapping(incarnation),
+        };
         for index in initial_members..9 {
             state.slots.remove(SlotName::of(index));
         }
@@ -106,18 +112,14 @@ pub(super) fn restore() -> Restore {
         saved_newer_data_at: None,
         what: "1".into(),
         number: 1,
-        by: "alice".into(),
+        by: Initiator::Operator("alice".into()),
         deletes_old: false,
         without_saving: false,
         is_saved: true,
         fenced: Vec::new(),
-        refused: None,
+        error: None,
         since: NOW,
-        stage: RestoreStage::Restoring {
-            replaces: None,
-            from,
-        },
+        stage: RestoreStage::Restoring(from),
         before: Vec::new(),
-        otherwise: None,
     }
 }

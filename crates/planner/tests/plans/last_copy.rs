@@ -124,28 +124,10 @@ fn the_release_after_a_scale_in_needs_a_quorum_too() {
 }
 
 #[test]
-fn a_release_that_1_7_0_has_approved_needs_a_quorum() {
-    let stored = serde_json::json!({"awaits_approval": false, "can_be_missed": true});
-    assert_eq!(
-        serde_json::from_value::<Fate>(stored).unwrap(),
-        Fate::Superseded
-    );
-    for fate in [
-        Fate::Keep,
-        Fate::KeepForOperator,
-        Fate::Superseded,
-        Fate::GiveBack,
-    ] {
-        let stored = serde_json::to_value(fate).unwrap();
-        assert_eq!(serde_json::from_value::<Fate>(stored).unwrap(), fate);
-    }
-}
-
-#[test]
 fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_volume() {
     let mut hosts = beside_volume(Some(Fate::Keep), 7);
     let state = &mut hosts.run.model.state;
-    state.cluster = Cluster::Unborn;
+
     for slot in state.slots.values_mut() {
         (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
     }
@@ -155,13 +137,11 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
         newer_revisions: 0,
         bytes: 1,
     };
-    state.restore = Some(Restore {
-        stage: RestoreStage::Restoring {
-            replaces: Some(ClusterId(1)),
-            from,
-        },
+    let restore = Restore {
+        stage: RestoreStage::Restoring(from),
         ..super::founding::restore()
-    });
+    };
+    state.cluster = Cluster::switching(restore, None);
     // No pod has a reservation that fits, so the restore waits.
     for slot in state.slots.values_mut() {
         *slot.edit_placement() = None;
@@ -199,7 +179,7 @@ fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
                 hosts.pass(1);
                 assert_eq!(advised(&hosts), [], "{fate:?}");
             }
-            assert_eq!(hosts.run.model.state.restore, None);
+            assert_eq!(hosts.run.model.state.restore(), None);
 
             hosts.run.model.target.reseed_after_ms = None;
             hosts.makes_offers = true;

@@ -403,10 +403,12 @@ fn a_forced_step_ends_with_its_pod() {
 /// It may be the volume of a voter, since a pod had more volumes than slots.
 #[test]
 fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
-    for (cluster_id, expected) in [(0, Fate::KeepForOperator), (1, Fate::Superseded)] {
+    for (is_adopting, expected) in
+        [(true, Fate::KeepForOperator), (false, Fate::Superseded)]
+    {
         let mut model = service(Parallel, 3);
-        if let Cluster::Formed(incarnation) = &mut model.state.cluster {
-            incarnation.cluster_id = ClusterId(cluster_id);
+        if is_adopting {
+            model.state.cluster = Cluster::adopting(NOW);
         }
         let (place, fate) = (pod(7).placement().cloned().unwrap(), Fate::KeepForOperator);
         let place = AbandonedPlacement::new(

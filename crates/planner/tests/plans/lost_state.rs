@@ -136,9 +136,9 @@ fn the_earlier_cluster_starts_only_on_request_when_the_later_one_is_gone() {
     );
     hosts.follow(&reseed(1));
     assert_eq!(started(&hosts), [1]);
-    let source = hosts.run.model.state.restore.as_ref().unwrap().source();
+    let source = hosts.run.model.state.restore().unwrap().source();
     assert!(
-        matches!(source, Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == ClusterId(OLD))
+        matches!(source, Some(RestoreSource::Reseed(member)) if member.identity.cluster_id == ClusterId(OLD))
     );
 }
 

@@ -156,7 +156,7 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
     let id = TargetId("t".into());
     let mut state = PersistedState::new(id.clone());
     if up > 0 {
-        state.cluster = Cluster::Formed(Incarnation {
+        state.cluster = Cluster::formed(Incarnation {
             first_raft_index: None,
             token: ClusterToken("dcos-1".into()),
             cluster_id: ClusterId(1),

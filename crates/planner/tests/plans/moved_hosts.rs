@@ -6,6 +6,7 @@ use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::{TaskSeen, TaskState};
 use etcd_planner::model::offer::{AgentFacts, Domain};
+use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::Membership;
 
 use super::lost_hosts::facts;
@@ -176,15 +177,13 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     reseeded.see(SlotName::of(0), |seen| seen.set_probe(None));
     let (pod, fenced, by) = (SlotName::of(1), Vec::new(), String::new());
     reseeded.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
-    let restore = plan(&reseeded, &turn_at(NOW)).state.restore;
-    let sources = restore
+    let state = plan(&reseeded, &turn_at(NOW)).state;
+    let sources = state
+        .restore()
         .unwrap()
         .before
-        .into_iter()
-        .map(|source| match source {
-            etcd_planner::model::state::RestoreSource::Member { pod, .. } => pod.pod().0,
-            other => panic!("{other:?}"),
-        });
+        .iter()
+        .map(|source| source.slot.pod().0);
     assert_eq!(sources.collect::<Vec<_>>(), [1, 0], "etcd-2 has no WAL");
 
     // One that is where it was brings the others together.
@@ -199,7 +198,7 @@ fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
     let is_given_up = |launched: u16| {
         let mut model = service(Parallel, 3);
         let incarnation = model.state.cluster.incarnation().unwrap().clone();
-        model.state.cluster = Cluster::Forming(incarnation);
+        model.state.cluster = Cluster::bootstrapping(incarnation);
         for slot in model.state.slots.values_mut() {
             let mut enrolled = slot.membership().enrolled().unwrap().clone();
             enrolled.launched = slot.pod().0 < launched;
@@ -212,7 +211,7 @@ fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
             .for_each(|it| it.set_probe(None));
         model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
         let cluster = plan(&model, &turn_at(NOW)).state.cluster;
-        matches!(cluster, Cluster::Abandoning { .. })
+        cluster.phase() == ClusterPhase::Stopping
     };
     assert_eq!([0, 1, 2, 3].map(is_given_up), [true, true, false, false]);
 }

@@ -288,7 +288,7 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
 fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
     let mut service = Service::healthy(3);
     let state = &mut service.model.state;
-    state.cluster = Cluster::Forming(state.cluster.incarnation().unwrap().clone());
+    state.cluster = Cluster::bootstrapping(state.cluster.incarnation().unwrap().clone());
     for slot in state.slots.values_mut() {
         *slot.edit_membership() =
             Membership::InitialMember(slot.membership().enrolled().unwrap().clone());

@@ -42,9 +42,8 @@ fn report_stray(run: &mut Run, verdict: TaskVerdict) {
 /// The recorded cluster was founded at [`NOW`]. A task that no pod knows runs, and the master has not been asked about it.
 fn with_stray(do_members_run: bool) -> Run {
     let mut run = Run::new(|_| {});
-    if let Cluster::Formed(cluster) = &mut run.model.state.cluster {
-        cluster.since = NOW;
-    }
+    let cluster = run.model.state.cluster.edit_incarnation();
+    cluster.since = NOW;
     if !do_members_run {
         (0..3).for_each(|pod| run.ends(pod));
         run.wait(5);

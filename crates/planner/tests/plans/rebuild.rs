@@ -77,7 +77,7 @@ impl NewService {
     }
 
     fn source(&self) -> Option<&RestoreSource> {
-        self.model.state.restore.as_ref()?.source()
+        self.model.state.restore()?.source()
     }
 }
 

@@ -48,8 +48,9 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             by(
                 |service| {
                     let state = &mut service.model.state;
-                    state.cluster =
-                        Cluster::Forming(state.cluster.incarnation().unwrap().clone());
+                    state.cluster = Cluster::bootstrapping(
+                        state.cluster.incarnation().unwrap().clone(),
+                    );
                 },
                 0,
             ),

@@ -2,6 +2,7 @@
 
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
+use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::{
     AbandonedPlacement, Fate, Paused, RestoreSource, StopCause,
 };
@@ -81,7 +82,7 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     let volume = run.model.state.reservation_of(AWAY).cloned().unwrap();
     (0..2).for_each(|pod| run.ends(pod));
     let state = run.decides().state;
-    assert!(matches!(state.cluster, Cluster::Forming(_)));
+    assert!(state.cluster.phase() == ClusterPhase::Forming);
     assert_eq!(state.reservation_of(AWAY), None);
     assert_eq!(state.unread_volumes, [volume].into());
 }
@@ -230,9 +231,8 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
         let mut run = Run::restored();
         run.model
             .state
-            .restore
-            .as_mut()
-            .unwrap()
+            .cluster
+            .edit_restore()
             .before
             .truncate(answering);
         (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
@@ -241,7 +241,7 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
         assert_eq!(
             run.model
                 .state
-                .restore
+                .restore()
                 .unwrap()
                 .saved_newer_data_at
                 .is_some(),
@@ -279,13 +279,13 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
         drop(run.decides());
         (0..3).for_each(|pod| run.ends(pod));
         drop(run.decides());
-        run.model.state.restore.as_mut().unwrap().deletes_old = true;
+        run.model.state.cluster.edit_restore().deletes_old = true;
         let data = &mut run.model.state.replaced[0];
         data.copies[0].is_expendable = is_expendable;
         data.copies.resize(5, data.copies[0].clone());
         (data.failures.in_a_row, data.failures.last) = (3, Some("read-only".into()));
         assert_eq!(
-            run.decides().state.restore.unwrap().refused.is_none(),
+            run.decides().state.restore().unwrap().error.is_none(),
             is_expendable
         );
     }
@@ -308,17 +308,17 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         run.model.apply(Event::Offers(offers.collect()), NOW);
         drop(run.decides());
         if was_silent {
-            let sources = &mut run.model.state.restore.as_mut().unwrap().before;
-            sources.retain(|source| !matches!(source, RestoreSource::Member { pod, .. } if pod.pod().0 == newest));
+            let sources = &mut run.model.state.cluster.edit_restore().before;
+            sources.retain(|source| source.slot.pod().0 != newest);
         }
         for (pod, index) in (0..).zip(ends) {
             run.keeps(pod, (2, index));
         }
         drop(run.decides());
         stop_restore(&mut run);
-        let source = run.model.state.restore.as_ref().unwrap().source();
+        let source = run.model.state.restore().unwrap().source();
         assert!(
-            matches!(source, Some(RestoreSource::Member { pod, .. }) if pod.pod().0 == newest),
+            matches!(source, Some(RestoreSource::Rollback(member)) if member.slot.pod().0 == newest),
             "{ends:?}: {source:?}"
         );
     }

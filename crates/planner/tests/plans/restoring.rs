@@ -1,5 +1,8 @@
 //! Back to a backup, or to the data of the last member.
 
+use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::Initiator;
+use etcd_planner::model::state::MemberData;
 use std::time::Duration;
 
 use etcd_launch::{
@@ -87,7 +90,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     );
     let decision = plan(&after, &turn_at(NOW));
     let cluster = decision.state.cluster;
-    assert!(matches!(cluster, Cluster::Abandoning { .. }), "{cluster:?}");
+    assert!(cluster.phase() == ClusterPhase::Stopping, "{cluster:?}");
     for index in [1, 2] {
         *model
             .state
@@ -192,7 +195,7 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         (0..3).for_each(|pod| run.runs(pod));
         run.ends(0);
         let asked = run.now;
-        let restore = run.model.state.restore.as_mut().unwrap();
+        let restore = run.model.state.cluster.edit_restore();
         (restore.since, restore.without_saving) = (asked, true);
         let two = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
         two.edit_launch().as_mut().unwrap().issued =
@@ -203,11 +206,11 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         }
         let decision = plan(&run.model, &turn_at(run.now));
         match (
-            decision.state.cluster,
-            decision.state.restore.unwrap().stage,
+            decision.state.cluster.phase(),
+            decision.state.restore().unwrap().stage.clone(),
         ) {
-            (Cluster::Formed(_), RestoreStage::Failed { .. }) => "ends",
-            (Cluster::Formed(_), _) => decision.service_waiting.unwrap().code(),
+            (ClusterPhase::Formed, RestoreStage::Failed(_)) => "ends",
+            (ClusterPhase::Formed, _) => decision.service_waiting.unwrap().code(),
             _ => "goes on",
         }
     };
@@ -240,14 +243,14 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
         (0..if have_ended { 3 } else { 1 }).for_each(|pod| run.ends(pod));
         run.wait(seconds);
         let mut before_request = run.model.clone();
-        before_request.state.restore = None;
+        before_request.state.cluster.set_restore(None);
         let is_accepted = restore::judge_unsaved(&before_request, &[]).is_ok();
         assert_eq!(is_accepted, seconds < 60);
         let decision = plan(&run.model, &turn_at(run.now));
-        let stage = decision.state.restore.unwrap().stage;
-        match (decision.state.cluster, stage) {
-            (Cluster::Formed(_), RestoreStage::Failed { .. }) => "fails",
-            (Cluster::Formed(_), _) => decision.service_waiting.unwrap().code(),
+        let stage = decision.state.restore().unwrap().stage.clone();
+        match (decision.state.cluster.phase(), stage) {
+            (ClusterPhase::Formed, RestoreStage::Failed(_)) => "fails",
+            (ClusterPhase::Formed, _) => decision.service_waiting.unwrap().code(),
             _ => "continues",
         }
     };
@@ -281,13 +284,8 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     let plans = etcd_planner::view::plans::plans(&run.model, &decision.waiting);
     let shown = plans.iter().find(|plan| plan.name == "restore").unwrap();
     assert_eq!((shown.phases.len(), shown.errors.len()), (0, 1));
-    let stage = decision.state.restore.unwrap().stage;
-    assert_eq!(
-        stage,
-        RestoreStage::Failed {
-            why: "damaged".into()
-        }
-    );
+    let stage = decision.state.restore().unwrap().stage.clone();
+    assert_eq!(stage, RestoreStage::Failed("damaged".into()));
 }
 
 #[test]
@@ -299,7 +297,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
     run.model.apply(prepared(NOW), NOW);
     run.stages();
     let decision = plan(&run.model, &turn_at(NOW));
-    assert!(matches!(decision.state.cluster, Cluster::Abandoning { .. }));
+    assert!(decision.state.cluster.phase() == ClusterPhase::Stopping);
     let is_quick = |it: &&Effect| matches!(it, Effect::Kill { is_short: true, .. });
     assert_eq!(decision.effects.iter().filter(is_quick).count(), 3);
     run.model.absorb(decision, NOW);
@@ -311,22 +309,26 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
         by: "alice".into(),
     };
     run.model.apply(Event::PlanCommand(command), NOW);
-    let restore = run.model.state.restore.as_ref().unwrap();
-    let Some(RestoreSource::Member { pod, identity }) = restore.source() else {
+    let restore = run.model.state.restore().unwrap();
+    let Some(RestoreSource::Rollback(MemberData { slot, identity })) = restore.source()
+    else {
         panic!("{restore:?}");
     };
     // The first pod deletes its old data when it begins the new cluster.
-    assert_eq!((*pod, identity.member_id), (SlotName::of(2), old.member_id));
+    assert_eq!(
+        (slot.pod().slot(), identity.member_id),
+        (SlotName::of(2), old.member_id)
+    );
 }
 
 /// Whatever was restored, and however far it is: a cluster that has formed goes on.
 #[test]
 fn to_stop_a_restore_never_stops_a_formed_cluster() {
     let model = Run::new(|_| {}).model;
-    let present = model.state.cluster.incarnation().unwrap().cluster_id;
+    let current = model.state.cluster.incarnation().unwrap().clone();
     let identity = model.state.identity_of(SlotName::of(1)).unwrap();
-    let member = RestoreSource::Member {
-        pod: SlotName::of(1),
+    let member = MemberData {
+        slot: model.state.slots[SlotName::of(1)].id(),
         identity: SupersededIdentity {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
@@ -335,28 +337,30 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
     let Event::RestorePrepared { from: backup, .. } = prepared(NOW) else {
         panic!("not prepared");
     };
-    let restoring = |replaces: ClusterId, from: &RestoreSource| RestoreStage::Restoring {
-        replaces: Some(replaces),
-        from: from.clone(),
-    };
-    let failed = || RestoreStage::Failed { why: "full".into() };
-    let (complete, preparing) = (RestoreStage::Complete, RestoreStage::Preparing);
+    let reseed = RestoreSource::Reseed(member);
+    let restoring = |from: &RestoreSource| RestoreStage::Restoring(from.clone());
+    let failed = || RestoreStage::Failed("full".into());
+    let (complete, preparing) = (RestoreStage::Complete, RestoreStage::Checking(None));
     // Whether there is something to stop, and whether the restore is still known then.
     for (stage, can_stop, is_known) in [
         (preparing, true, false),
         (failed(), true, false),
-        (restoring(present, &backup), true, false),
-        (restoring(present, &member), true, false),
-        (restoring(ClusterId(7), &backup), false, true),
-        (restoring(ClusterId(7), &member), false, true),
+        (restoring(&backup), true, false),
+        (restoring(&reseed), true, false),
+        (restoring(&backup), false, true),
+        (restoring(&reseed), false, true),
         (complete, false, true),
     ] {
         let mut model = model.clone();
         model.apply(asked("1"), NOW);
-        let restore = model.state.restore.as_mut().unwrap();
+        let restore = model.state.cluster.edit_restore();
         restore.stage = stage.clone();
         // Members have the data from before until the new ones vote.
-        restore.before = vec![member.clone()];
+        restore.before = vec![member];
+        // A restore that cannot be stopped any more has replaced another cluster by this one.
+        if !can_stop && restore.is_under_way() {
+            model.state.cluster = Cluster::joining(current.clone(), restore.clone());
+        }
         let command = PlanCommand {
             verb: PlanVerb::Stop,
             part: PlanPart::plan(PlanName::Restore),
@@ -366,7 +370,7 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
         assert_eq!(judged.is_ok(), can_stop, "{stage:?}");
         // Also if the command was judged before.
         model.apply(Event::PlanCommand(command), NOW);
-        assert_eq!(model.state.restore.is_some(), is_known, "{stage:?}");
+        assert_eq!(model.state.restore().is_some(), is_known, "{stage:?}");
         let decision = plan(&model, &turn_at(NOW));
         let kills = |effect: &Effect| matches!(effect, Effect::Kill { .. });
         assert!(!decision.effects.iter().any(kills), "{stage:?}");
@@ -392,8 +396,7 @@ fn clients_can_write_again_if_the_members_do_not_stop() {
     assert!(is_disarmed(&run.model));
     run.model.apply(asked("1"), NOW);
     assert!(is_disarmed(&run.model));
-    run.model.state.restore.as_mut().unwrap().stage =
-        RestoreStage::Failed { why: "full".into() };
+    run.model.state.cluster.edit_restore().stage = RestoreStage::Failed("full".into());
     assert!(is_disarmed(&run.model));
 }
 
@@ -440,14 +443,14 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
         let decision = plan(&run.model, &turn_at(NOW));
         run.model.absorb(decision, NOW);
         let state = &mut run.model.state;
-        let Cluster::Abandoning { incarnation, .. } = state.cluster.clone() else {
-            panic!("{:?}", state.cluster);
-        };
-        state.cluster = Cluster::Forming(Incarnation {
+        assert_eq!(state.cluster.phase(), ClusterPhase::Stopping);
+        let attempt = Incarnation {
             first_raft_index: None,
             cluster_id: ClusterId(99),
-            ..incarnation
-        });
+            ..state.cluster.incarnation().unwrap().clone()
+        };
+        state.cluster =
+            Cluster::switching(state.restore().unwrap().clone(), Some(attempt));
         for (number, pod) in state.slots.values_mut().enumerate() {
             *pod.edit_membership() = Membership::InitialMember(Enrolled {
                 member_id: pod.membership().member_id().unwrap(),
@@ -462,9 +465,13 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
                 why: "cannot restore the data".into(),
             });
         }
-        let restore = plan(&run.model, &turn_at(NOW)).state.restore.unwrap();
+        let restore = plan(&run.model, &turn_at(NOW))
+            .state
+            .restore()
+            .unwrap()
+            .clone();
         let is_backup = matches!(restore.source(), Some(RestoreSource::Backup { .. }));
-        (is_backup, restore.refused.is_some())
+        (is_backup, restore.error.is_some())
     };
     assert_eq!(source(1), (true, false));
     assert_eq!(source(2), (false, true));
@@ -481,9 +488,8 @@ fn members_begin_anew_on_their_places() {
     run.stages();
     let decision = plan(&run.model, &turn_at(run.now));
     run.model.absorb(decision, run.now);
-    let Cluster::Abandoning { incarnation, .. } = run.model.state.cluster.clone() else {
-        panic!("{:?}", run.model.state.cluster);
-    };
+    assert_eq!(run.model.state.cluster.phase(), ClusterPhase::Stopping);
+    let incarnation = run.model.state.cluster.incarnation().unwrap().clone();
     for index in 0..3 {
         run.ends(index);
         let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
@@ -495,7 +501,8 @@ fn members_begin_anew_on_their_places() {
             started: false,
         });
     }
-    run.model.state.cluster = Cluster::Forming(incarnation);
+    let restore = run.model.state.restore().unwrap().clone();
+    run.model.state.cluster = Cluster::switching(restore, Some(incarnation));
     let placed = |run: &Run| {
         let state = plan(&run.model, &turn_at(run.now)).state;
         state
@@ -561,7 +568,7 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
         let observation = Observation::Probe(SlotName::of(0), probe.answer.clone());
         run.model.observe_at(observation, run.now);
         let decision = plan(&run.model, &turn_at(run.now));
-        decision.state.restore.map(|restore| restore.by)
+        decision.state.restore().map(|restore| restore.by.clone())
     };
     assert_eq!(by(&mut run, 1), None);
     assert_eq!(by(&mut run, 9999), None, "their hosts may come back");
@@ -575,7 +582,7 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
             may_return: None,
         };
     }
-    assert_eq!(by(&mut run, 1).as_deref(), Some("service.reseed_after"));
+    assert_eq!(by(&mut run, 1), Some(Initiator::ReseedPolicy));
     run.model.observed.without_quorum_since = Some(run.now);
     assert_eq!(by(&mut run, 599), None);
 }

@@ -202,7 +202,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         run.model.target.reseed_after_ms = Some(1000);
         let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
         assert_eq!(
-            decision.state.restore.map(|it| it.what).as_deref(),
+            decision.state.restore().map(|it| it.what.as_str()),
             restored
         );
     }
@@ -245,7 +245,7 @@ fn sole_survivor_with(backups: StoredBackups) -> Run {
 
 fn is_recovered_by_policy(run: &Run) -> bool {
     let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
-    decision.state.restore.is_some()
+    decision.state.restore().is_some()
 }
 
 fn backup_of_current_cluster() -> StoredBackup {

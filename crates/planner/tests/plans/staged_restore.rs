@@ -3,6 +3,7 @@
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
 use etcd_planner::model::offer::Bundle;
+use etcd_planner::model::state::MemberData;
 use etcd_planner::model::state::{
     AbandonedPlacement, Fate, Paused, RestoreSource, RestoreStage,
 };
@@ -150,8 +151,10 @@ impl Run {
         let mut run = Run::restoring(5000 * MB, |_| {});
         let before = run.model.state.clone();
         let mut state = run.decides().state;
+        let restore = state.restore().cloned();
         (state.slots, state.cluster) = (before.slots, before.cluster);
-        state.restore.as_mut().unwrap().stage = RestoreStage::Complete;
+        state.cluster.set_restore(restore);
+        state.cluster.edit_restore().stage = RestoreStage::Complete;
         run.model.state = state;
         run
     }
@@ -162,9 +165,9 @@ impl Run {
             .effects
             .iter()
             .any(|it| matches!(it, Effect::Kill { .. }));
-        match decision.state.restore.unwrap().stage {
+        match decision.state.restore().unwrap().stage.clone() {
             _ if kills => "stops".to_owned(),
-            RestoreStage::Failed { why } => why,
+            RestoreStage::Failed(why) => why,
             _ => self.restore_plan().waiting.unwrap().to_string(),
         }
     }
@@ -453,7 +456,7 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
 #[test]
 fn a_restore_that_release_1_0_has_prepared_stops_the_members_at_once() {
     let mut run = Run::restoring(MB, |_| {});
-    run.model.state.restore.as_mut().unwrap().is_saved = true;
+    run.model.state.cluster.edit_restore().is_saved = true;
     assert_eq!(run.outcome(), "stops");
 }
 
@@ -558,7 +561,7 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
                 seen.disk_room.as_mut().unwrap().at = Timestamp(NOW.0 - 1)
             });
         });
-        run.model.state.restore.as_mut().unwrap().deletes_old = deletes_old;
+        run.model.state.cluster.edit_restore().deletes_old = deletes_old;
         assert!(run.outcome().contains("free disk space"));
         assert!(run.requests().contains_key(&1));
         run.report_disk(1, free * MB, 1000 * MB);
@@ -598,7 +601,8 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
 /// The cluster that the restore replaces is that of an earlier restore, and has not formed yet.
 fn set_forming(model: &mut Model) {
     let cluster = model.state.cluster.incarnation().unwrap().clone();
-    model.state.cluster = Cluster::Forming(cluster);
+    let restore = model.state.restore().unwrap().clone();
+    model.state.cluster = Cluster::switching(restore, Some(cluster));
 }
 
 #[test]
@@ -620,7 +624,10 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
             model.observed.slots.clear();
         });
         set_forming(&mut run.model);
-        run.model.state.restore.take_if(|_| !has_later_restore);
+        if !has_later_restore {
+            let attempt = run.model.state.cluster.incarnation().unwrap().clone();
+            run.model.state.cluster = Cluster::bootstrapping(attempt);
+        }
         run.offers(0, Bundle::default(), whole(&needs()), true);
         let decision = run.decides().to_string();
         assert_eq!(
@@ -656,13 +663,11 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
         cluster_id: ClusterId(1),
         member_id: member_id(0),
     };
-    run.model.state.restore.as_mut().unwrap().stage = RestoreStage::Restoring {
-        replaces: None,
-        from: RestoreSource::Member {
-            pod: SlotName::of(0),
+    run.model.state.cluster.edit_restore().stage =
+        RestoreStage::Restoring(RestoreSource::Reseed(MemberData {
+            slot: run.model.state.slots[SlotName::of(0)].id(),
             identity,
-        },
-    };
+        }));
     for (pod, index) in [(0, 20), (1, 19), (2, 21)] {
         run.keeps(pod, (2, index));
     }

@@ -29,7 +29,7 @@ fn a_restore_that_was_stopped_is_an_error() {
     let expected = ["backup 1 was not restored: alice stopped the restore"];
     assert_eq!(errors(&run), expected);
     // The members have their data from before, and the plan has nothing left to do.
-    let restore = run.model.state.restore.as_mut().unwrap();
+    let restore = run.model.state.cluster.edit_restore();
     restore.stage = RestoreStage::Complete;
     assert_eq!(errors(&run), expected);
     run.model.apply(stop(), NOW);

@@ -60,7 +60,7 @@ fn an_update_after_the_request_stops_no_member() {
     let state = run.decides().state;
     assert!(state.cluster.is_formed());
     assert!(
-        matches!(state.restore.unwrap().stage, RestoreStage::Failed { why } if why.contains(FLAG))
+        matches!(state.restore().unwrap().stage.clone(), RestoreStage::Failed(why) if why.contains(FLAG))
     );
 }
 
@@ -167,7 +167,7 @@ fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
 fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
     let mut run = Run::restoring(1, |_| {});
     let state = &mut run.model.state;
-    state.cluster = Cluster::Unborn;
+    state.cluster = Cluster::default();
     let absent = |index, deployed| {
         SlotFields {
             placement: pod(index).placement().cloned(),

@@ -312,7 +312,7 @@ fn a_crash_at_the_installation_names_the_extra_flags() {
     let state = &mut service.model.state;
     let mut incarnation = state.cluster.incarnation().unwrap().clone();
     incarnation.since = service.now;
-    state.cluster = Cluster::Forming(incarnation);
+    state.cluster = Cluster::bootstrapping(incarnation);
     for slot in state.slots.values_mut() {
         slot.edit_launch_config()
             .as_mut()

@@ -45,7 +45,7 @@ fn each_goes_on_to_its_end() {
         let member = state.identity_of(SlotName::of(1)).map(|it| it.member_id);
         let stays = ["update", "cancelled replacement"].contains(&amid);
         assert_eq!(member == Some(sample.old_member), stays, "{amid}");
-        let restore = state.restore.as_ref().map(|it| &it.stage);
+        let restore = state.restore().map(|it| &it.stage);
         assert_eq!(restore == Some(&RestoreStage::Complete), amid == "restore");
     }
 }
@@ -76,7 +76,7 @@ fn a_restore_of_the_previous_release_finishes_from_each_stage() {
         let ending =
             run_world(&mut world, 0).unwrap_or_else(|why| panic!("{amid}: {why}"));
         assert!(ending == Ending::Well, "{amid}");
-        let (before, after) = (sample.state.restore, world.stored.restore);
+        let (before, after) = (sample.state.restore(), world.stored.restore());
         let (before, after) = (before.unwrap(), after.unwrap());
         assert_eq!(after.stage, RestoreStage::Complete, "{amid}");
         assert_eq!(after.number, before.number, "{amid}");

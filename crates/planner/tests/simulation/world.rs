@@ -656,7 +656,7 @@ impl World {
     pub(crate) fn step(&mut self) -> Result<(), String> {
         self.tick += 1;
         self.now = self.now.plus(TICK);
-        if self.obeys && self.model.state.restore.is_some() {
+        if self.obeys && self.model.state.restore().is_some() {
             // A cluster that begins anew with one member has one copy for a while.
             self.faults.losses = 0;
         }

@@ -161,8 +161,7 @@ impl Client {
     /// A bootstrap, restore, reseed or rollback persists the new ID before it launches a member.
     fn expected_cluster(&self) -> Option<ClusterId> {
         let published = self.published()?;
-        let cluster = published.state.cluster.incarnation()?;
-        (!published.state.is_cluster_unknown()).then_some(cluster.cluster_id)
+        published.state.cluster.id()
     }
 }
 

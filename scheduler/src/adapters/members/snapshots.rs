@@ -78,7 +78,8 @@ fn serves_out_of_reach(published: &Published) -> usize {
 /// up-to-date one first. The leader is asked only if it is the only voter, or [the only one within
 /// reach](serves_out_of_reach).
 fn sources(published: &Published, donors: Donors) -> Vec<Source> {
-    let Cluster::Formed(cluster) = &published.state.cluster else {
+    let cluster = &published.state.cluster;
+    let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed()) else {
         return Vec::new();
     };
     let voters = published.state.slots.values().filter_map(|pod| {
@@ -107,7 +108,7 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
             let source = Source {
                 pod,
                 member_id,
-                cluster_id: cluster.cluster_id,
+                cluster_id,
                 url,
             };
             let is_donor = match donors {

@@ -347,7 +347,7 @@ fn format_1_stays_readable() {
     let state = stored.state;
     assert_eq!(
         state.cluster,
-        Cluster::Formed(Incarnation {
+        Cluster::formed(Incarnation {
             first_raft_index: None,
             token: ClusterToken("dcos-5d1c".into()),
             cluster_id: ClusterId(0xc1),

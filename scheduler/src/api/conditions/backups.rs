@@ -149,8 +149,7 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
 pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Condition> {
     let restore = published
         .state
-        .restore
-        .as_ref()
+        .restore()
         .filter(|restore| restore.saved_newer_data_at.is_some())?;
     let (catalog, cluster_id) = (
         state.backups.repository.catalog(),

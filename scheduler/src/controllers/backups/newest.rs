@@ -45,16 +45,11 @@ impl Request {
         let state = &published.state;
         let mut conditions = published.conditions.iter();
         let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
-        let is_adopting = state.is_cluster_unknown();
+        let is_adopting = state.cluster.is_unknown();
         if outage.is_none() && !is_adopting {
             return None;
         }
-        let current = match state.cluster.incarnation() {
-            Some(cluster) if state.cluster.is_formed() && !is_adopting => {
-                Some(cluster.cluster_id)
-            }
-            _ => None,
-        };
+        let current = state.known_cluster();
         let mut to_compare = BTreeSet::from_iter(current);
         let is_just_adopted = is_adopting
             && state

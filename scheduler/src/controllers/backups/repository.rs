@@ -486,16 +486,12 @@ impl State {
 }
 
 fn current_cluster(published: &Published, listing: &Listing) -> Option<catalog::Cluster> {
-    let cluster = published.state.cluster.incarnation()?;
-    let origin = match published
-        .state
-        .restore
-        .as_ref()
-        .map(|restore| &restore.stage)
-    {
-        Some(RestoreStage::Restoring { replaces, from })
-            if *replaces != Some(cluster.cluster_id) =>
-        {
+    let cluster = &published.state.cluster;
+    let has_first_raft_index = cluster
+        .incarnation()
+        .is_some_and(|it| it.first_raft_index.is_some());
+    let origin = match published.state.restore().map(|restore| &restore.stage) {
+        Some(RestoreStage::Restoring(from)) if cluster.has_restored_data() => {
             Origin::Restored(match from {
                 RestoreSource::Backup { id, .. } => {
                     let source = listing
@@ -504,22 +500,20 @@ fn current_cluster(published: &Published, listing: &Listing) -> Option<catalog::
                         .find(|entry| *entry.id == *backup_id::split(id).0);
                     source.and_then(|entry| entry.timeline.clone())
                 }
-                RestoreSource::Member { identity, .. } => {
-                    Some(TimelineId::new(identity.cluster_id))
+                RestoreSource::Reseed(source) | RestoreSource::Rollback(source) => {
+                    Some(TimelineId::new(source.identity.cluster_id))
                 }
             })
         }
         Some(RestoreStage::Complete) => Origin::Restored(None),
-        _ if cluster.first_raft_index.is_some()
-            || published.target.snapshot_to_fetch().is_some() =>
-        {
+        _ if has_first_raft_index || published.target.snapshot_to_fetch().is_some() => {
             Origin::Restored(None)
         }
         _ => Origin::Empty,
     };
     Some(catalog::Cluster {
-        id: TimelineId::new(cluster.cluster_id),
-        started_ms: cluster.since.0,
+        id: TimelineId::new(cluster.reported_id()?),
+        started_ms: cluster.since()?.0,
         origin,
     })
 }

@@ -260,7 +260,7 @@ impl RestoredUsers {
     pub(crate) async fn watch_unread_sources(self: Arc<Self>) {
         let mut published = self.context.published.clone();
         let starts_unread = |published: &Arc<Published>| {
-            let is_bootstrap = published.state.restore.is_none()
+            let is_bootstrap = published.state.restore().is_none()
                 && published.target.restore_from.is_some();
             !published.state.cluster.is_formed()
                 && (is_bootstrap || self.is_source_unread.load(Ordering::Relaxed))

@@ -155,16 +155,15 @@ impl RestoreChecker {
         let is_checking = published.wait_for(|published| {
             published
                 .state
-                .restore
-                .as_ref()
-                .is_some_and(|restore| restore.stage == RestoreStage::Preparing)
+                .restore()
+                .is_some_and(|restore| restore.awaits_check())
         });
         let published = timeout(PUBLISHED_WITHIN, is_checking)
             .await
             .ok()?
             .ok()?
             .clone();
-        published.state.restore.as_ref()?.unchecked.as_ref()?;
+        published.state.restore()?.unchecked.as_ref()?;
 
         job.wait_for(self.repository.look()).await.ok()?;
         let resolved = self.snapshots.resolve(id).await.ok()?;

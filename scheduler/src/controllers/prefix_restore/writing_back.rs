@@ -54,10 +54,10 @@ impl PrefixRestore {
     pub(crate) fn judge_cluster(&self, order: &PrefixOrder) -> Result<(), NoKeys> {
         let is_same = self.context.cluster_id() == order.cluster_id;
         let state = &self.context.published.borrow().state;
-        let stage = state.restore.as_ref().map(|it| &it.stage);
+
         let ends = state.uninstall.is_some()
             || state.staging.is_some()
-            || stage == Some(&RestoreStage::Preparing);
+            || state.restore().is_some_and(|it| it.awaits_check());
         (is_same && !ends).then_some(()).ok_or(NoKeys::OtherCluster)
     }
 

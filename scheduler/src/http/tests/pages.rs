@@ -77,7 +77,7 @@ async fn state() {
 
     let mut model = samples::healthy_model();
     model.state.framework_id = None;
-    model.state.cluster = Cluster::Unborn;
+    model.state.cluster = Cluster::default();
     model.observed.mesos = MesosLink::Disconnected {
         why: "no answer".into(),
     };
@@ -143,7 +143,7 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     });
     let mut forming = samples::healthy_model();
     let incarnation = forming.state.cluster.incarnation().unwrap().clone();
-    forming.state.cluster = Cluster::Forming(incarnation);
+    forming.state.cluster = Cluster::bootstrapping(incarnation);
     let mut without_quorum = recovering();
     let end = without_quorum.state.slots[SlotName::of(1)]
         .launch()

@@ -1,5 +1,6 @@
 //! Compares two published states of the service and turns differences into events.
 
+use etcd_planner::model::state::ClusterPhase;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_api::events::What;
@@ -182,7 +183,7 @@ fn detail_of_wait(pod: SlotName, published: &Published) -> Option<Detail> {
         .and_then(|round| round.steps.get(&pod));
     let is_defragmenting =
         step.is_some_and(|step| matches!(step.stage, Stage::Begun { .. }));
-    let is_restoring = state.restore.as_ref().is_some_and(Restore::is_under_way);
+    let is_restoring = state.is_restoring();
     let runs = state.slots.get(pod).is_some_and(Slot::runs);
     match reason {
         WaitingReason::Maintenance {
@@ -324,25 +325,19 @@ fn expiring(before: &Published, after: &Published) -> Vec<NewEvent> {
 }
 
 fn cluster(before: &Cluster, after: &Cluster) -> Option<NewEvent> {
-    let stage = |cluster: &Cluster| {
-        let id = cluster.incarnation().map(|known| known.cluster_id);
-        (std::mem::discriminant(cluster), id)
-    };
-    if stage(before) == stage(after) {
+    if (before.phase(), before.reported_id()) == (after.phase(), after.reported_id()) {
         return None;
     }
-    let cluster_id = after.incarnation()?.cluster_id.to_string();
-    let (what, why) = match after {
-        Cluster::Unborn => return None,
-        Cluster::Forming(_) => (What::ClusterForming { cluster_id }, None),
-        Cluster::Abandoning { why, .. } => {
-            (What::BirthAbandoned { cluster_id }, Some(why))
-        }
+    let cluster_id = after.reported_id()?.to_string();
+    let what = match after.phase() {
+        ClusterPhase::Absent => return None,
+        ClusterPhase::Forming => What::ClusterForming { cluster_id },
+        ClusterPhase::Stopping => What::BirthAbandoned { cluster_id },
         // It was adopted from its volumes, and no member has answered yet.
-        Cluster::Formed(cluster) if cluster.cluster_id.0 == 0 => return None,
-        Cluster::Formed(_) => (What::ClusterFormed { cluster_id }, None),
+        ClusterPhase::Formed if after.is_unknown() => return None,
+        ClusterPhase::Formed => What::ClusterFormed { cluster_id },
     };
-    Some(NewEvent::of_service(what).because(why))
+    Some(NewEvent::of_service(what).because(after.why_stopping()))
 }
 
 /// The earlier name of a pod; none for a new one. While a member is replaced, the old one
@@ -494,7 +489,7 @@ impl PodChange<'_> {
             let task_id = task_id.clone();
             let stops = self.event(What::StopAsked { task_id });
             let was_compared =
-                cause == StopCause::Pause && after.state.is_cluster_unknown();
+                cause == StopCause::Pause && after.state.cluster.is_unknown();
             let stops = stops.because(Some(if was_compared {
                 "the volumes are compared before etcd starts"
             } else {

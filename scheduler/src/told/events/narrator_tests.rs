@@ -101,15 +101,17 @@ fn clusters() {
             model.state.cluster = to(incarnation);
         }
     };
-    check(change(Cluster::Forming), &["cluster c1 is being formed"]);
     check(
-        change(|incarnation| Cluster::Abandoning {
-            incarnation,
-            why: "etcd-2 lost its disk".into(),
+        change(Cluster::bootstrapping),
+        &["cluster c1 is being formed"],
+    );
+    check(
+        change(|incarnation| {
+            Cluster::abandoning(incarnation, "etcd-2 lost its disk".into())
         }),
         &["cluster c1 ends; a new cluster replaces it because etcd-2 lost its disk"],
     );
-    check(change(|_| Cluster::Unborn), &[]);
+    check(change(|_| Cluster::default()), &[]);
 }
 
 #[test]
@@ -119,10 +121,8 @@ fn a_step_of_the_clock_is_no_event() {
     let before = samples::published(&model);
     let tomorrow = samples::NOW.plus(std::time::Duration::from_secs(86_400));
     model.state.adopted = Some(tomorrow);
-    if let etcd_planner::model::state::Cluster::Formed(cluster) = &mut model.state.cluster
-    {
-        cluster.since = tomorrow;
-    }
+    let cluster = model.state.cluster.edit_incarnation();
+    cluster.since = tomorrow;
     assert!(lines(narrator().tell(&before, &samples::published(&model))).is_empty());
 }
 
@@ -513,9 +513,13 @@ fn a_member_that_stops_for_a_restore_says_so() {
         ["etcd-1 is waiting for a new cluster to be bootstrapped"]
     );
     let restore = serde_json::json!({
-        "what": "backup 1", "by": "alice", "since": samples::NOW, "stage": "Preparing",
+        "what": "backup 1", "by": {"Operator": "alice"}, "since": samples::NOW, "number": 1, "stage": {"Checking": null},
+        "deletes_old": false, "without_saving": false, "is_saved": false, "fenced": [], "before": [],
     });
-    model.state.restore = Some(serde_json::from_value(restore).unwrap());
+    model
+        .state
+        .cluster
+        .set_restore(Some(serde_json::from_value(restore).unwrap()));
     assert_eq!(
         sentences_of_wait(&model, reason()),
         ["etcd-1 is stopping for a restore"]

@@ -84,7 +84,7 @@ fn begin_round(draft: &mut Draft<'_>) {
 fn facts(draft: &Draft<'_>) -> Facts {
     let (model, now) = (draft.model, draft.now());
     let reclaim = &draft.state.maintenance.reclaim;
-    let restore = draft.state.restore.as_ref();
+    let restore = draft.state.restore();
     let raised = alarms::raised(model);
     let alarm = alarm(draft);
     // A round can wait for a member for days after its compaction, while the history grows again.

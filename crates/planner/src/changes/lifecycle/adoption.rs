@@ -10,13 +10,13 @@
 //! they name. That is what etcd expects after a crash, and a member that was removed before can neither vote nor lead.
 //! Once they have a quorum, they tell who all members are. Members without a volume are replaced.
 
+use crate::model::state::ClusterInput;
 use crate::model::state::Initiator;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{MemberId, PodGeneration, SlotName, SupersededIdentity, TlsStage};
 
-use super::transition::{self, Input};
 use crate::copies::idle;
 use crate::health::{assess, newer_members, other_clusters, quorum};
 use crate::members::peer_url::is_same_address;
@@ -102,7 +102,9 @@ fn take_over(
     now: Timestamp,
 ) -> Result<PersistedState, NotAdopted> {
     let mut state = begin(found, (target_id, target), now);
-    transition::apply(&mut state, Input::MembersNamed(newest.cluster_id, now));
+    state
+        .cluster
+        .apply(ClusterInput::MembersNamed(newest.cluster_id, now));
     // Of a pod's places on unreachable agents, the first is taken for its member's. A replaced host's task is older.
     let mut places: Vec<PlaceFound> =
         found.places.iter().cloned().map(without_notes).collect();
@@ -175,7 +177,7 @@ fn begin(
         state.mark_unread(&place.placement.reservation_id);
     }
     state.authentication_in_doubt = target.tls.has_certificates();
-    transition::apply(&mut state, Input::VolumesFound(now));
+    state.cluster.apply(ClusterInput::VolumesFound(now));
     state
 }
 
@@ -192,7 +194,7 @@ fn without_quorum(
     let mut state = begin(found, (target_id, target), now);
     // During a restore, no member of the old cluster runs any more.
     if let Some(answer) = found.answers.first() {
-        transition::apply(&mut state, Input::Select(answer.cluster_id));
+        state.cluster.apply(ClusterInput::Select(answer.cluster_id));
     }
 
     let is_reachable = |place: &PlaceFound| !place.placement.address.is_empty();
@@ -356,7 +358,9 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         .chain(left)
         .map(|(pod, placement)| without_notes(PlaceFound { pod, placement }));
     let mut learned = old.clone();
-    transition::apply(&mut learned, Input::MembersNamed(answer.cluster_id, now));
+    learned
+        .cluster
+        .apply(ClusterInput::MembersNamed(answer.cluster_id, now));
     assign_slots(
         &mut learned,
         answer,

@@ -7,7 +7,6 @@ use etcd_launch::SlotName;
 use super::backup_comparison::{self, Uncertainty};
 use super::reseed;
 use super::selection::{self, Doubt, Selection};
-use super::transition;
 use crate::changes::restore::{
     RestoreRefusal, judge, judge_member, judge_unsaved, retained,
 };
@@ -39,7 +38,7 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
 /// Why an adoption starts no volume. `None` if its members are only down, like those of any other cluster.
 fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
     let ranking = copies::rank(model);
-    let is_selected = transition::selected_cluster(&model.state).is_some();
+    let is_selected = model.state.cluster.selected().is_some();
     let doubt = match selection::select(model, &ranking) {
         Selection::Start { held_back, .. } if is_selected => held_back?,
         Selection::Pending if is_selected => return None,

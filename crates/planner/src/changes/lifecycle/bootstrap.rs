@@ -3,11 +3,13 @@
 //! etcd derives all IDs from the token and the initial members' peer URLs. They are stored before the first launch, so
 //! no crash can lead to a second cluster under the same IDs. An attempt that fails is cleared away as a whole.
 
+use crate::model::state::ClusterInput;
+use crate::model::state::ClusterPhase;
+use crate::model::state::Restore;
 use etcd_config::DeployStrategy;
 use etcd_launch::{ClusterId, ClusterToken, InitialMember, Phase, SlotName};
 
 use super::rebuild;
-use super::transition::{self, Input};
 use crate::floor::{plan_order, stopping};
 use crate::health::{quorum, quorum_loss};
 use crate::members::giving_up;
@@ -25,7 +27,7 @@ const RAFT_ENTRIES_PER_MS: u64 = 100;
 
 /// Chooses the initial members and their IDs, once each of them has a reservation.
 pub(crate) fn begin(draft: &mut Draft<'_>) {
-    if draft.state.cluster != Cluster::Unborn {
+    if draft.state.cluster.phase() != ClusterPhase::Absent {
         return;
     }
     if draft.state.lifecycle().lacks_source() {
@@ -74,7 +76,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
         cluster_id,
         since: draft.now(),
     };
-    transition::apply(&mut draft.state, Input::Bootstrap(cluster));
+    draft.state.cluster.apply(ClusterInput::Bootstrap(cluster));
 }
 
 /// The token and first raft index of the staged data. They are used once, and only if members that have to restore
@@ -123,10 +125,9 @@ pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
 /// The pods that form the cluster. The others join later as learners.
 fn initial_pods(draft: &Draft<'_>) -> Vec<SlotName> {
     match draft.state.restore_source() {
-        Some(RestoreSource::Member { pod, .. }) if draft.state.slots.has(*pod) => {
-            vec![*pod]
+        Some(RestoreSource::Reseed(source) | RestoreSource::Rollback(source)) => {
+            Vec::from_iter(draft.state.slots.name_of(source.slot))
         }
-        Some(RestoreSource::Member { .. }) => Vec::new(),
         Some(RestoreSource::Backup { .. }) => {
             let restoring = restoring_pods(draft);
             if restoring.is_empty() {
@@ -187,10 +188,7 @@ fn restoring_pods(draft: &Draft<'_>) -> Vec<SlotName> {
 /// Whether a plan holds back one of the initial members, and with it all of them.
 fn is_held(draft: &mut Draft<'_>, pods: &[SlotName]) -> bool {
     // The member whose data is left comes first, whatever the order of the plan is.
-    let is_reseed = matches!(
-        draft.state.restore_source(),
-        Some(RestoreSource::Member { .. })
-    );
+    let is_reseed = draft.state.restore().and_then(Restore::member).is_some();
     let mut held = Vec::new();
     for &pod in pods {
         let obstacle = if is_reseed {
@@ -226,11 +224,12 @@ fn wait_for(draft: &mut Draft<'_>, pods: &[SlotName], late: &[SlotName]) -> bool
 
 /// Records the cluster as formed as soon as one of its members proves a quorum.
 pub(crate) fn observe_quorum(draft: &mut Draft<'_>) {
-    let Cluster::Forming(cluster) = &draft.state.cluster else {
+    let cluster = &draft.state.cluster;
+    if cluster.phase() != ClusterPhase::Forming {
         return;
-    };
+    }
     let mut pods = draft.model.pods();
-    if pods.any(|pod| proven_cluster(draft, pod) == Some(cluster.cluster_id)) {
+    if pods.any(|pod| proven_cluster(draft, pod) == cluster.id()) {
         record_formed(draft);
     }
 }
@@ -249,7 +248,7 @@ fn proven_cluster(draft: &Draft<'_>, pod: SlotName) -> Option<ClusterId> {
 
 /// From now on a lost initial member is like any lost member: it is removed, and another one joins.
 fn record_formed(draft: &mut Draft<'_>) {
-    transition::apply(&mut draft.state, Input::Quorum);
+    draft.state.cluster.apply(ClusterInput::Quorum);
     for pod in draft.slot_names() {
         if is_lost(draft.slot(pod)) {
             let why = why_lost(draft, pod);
@@ -260,10 +259,10 @@ fn record_formed(draft: &mut Draft<'_>) {
 
 /// Decides what becomes of a forming cluster whose initial members are lost, or have other addresses.
 pub(crate) fn review_attempt(draft: &mut Draft<'_>) {
-    if matches!(draft.state.cluster, Cluster::Forming(_)) {
+    if draft.state.cluster.phase() == ClusterPhase::Forming {
         review_lost_members(draft);
     }
-    if matches!(draft.state.cluster, Cluster::Forming(_)) {
+    if draft.state.cluster.phase() == ClusterPhase::Forming {
         review_moved_members(draft);
     }
 }
@@ -288,7 +287,7 @@ fn review_lost_members(draft: &mut Draft<'_>) {
     let left = members.len() - lost.len();
     if started < majority || left < majority {
         let why = format!("{first_lost}: {}", why_lost(draft, first_lost));
-        transition::apply(&mut draft.state, Input::Abandon(why));
+        draft.state.cluster.apply(ClusterInput::Abandon(why));
         return;
     }
     for pod in lost {
@@ -313,7 +312,7 @@ fn review_moved_members(draft: &mut Draft<'_>) {
 
     if launched == 0 || are_scattered && launched < quorum::majority(voters.len()) {
         let why = cause!("a host has another address than before").into();
-        transition::apply(&mut draft.state, Input::Abandon(why));
+        draft.state.cluster.apply(ClusterInput::Abandon(why));
     } else if are_scattered {
         record_formed(draft);
     }
@@ -339,7 +338,9 @@ fn may_have_started(slot: &Slot) -> bool {
 
 /// Stops the members of a cluster that is given up. Once none runs, their IDs are retired and there is no cluster.
 pub(crate) fn stop_members(draft: &mut Draft<'_>) {
-    let Cluster::Abandoning { incarnation, why } = draft.state.cluster.clone() else {
+    let cluster = &draft.state.cluster;
+    let why = cluster.why_stopping().map(str::to_owned);
+    let (Some(cluster_id), Some(why)) = (cluster.reported_id(), why) else {
         return;
     };
     let mut is_any_running = false;
@@ -355,7 +356,7 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
     }
 
     for slot in draft.state.slots.values_mut() {
-        slot.retire_member(incarnation.cluster_id);
+        slot.retire_member(cluster_id);
         if slot.is_being_compared() {
             slot.resume();
         }
@@ -363,9 +364,9 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
 
         slot.forget_launch();
     }
-    transition::apply(&mut draft.state, Input::AllStopped);
+    draft.state.cluster.apply(ClusterInput::AllStopped);
     draft.state.unmanaged.clear();
     // Restored data has its own setting of whether authentication is enabled.
-    draft.state.authentication_in_doubt |= draft.state.restore.is_some();
+    draft.state.authentication_in_doubt |= draft.state.restore().is_some();
     draft.waiting.clear();
 }

@@ -2,10 +2,10 @@
 //!
 //! A volume in a slot is read by a paused launch of its pod, and any other by a [reader](super::readers).
 
+use crate::model::state::ClusterInput;
 use etcd_launch::{ClusterId, Phase, SlotName};
 
 use super::selection::{self, Selection};
-use super::transition::{self, Input};
 use super::{readers, slots};
 use crate::copies::{self, Access, Ranking, Volume};
 use crate::floor::stopping;
@@ -90,7 +90,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         Selection::Start {
             cluster, volumes, ..
         } => {
-            transition::apply(&mut draft.state, Input::Select(cluster));
+            draft.state.cluster.apply(ClusterInput::Select(cluster));
             let pods = draft.slot_names().into_iter();
             for pod in pods.filter(|pod| !pod.is_leaving()) {
                 let own = volumes.iter().filter(|volume| volume.pod.current() == pod);

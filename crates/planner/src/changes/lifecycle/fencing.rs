@@ -22,12 +22,12 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
         Lifecycle::Switching(SwitchStep::Stopping)
             | Lifecycle::RollingBack(SwitchStep::Stopping)
     );
-    let Some(restore) = draft.state.restore.as_ref().filter(|_| is_stopping) else {
+    if !is_stopping {
         return;
-    };
+    }
     let (fenced, others): (Vec<SlotName>, Vec<SlotName>) =
         draft.state.slots.names().partition(|pod| {
-            is_fenced(&restore.fenced, draft.slot(*pod)) && is_silent(draft, *pod)
+            is_fenced(&draft.state.fenced(), draft.slot(*pod)) && is_silent(draft, *pod)
         });
     let running: Vec<SlotName> = others
         .into_iter()
@@ -47,9 +47,7 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
         giving_up::abandon_placement(draft, pod, "an operator has fenced it");
     }
     // The declaration was about those hosts, and not about the next ones of these pods.
-    if let Some(restore) = &mut draft.state.restore {
-        restore.fenced.clear();
-    }
+    draft.state.cluster.clear_fences();
 }
 
 /// Mesos needs minutes to notice a lost host. A fenced pod that is still heard of stops like any other.

@@ -1,6 +1,6 @@
 //! The life of the cluster: which data it starts from, and when. One state machine owns that decision.
 //!
-//! The states are in `model/state/lifecycle.rs`, and [`transition`] alone changes them.
+//! The states are in `model/state/cluster.rs`, and their transitions in `model/state/transition.rs`.
 //!
 //! # Guarantees
 //!
@@ -47,11 +47,10 @@ pub(crate) mod rollback;
 pub(crate) mod selection;
 mod slots;
 pub(crate) mod switching;
-pub(crate) mod transition;
 
 use crate::changes::restore::{jobs, saving, staging};
 use crate::health::quorum_loss;
-use crate::model::state::{Lifecycle, Source, SwitchStep};
+use crate::model::state::{Lifecycle, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Takes the next step of a restore, a reseed or a rollback.
@@ -72,14 +71,14 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 }
 
 fn take_step(draft: &mut Draft<'_>) {
-    let Some(restore) = draft.state.restore.clone() else {
+    let Some(restore) = draft.state.restore().cloned() else {
         return;
     };
     match draft.state.lifecycle() {
-        Lifecycle::Staging(_, Source::Unchecked) | Lifecycle::CheckingSource(_) => {
+        Lifecycle::Staging | Lifecycle::CheckingSource(_) if restore.awaits_check() => {
             switching::check_backup(draft, &restore)
         }
-        Lifecycle::Staging(_, Source::Checked | Source::Previous)
+        Lifecycle::Staging
         | Lifecycle::Switching(SwitchStep::Outdated)
         | Lifecycle::RollingBack(SwitchStep::Outdated) => {
             switching::stop_members(draft, &restore)
@@ -96,6 +95,9 @@ fn take_step(draft: &mut Draft<'_>) {
         | Lifecycle::Absent
         | Lifecycle::Bootstrapping
         | Lifecycle::AbandoningBootstrap => {}
-        Lifecycle::Adopting | Lifecycle::Running | Lifecycle::AwaitingSource(_) => {}
+        Lifecycle::Adopting
+        | Lifecycle::Running
+        | Lifecycle::AwaitingSource(_)
+        | Lifecycle::CheckingSource(_) => {}
     }
 }

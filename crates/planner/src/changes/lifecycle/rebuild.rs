@@ -4,12 +4,13 @@
 //! From then on it is an ordinary restore. A failed check is not stored: the service stays absent, and the check is
 //! repeated, so a repaired store or changed options need no further command.
 
+use crate::model::state::ClusterInput;
+use crate::model::state::RestoreRequest;
 use std::time::Duration;
 
 use etcd_config::LATEST_BACKUP;
 use etcd_launch::SlotName;
 
-use super::transition::{self, Input, Request};
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::state::{Initiator, Lifecycle, PersistedState, RestoreSource};
@@ -70,12 +71,14 @@ pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, Stri
         }
     };
     model.observed.rebuild_failure = None;
-    let request = Request {
-        by: Initiator::RestoreFrom.to_string(),
-        since: model.clock,
-        ..Request::default()
-    };
+    let request = RestoreRequest::new(Initiator::RestoreFrom, model.clock);
     let backup = LATEST_BACKUP.to_owned();
-    transition::apply(&mut model.state, Input::RequestRestore(backup, request));
-    transition::apply(&mut model.state, Input::SourceChecked(source));
+    model
+        .state
+        .cluster
+        .apply(ClusterInput::RequestRestore(backup, request));
+    model
+        .state
+        .cluster
+        .apply(ClusterInput::SourceChecked(source));
 }

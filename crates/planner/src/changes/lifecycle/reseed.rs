@@ -1,5 +1,8 @@
 //! Finds the copy that `reseed POD` means, and records the request.
 
+use crate::model::state::ClusterInput;
+use crate::model::state::MemberData;
+use crate::model::state::RestoreRequest;
 use std::time::Duration;
 
 use etcd_launch::health::REPORT_INTERVAL;
@@ -7,7 +10,6 @@ use etcd_launch::{SlotName, SupersededIdentity};
 
 use super::selection::{self, Selection};
 use super::slots;
-use super::transition::{self, Input, Request};
 use crate::changes::replacement;
 use crate::changes::restore::RestoreRefusal;
 use crate::changes::restore::staging::Verdict;
@@ -49,7 +51,7 @@ pub(crate) fn is_choice_open(model: &Model) -> bool {
 }
 
 /// Takes in an operator's request to begin a new cluster with the data of a pod.
-pub(crate) fn request(model: &mut Model, pod: SlotName, request: Request) {
+pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestoreRequest) {
     let ranking = copies::rank(model);
     let copy = source(model, &ranking, pod);
     let Some(identity) = record_request(&mut model.state, pod, copy, request) else {
@@ -72,11 +74,15 @@ pub(super) fn record_request(
     state: &mut PersistedState,
     pod: SlotName,
     copy: Option<&KnownCopy>,
-    request: Request,
+    request: RestoreRequest,
 ) -> Option<SupersededIdentity> {
     let identity = copy.and_then(KnownCopy::owner).or(state.ids_of(pod))?;
-    let source = RestoreSource::Member { pod, identity };
-    if !transition::apply(state, Input::RequestReseed(source, request)) {
+    let slot = state.slots.get(pod)?.id();
+    let source = MemberData { slot, identity };
+    if !state
+        .cluster
+        .apply(ClusterInput::RequestReseed(pod, source, request))
+    {
         return None;
     }
     if pod.is_leaving() {
@@ -89,7 +95,10 @@ pub(super) fn record_request(
 /// not have reported to this scheduler.
 pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let (model, state) = (draft.model, &draft.state);
-    let Some(&RestoreSource::Member { pod, identity }) = restore.source() else {
+    let Some(MemberData { slot, identity }) = restore.member() else {
+        return Verdict::Stop;
+    };
+    let Some(pod) = state.slots.name_of(slot) else {
         return Verdict::Stop;
     };
     if state.ids_of(pod) != Some(identity) {

@@ -1,11 +1,11 @@
 //! `service.reseed_after`: the one case in which the scheduler gives up a formed cluster unasked.
 
+use crate::model::state::RestoreRequest;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
 
 use super::selection::{self, Doubt, Selection};
-use super::transition::Request;
 use super::{advice, backup_comparison, reseed, switching};
 use crate::changes::restore::{judge_member, judge_unsaved};
 use crate::copies::{self, Access, KnownCopy, Location, Ranking, idle};
@@ -65,11 +65,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
         return;
     }
 
-    let request = Request {
-        by: Initiator::ReseedPolicy.to_string(),
-        since: now,
-        ..Request::default()
-    };
+    let request = RestoreRequest::new(Initiator::ReseedPolicy, now);
     let mut newer = ranking.iter().take_while(|other| *other != copy);
     let newer_backup = newer.find_map(|other| match &other.location {
         Location::Backup(id) if other.cluster == copy.cluster => Some(id.clone()),
@@ -80,7 +76,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
             reseed::record_request(&mut draft.state, pod, Some(copy), request);
         }
         Some(id) if !has_failed(&draft.state) && judge_unsaved(model, &[]).is_ok() => {
-            let request = Request {
+            let request = RestoreRequest {
                 without_saving: true,
                 ..request
             };
@@ -129,7 +125,8 @@ fn standing_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
 
 /// After the policy's own restore has failed, an operator has to look.
 fn has_failed(state: &PersistedState) -> bool {
-    state.restore.as_ref().is_some_and(|restore| {
-        restore.lacks_source() && restore.by == Initiator::ReseedPolicy.to_string()
+    state.restore().is_some_and(|restore| {
+        (restore.awaits_check() || restore.has_failed())
+            && restore.by == Initiator::ReseedPolicy
     })
 }

@@ -6,13 +6,15 @@
 //! | are stopping | starts them again on their untouched data |
 //! | have all stopped | reseeds from the newest former data on a host that is up |
 
+use crate::model::state::ClusterInput;
+use crate::model::state::ClusterPhase;
+use crate::model::state::MemberData;
 use std::cmp::Reverse;
 
 use etcd_conditions::{Action, PlanCommand, Remedy};
 use etcd_launch::{ClusterId, SlotName};
 
 use super::fencing;
-use super::transition::{self, Input};
 use crate::changes::restore::saving;
 use crate::copies;
 use crate::health::{quorum, quorum_loss};
@@ -25,33 +27,35 @@ use crate::turn::draft::Draft;
 
 /// Returns whether there was anything to roll back. `why` becomes the plan's error.
 pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
-    let Some(restore) = &state.restore else {
+    let Some(restore) = state.restore() else {
         return false;
     };
     if restore.stage == RestoreStage::Complete {
         return false;
     }
     if state.cluster.is_formed() {
-        return transition::apply(state, Input::Cancel);
+        return state.cluster.apply(ClusterInput::Cancel);
     }
     if can_resume(state) {
         resume(state, why);
         return true;
     }
     match next_source(state, restore) {
-        Some(source) => transition::apply(state, Input::RollBack(source, why.to_owned())),
+        Some(source) => state
+            .cluster
+            .apply(ClusterInput::RollBack(source, why.to_owned())),
         None => false,
     }
 }
 
 /// Whether a cluster that has served is stopping. No executor touches its data until all members have stopped.
 pub(super) fn can_resume(state: &PersistedState) -> bool {
-    let (Cluster::Abandoning { incarnation, .. }, Some(restore)) =
-        (&state.cluster, &state.restore)
+    let cluster = &state.cluster;
+    let (ClusterPhase::Stopping, Some(id), Some(restore)) =
+        (cluster.phase(), cluster.reported_id(), cluster.restore())
     else {
         return false;
     };
-    let id = incarnation.cluster_id;
     state
         .replaced
         .iter()
@@ -59,18 +63,15 @@ pub(super) fn can_resume(state: &PersistedState) -> bool {
         || restore
             .before
             .iter()
-            .any(|source| cluster_of(source) == Some(id))
+            .any(|source| source.identity.cluster_id == id)
 }
 
 fn resume(state: &mut PersistedState, why: &str) {
-    let stopping = state
-        .cluster
-        .incarnation()
-        .map(|cluster| cluster.cluster_id);
+    let stopping = state.cluster.reported_id();
     state
         .replaced
         .pop_if(|data| Some(data.cluster_id) == stopping);
-    transition::apply(state, Input::Resume(state.current(), why.to_owned()));
+    state.cluster.apply(ClusterInput::Resume(why.to_owned()));
     for slot in state.slots.values_mut() {
         if slot.placement().is_none() && slot.membership().enrolled().is_some() {
             slot.lose_member("its agent is gone");
@@ -79,9 +80,9 @@ fn resume(state: &mut PersistedState, why: &str) {
 }
 
 /// The best former data. If the members already begin with former data and fail, it is the turn of another member's.
-fn next_source(state: &PersistedState, restore: &Restore) -> Option<RestoreSource> {
-    let current = restore.source();
-    let has_former_data = current.is_some_and(|source| restore.before.contains(source));
+fn next_source(state: &PersistedState, restore: &Restore) -> Option<MemberData> {
+    let current = restore.member();
+    let has_former_data = current.is_some_and(|source| restore.before.contains(&source));
     let has_failed = state
         .slots
         .values()
@@ -90,7 +91,7 @@ fn next_source(state: &PersistedState, restore: &Restore) -> Option<RestoreSourc
         return None;
     }
     let mut former = restore.before.iter();
-    former.find(|source| current != Some(source)).cloned()
+    former.find(|source| current != Some(**source)).copied()
 }
 
 /// Orders the sources of a rollback by where their WALs end, as far as executors have reported that since the stop.
@@ -100,58 +101,52 @@ fn next_source(state: &PersistedState, restore: &Restore) -> Option<RestoreSourc
 pub(crate) fn rank_sources(model: &mut Model) {
     let Some(restore) = model
         .state
-        .restore
-        .as_ref()
+        .restore()
         .filter(|restore| restore.is_under_way())
     else {
         return;
     };
     let ranking = copies::rank(model);
-    let end_of = |source: &RestoreSource| {
-        let RestoreSource::Member { identity, .. } = source else {
-            return None;
-        };
+    let end_of = |source: &MemberData| {
         let mut copies = ranking.iter().filter(|copy| copy.in_place().is_none());
         let end = copies
-            .find(|copy| copy.owner() == Some(*identity))?
+            .find(|copy| copy.owner() == Some(source.identity))?
             .position?;
         Some((end.term, end.index))
     };
     let sources = [restore.before.clone(), late_sources(&model.state, restore)].concat();
     let (mut reported, unreported): (Vec<_>, Vec<_>) = sources
         .iter()
-        .cloned()
+        .copied()
         .partition(|source| end_of(source).is_some());
     reported.sort_by_key(|source| Reverse(end_of(source)));
 
     let has_all_writes = model.state.replaced.iter().any(|entry| {
         let is_of_entry =
-            |source: &RestoreSource| cluster_of(source) == Some(entry.cluster_id);
+            |source: &MemberData| source.identity.cluster_id == entry.cluster_id;
         reported.iter().any(is_of_entry) && reported.len() >= entry.copies_to_read()
     });
     let ranked = if has_all_writes {
         [reported, unreported].concat()
     } else {
         let mut newest = reported.into_iter();
-        let in_turn = |source: &RestoreSource| match end_of(source) {
+        let in_turn = |source: &MemberData| match end_of(source) {
             Some(_) => newest.next(),
-            None => Some(source.clone()),
+            None => Some(*source),
         };
         sources.iter().filter_map(in_turn).collect()
     };
-    if let Some(restore) = &mut model.state.restore {
-        restore.before = ranked;
-    }
+    model.state.cluster.set_rollback_sources(ranked);
 }
 
 /// The voters that were silent at the stop, and whose executors have since reported an intact copy.
-fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<RestoreSource> {
+fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
     let mut sources = Vec::new();
     for entry in &state.replaced {
         if restore
             .before
             .iter()
-            .all(|source| cluster_of(source) != Some(entry.cluster_id))
+            .all(|source| source.identity.cluster_id != entry.cluster_id)
         {
             continue;
         }
@@ -167,8 +162,8 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<RestoreSource>
             let pod =
                 pods.find(|pod| state.reservation_of(*pod) == Some(&copy.reservation_id));
             if let Some((pod, kept)) = pod.zip(kept) {
-                sources.push(RestoreSource::Member {
-                    pod,
+                sources.push(MemberData {
+                    slot: state.slots[pod].id(),
                     identity: kept.owner,
                 });
             }
@@ -178,78 +173,65 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<RestoreSource>
     sources
 }
 
-fn cluster_of(source: &RestoreSource) -> Option<ClusterId> {
-    match source {
-        RestoreSource::Member { identity, .. } => Some(identity.cluster_id),
-        RestoreSource::Backup { .. } => None,
-    }
-}
-
-fn pod_of(source: &RestoreSource) -> Option<SlotName> {
-    match source {
-        RestoreSource::Member { pod, .. } => Some(*pod),
-        RestoreSource::Backup { .. } => None,
-    }
-}
-
 /// Chooses another member's data if the source has lost its volume, or a rollback would wait for its host.
 pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
     if draft.state.cluster.is_formed() {
         return;
     }
     // The next volume of a pod that has lost its own will be empty.
-    let slots = draft.state.slots.values();
-    let placed: Vec<SlotName> = slots
-        .filter(|slot| slot.placement().is_some())
-        .map(Slot::name)
-        .collect();
-    if let Some(restore) = &mut draft.state.restore {
-        let has_volume = |pod| placed.contains(&pod);
-        restore
-            .before
-            .retain(|source| pod_of(source).is_some_and(has_volume));
-    }
+    let slots = &draft.state.slots;
+    let has_volume = |source: &&MemberData| {
+        slots
+            .values()
+            .any(|slot| slot.id() == source.slot && slot.placement().is_some())
+    };
+    let sources = draft.state.restore().into_iter().flat_map(|it| &it.before);
+    let usable = sources.filter(has_volume).copied().collect();
+    draft.state.cluster.set_rollback_sources(usable);
     if let Some(input) = better_source(draft) {
-        transition::apply(&mut draft.state, input);
+        draft.state.cluster.apply(input);
     }
 }
 
-fn better_source(draft: &Draft<'_>) -> Option<Input> {
+fn better_source(draft: &Draft<'_>) -> Option<ClusterInput> {
     let (model, state) = (draft.model, &draft.state);
-    let restore = state.restore.as_ref()?;
-    let pod = pod_of(restore.source()?)?;
+    let restore = state.restore()?;
+    let source = restore.member()?.slot;
+    let name = state.slots.name_of(source);
+    let slot = name.map(|name| &state.slots[name]);
     let is_up = |pod| !quorum_loss::is_host_away(model, pod);
-    let reachable: Vec<&RestoreSource> = restore
+    let reachable: Vec<&MemberData> = restore
         .before
         .iter()
-        .filter(|source| pod_of(source).is_some_and(is_up))
+        .filter(|source| state.slots.name_of(source.slot).is_some_and(is_up))
         .collect();
     // With fewer, the absent hosts may have the only copies of a write.
     let has_all_writes = state.replaced.iter().any(|data| {
         saving::is_source(state, data) && reachable.len() >= data.copies_to_read()
     });
     let may_have_served = state.lifecycle().step() == Some(SwitchStep::Starting)
-        && state
-            .slots
-            .get(pod)
-            .is_some_and(|slot| slot.launch().is_some());
-    let is_awaited =
-        restore.is_rollback() && !is_up(pod) && has_all_writes && !may_have_served;
-    if state.reservation_of(pod).is_some() && !is_awaited {
+        && slot.is_some_and(|slot| slot.launch().is_some());
+    let is_awaited = restore.is_rollback()
+        && !name.is_some_and(is_up)
+        && has_all_writes
+        && !may_have_served;
+    if slot.and_then(Slot::placement).is_some() && !is_awaited {
         return None;
     }
     let next = reachable.first().copied().filter(|_| has_all_writes);
     Some(match next.or(restore.before.first()) {
-        Some(source) => Input::ChangeSource(source.clone()),
-        None => Input::Fail(format!("{pod} has lost its volume")),
+        Some(source) => ClusterInput::ChangeSource(*source),
+        None => ClusterInput::Fail(format!(
+            "{} has lost its volume",
+            name.unwrap_or(source.pod().slot())
+        )),
     })
 }
 
 /// For a restore that waits for a member's stop, if the other members can serve without that one.
 pub(crate) fn remedy(model: &Model, slot: &Slot) -> Option<Remedy> {
     let state = &model.state;
-    let is_awaited =
-        slot.runs() && !fencing::is_fenced(&state.restore.as_ref()?.fenced, slot);
+    let is_awaited = slot.runs() && !fencing::is_fenced(&state.fenced(), slot);
     let usable = quorum::voters(state).into_iter().filter(|pod| {
         state.may_have_data(*pod) && !quorum_loss::is_host_away(model, *pod)
     });

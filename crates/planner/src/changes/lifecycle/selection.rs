@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use etcd_launch::{ClusterId, SlotName};
 
-use super::transition;
 use crate::copies::{self, Access, KnownCopy, Ranking, Volume};
 use crate::health::{other_clusters, quorum};
 use crate::model::Model;
@@ -56,7 +55,7 @@ pub(super) enum Doubt {
 }
 
 pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
-    let selected = transition::selected_cluster(&model.state);
+    let selected = model.state.cluster.selected();
     let may_wait = model.clock < deadline(model);
     let is_pending = |copy: &KnownCopy| {
         let is_of_other = selected
@@ -126,7 +125,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
         return false;
     }
     let ranking = copies::rank(model);
-    let selected = transition::selected_cluster(&model.state);
+    let selected = model.state.cluster.selected();
     let may_be_selected = |cluster: ClusterId| {
         selected.is_none_or(|selected| selected == cluster)
             && later_cluster(&ranking, cluster).is_none()

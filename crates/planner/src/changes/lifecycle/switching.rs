@@ -1,11 +1,13 @@
 //! Checks the source of a restore or reseed, and decides when the members stop for it.
 
+use crate::model::state::ClusterInput;
+use crate::model::state::MemberData;
+use crate::model::state::RestoreRequest;
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::transition::{self, Input, Request};
 use super::{fencing, reseed, rollback};
 use crate::changes::restore::judging::{self, CurrentData};
 use crate::changes::restore::preview::{self, SafetyBackup};
@@ -26,9 +28,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn request_restore(
     state: &mut PersistedState,
     backup: String,
-    request: Request,
+    request: RestoreRequest,
 ) {
-    transition::apply(state, Input::RequestRestore(backup, request));
+    state
+        .cluster
+        .apply(ClusterInput::RequestRestore(backup, request));
 }
 
 /// Takes in the result of a backup's check. `since` names the restore, since another one may have overtaken it.
@@ -38,17 +42,16 @@ pub(crate) fn record_check(
     result: Result<RestoreSource, String>,
 ) {
     let is_awaited = state
-        .restore
-        .as_ref()
+        .restore()
         .is_some_and(|restore| restore.since == since && restore.awaits_check());
     if !is_awaited {
         return;
     }
     let input = match result {
-        Ok(source) => Input::SourceChecked(source),
-        Err(why) => transition::rejection(state, why),
+        Ok(source) => ClusterInput::SourceChecked(source),
+        Err(why) => ClusterInput::SourceRejected(why),
     };
-    transition::apply(state, input);
+    state.cluster.apply(input);
 }
 
 /// Has the scheduler check the backup, while the executors already stage it.
@@ -70,11 +73,9 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     });
     // A full check beforehand protects a cluster that could go on. Without any data, it only prolongs the outage.
     let has_lost_all = is_formed
-        && preview::safety_backup(draft.model, &restore.fenced)
+        && preview::safety_backup(draft.model, &draft.state.fenced())
             == SafetyBackup::Impossible;
-    if let Some(stored) = &mut draft.state.restore {
-        stored.unchecked = has_lost_all.then(|| restore.what.clone());
-    }
+    draft.state.cluster.note_check_skipped(has_lost_all);
 }
 
 /// Stops the members for other data, unless something is in the way. Nothing has changed until then.
@@ -82,7 +83,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     let awaits_reconciliation = |slot: &Slot| {
         slot.runs()
             && draft.model.task(slot.name()).is_none()
-            && !fencing::is_fenced(&restore.fenced, slot)
+            && !fencing::is_fenced(&draft.state.fenced(), slot)
     };
     if draft.state.slots.values().any(awaits_reconciliation) {
         return;
@@ -91,7 +92,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     let have_returned = is_formed && judging::who_serves(draft.model).is_some();
     if restore.unchecked.is_some() && have_returned {
         // Serving members must not stop for a backup that nobody has read.
-        transition::apply(&mut draft.state, Input::CheckAgain);
+        draft.state.cluster.apply(ClusterInput::CheckAgain);
         return;
     }
     let Some(replaced) = saving::of_current_cluster(draft, restore) else {
@@ -105,7 +106,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     match validate(draft, restore, data, gets_safety_backup) {
         Verdict::Wait => {}
         Verdict::Fail(why) => {
-            transition::apply(&mut draft.state, Input::Fail(why));
+            draft.state.cluster.apply(ClusterInput::Fail(why));
         }
         Verdict::Stop => match awaited_member(draft, restore, data) {
             Some(pod) if !is_saved => {
@@ -124,7 +125,9 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
 fn current_data(restore: &Restore) -> CurrentData {
     match restore.source() {
         _ if restore.is_saved => CurrentData::AlreadySaved,
-        Some(RestoreSource::Member { .. }) => CurrentData::Reseeded,
+        Some(RestoreSource::Reseed(_) | RestoreSource::Rollback(_)) => {
+            CurrentData::Reseeded
+        }
         _ if restore.without_saving => CurrentData::Expendable,
         _ => CurrentData::Saved,
     }
@@ -148,11 +151,12 @@ fn validate(
     if !draft.state.cluster.is_formed() {
         return Verdict::Stop;
     }
-    if let Err(refusal) = judging::validate_stop(draft.model, &restore.fenced, data) {
+    if let Err(refusal) = judging::validate_stop(draft.model, &draft.state.fenced(), data)
+    {
         return Verdict::Fail(refusal.to_string());
     }
     if gets_safety_backup {
-        match staging::go_on(draft, &restore.fenced) {
+        match staging::go_on(draft, &draft.state.fenced()) {
             Verdict::Stop => {}
             unfinished => return unfinished,
         }
@@ -171,7 +175,7 @@ fn awaited_member(
     }
     let may_serve = draft.state.cluster.is_formed()
         && data != CurrentData::Reseeded
-        && judging::nobody_is_served(draft.model, &restore.fenced).is_err();
+        && judging::nobody_is_served(draft.model, &draft.state.fenced()).is_err();
     if !may_serve {
         return None;
     }
@@ -189,11 +193,10 @@ fn stop(
     } else {
         restore.before.clone()
     };
-    if let Some(stored) = &mut draft.state.restore {
-        (stored.before, stored.is_saved) = (before, is_saved);
-    }
+    draft.state.cluster.set_rollback_sources(before);
+    draft.state.cluster.note_saved(is_saved);
     saving::record_stop(draft, replaced, restore);
-    transition::apply(&mut draft.state, Input::StopMembers);
+    draft.state.cluster.apply(ClusterInput::StopMembers);
     for slot in draft.state.slots.values_mut() {
         slot.clear_failures();
     }
@@ -203,13 +206,11 @@ fn stop(
 ///
 /// Writes go on until the stop, so this order holds only until the executors report where each WAL ends. Of equals,
 /// the first pod comes last: it may have to delete its data to begin the new cluster.
-fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
+fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
     let (model, state) = (draft.model, &draft.state);
     let ranking = copies::rank(model);
-    let reseeded = match state.restore_source() {
-        Some(RestoreSource::Member { identity, .. }) => Some(identity.cluster_id),
-        _ => None,
-    };
+    let source = state.restore().and_then(Restore::member);
+    let reseeded = source.map(|source| source.identity.cluster_id);
     let newest = ranking
         .iter()
         .find_map(|copy| copy.in_place().and(copy.cluster));
@@ -239,7 +240,10 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<RestoreSource> {
         members.extend(progress.map(|progress| (progress, pod, identity)));
     }
     members.sort_by_key(|(progress, pod, _)| Reverse((*progress, *pod)));
-    let source = |(_, pod, identity)| RestoreSource::Member { pod, identity };
+    let source = |(_, pod, identity)| MemberData {
+        slot: state.slots[pod].id(),
+        identity,
+    };
     members.into_iter().map(source).collect()
 }
 
@@ -251,7 +255,7 @@ pub(super) fn give_up_if_hopeless(draft: &mut Draft<'_>, restore: &Restore) {
     let why = format!("{why}. The cluster is rolled back to its data from before");
     if !rollback::begin(&mut draft.state, &why) && restore.unchecked.is_some() {
         // The full check says what is wrong with the backup, and `latest` moves on to another.
-        transition::apply(&mut draft.state, Input::CheckAgain);
+        draft.state.cluster.apply(ClusterInput::CheckAgain);
     }
 }
 
@@ -283,6 +287,6 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
 pub(super) fn complete_if_joined(draft: &mut Draft<'_>) {
     let lacks_data = |pod| restore::lacks_data(draft.model, &draft.state, pod);
     if !draft.wanted_pods().any(lacks_data) {
-        transition::apply(&mut draft.state, Input::AllJoined);
+        draft.state.cluster.apply(ClusterInput::AllJoined);
     }
 }

@@ -13,7 +13,7 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::state::{
     AbandonedPlacement, Fate, Membership, PersistedState, ReplaceMethod, Replacement,
-    RestoreSource, RestoreStage, Slot, StopCause,
+    Slot, StopCause,
 };
 use crate::places::giving_back;
 use crate::places::release_guard;
@@ -83,14 +83,6 @@ fn remove_slot(model: &mut Model, pod: SlotName) {
             superseded: new.superseded().clone(),
             ..AbandonedPlacement::new(pod.pod(), placement, model.clock, &why, fate)
         });
-    }
-
-    if let Some(restore) = &mut model.state.restore
-        && let RestoreStage::Restoring { from, .. } = &mut restore.stage
-        && let RestoreSource::Member { pod: source, .. } = from
-        && *source == pod.leaving()
-    {
-        *source = pod;
     }
 }
 

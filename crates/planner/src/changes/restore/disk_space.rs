@@ -117,7 +117,7 @@ pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let mut verdict = Verdict::Stop;
     for pod in draft.state.slots.names().filter(|pod| {
         !staging::is_staged(draft, *pod)
-            && !fencing::is_fenced(&restore.fenced, draft.slot(*pod))
+            && !fencing::is_fenced(&draft.state.fenced(), draft.slot(*pod))
     }) {
         let disk = draft.model.seen(pod).disk_room;
         if draft.status(pod).is_serving()
@@ -153,15 +153,15 @@ fn obstacle(
     match restore.source()? {
         RestoreSource::Backup { bytes, .. } => {
             let flags = Flags {
-                fenced: &restore.fenced,
+                fenced: &draft.state.fenced(),
                 deletes_old: restore.deletes_old,
                 without_saving: restore.without_saving,
             };
             validate_all([(pod, *disk)], *bytes, flags, is_served).err()
         }
-        RestoreSource::Member { pod: source, .. } => {
-            let bytes = draft.model.readings(*source)?.db_size_bytes();
-            (*source == pod && disk.free_bytes < bytes).then(|| {
+        RestoreSource::Reseed(source) | RestoreSource::Rollback(source) => {
+            let bytes = draft.model.readings(pod)?.db_size_bytes();
+            (source.slot == draft.slot(pod).id() && disk.free_bytes < bytes).then(|| {
                 format!("the volume of {pod} has {} MB free, and a copy of its data needs {} MB", disk.free_bytes >> 20, megabytes(bytes))
             })
         }

@@ -1,5 +1,6 @@
 //! Tells executors which jobs to do on their volumes, and takes in their reports.
 
+use crate::model::state::ClusterPhase;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -19,7 +20,7 @@ pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
 /// Sends a request to each executor that has, or should have, a job.
 pub(crate) fn ask(draft: &mut Draft<'_>) {
     // Staged data has to outlive the executor that built it.
-    if matches!(draft.state.cluster, Cluster::Abandoning { .. }) {
+    if draft.state.cluster.phase() == ClusterPhase::Stopping {
         return;
     }
     for pod in draft.slot_names() {
@@ -47,7 +48,7 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         // Each request also brings a report of the free disk space.
         let is_before_stop = matches!(
             draft.state.lifecycle(),
-            Lifecycle::Staging(..)
+            Lifecycle::Staging
                 | Lifecycle::CheckingSource(_)
                 | Lifecycle::Switching(SwitchStep::Outdated)
                 | Lifecycle::RollingBack(SwitchStep::Outdated)

@@ -1,5 +1,6 @@
 //! Judges requests to restore a backup, and to begin anew with the data of a member.
 
+use crate::model::state::ClusterPhase;
 use std::time::Duration;
 
 use etcd_launch::{Phase, SlotName};
@@ -136,10 +137,10 @@ pub(crate) fn validate_stop(
 /// Whether another restore may be requested.
 fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     let state = &model.state;
-    let restore = state.restore.as_ref().filter(|it| it.is_under_way());
+    let restore = state.restore().filter(|it| it.is_under_way());
     let is_formed = state.cluster.is_formed();
     if let Some(restore) = restore {
-        let is_busy = restore.stage == RestoreStage::Preparing || !is_stuck(model);
+        let is_busy = restore.awaits_check() || !is_stuck(model);
         if is_busy && state.lifecycle() != Lifecycle::Joining {
             return Err(RestoreRefusal::UnderWay(restore.what.clone()));
         }
@@ -213,7 +214,7 @@ pub(crate) fn may_bring_quorum_back(
     voters.retain(|voter| state.slots[*voter].votes());
     let majority = quorum::majority(voters.len());
     voters.retain(|voter| {
-        !restore.fenced.contains(voter)
+        !restore.fenced.contains(&draft.slot(*voter).id())
             && !stopping::runs_no_etcd(draft.model, state, *voter)
     });
     let is_new = |voter: &&SlotName| {
@@ -248,7 +249,9 @@ fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
 /// Whether members cannot begin with the restored data. An operator may then choose other data.
 fn is_stuck(model: &Model) -> bool {
     let mut slots = model.state.slots.iter();
-    if let Cluster::Forming(new) = &model.state.cluster {
+    if model.state.cluster.phase() == ClusterPhase::Forming
+        && let Some(new) = model.state.cluster.incarnation()
+    {
         let has_crashed = |index: &SlotName| {
             let report = model.task(*index).and_then(|seen| seen.report.as_ref());
             report.is_some_and(|it| matches!(it.phase, Phase::Crashed { .. }))
@@ -276,7 +279,7 @@ pub fn judge_member(
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     if !model.state.cluster.is_formed() {
-        return match (model.state.lifecycle(), &model.state.restore) {
+        return match (model.state.lifecycle(), model.state.restore()) {
             (Lifecycle::AwaitingSource(SwitchStep::Stopped), _) => validate_source(model, index, fenced),
             (Lifecycle::AwaitingSource(_), _) => Err(RestoreRefusal::Unreachable(
                 "members of the failed restore still run. Restore a backup, or wait until they have stopped".to_owned(),

@@ -18,7 +18,7 @@ pub fn newer_data(
     now: Timestamp,
     safety_backup: &str,
 ) -> Option<Condition> {
-    let saved_at = state.restore.as_ref()?.saved_newer_data_at?;
+    let saved_at = state.restore()?.saved_newer_data_at?;
     let cause = format!(
         "A volume had newer log entries than the data that the cluster began with. They are in the safety backup {safety_backup}"
     );

@@ -8,6 +8,7 @@ mod upload;
 
 pub(crate) use upload::job;
 
+use crate::model::state::ClusterPhase;
 use etcd_launch::volume_jobs::{JobState, KeptData, Release};
 use etcd_launch::{ClusterId, SlotName, SupersededIdentity};
 
@@ -38,16 +39,16 @@ pub(crate) fn of_current_cluster(
     restore: &Restore,
 ) -> Option<ReplacedData> {
     let (model, state) = (draft.model, &draft.state);
-    let old = state.cluster.incarnation()?;
+    let cluster_id = state.cluster.reported_id()?;
     let replaced_by = match restore.source()? {
         _ if !state.cluster.is_formed() => None,
         RestoreSource::Backup { id, .. } => Some(id.clone()),
-        RestoreSource::Member { .. } => None,
+        RestoreSource::Reseed(_) | RestoreSource::Rollback(_) => None,
     };
     let mut data = ReplacedData::new(
-        old.cluster_id,
+        cluster_id,
         quorum::voters(state).len(),
-        copies(model, state, &restore.fenced, replaced_by.is_some()),
+        copies(model, state, &model.state.fenced(), replaced_by.is_some()),
     );
     // The operator has given up what `status` could rank, and not what turns up later.
     for copy in data.copies.iter_mut().filter(|_| restore.without_saving) {
@@ -119,8 +120,8 @@ pub(crate) fn record_stop(
         .filter(|slot| slot.membership().member_id().is_some())
         .filter_map(|slot| slot.placement());
     // A removed member has nothing that the others lack, as long as enough of them are left.
-    let is_complete =
-        preview::safety_backup(model, &restore.fenced) == preview::SafetyBackup::Complete;
+    let is_complete = preview::safety_backup(model, &model.state.fenced())
+        == preview::SafetyBackup::Complete;
     // Each voter has all that a superseded volume has, so one intact copy that is to be saved is enough.
     let is_intact =
         |copy: &DataCopy| copy.is_voter && !copy.is_corrupt && copy.reached != u64::MAX;
@@ -159,7 +160,7 @@ pub(crate) fn record_stop(
 pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<String> {
     let state = &model.state;
     let data = ReplacedData::new(
-        state.cluster.incarnation()?.cluster_id,
+        state.cluster.reported_id()?,
         quorum::voters(state).len(),
         copies(model, state, fenced, true),
     );
@@ -211,7 +212,7 @@ fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<SlotName> {
 pub(super) fn note_kept(model: &mut Model, pod: SlotName, kept: &[KeptData]) {
     let state = &mut model.state;
     // A member that is being stopped has not set its own data aside.
-    let is_stopping = matches!(state.cluster, Cluster::Abandoning { .. });
+    let is_stopping = state.cluster.phase() == ClusterPhase::Stopping;
     let Some(id) = state.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
         return;
     };
@@ -256,10 +257,11 @@ pub(crate) fn note_received(
     // The copy of a fenced member turns up only after the source's position is forgotten.
     let mut former = model
         .state
-        .restore
-        .iter()
+        .restore()
+        .into_iter()
         .flat_map(|restore| &restore.before);
-    let has_turned_up = data.replaced_by.is_none() && former.any(|source| matches!(source, RestoreSource::Member { identity, .. } if identity.cluster_id == cluster_id));
+    let has_turned_up = data.replaced_by.is_none()
+        && former.any(|source| source.identity.cluster_id == cluster_id);
     let end = |release: &Release| match release {
         Release::Through(_, end) | Release::Copy(KeptData { log_end: end, .. }) => {
             (end.term, end.index)
@@ -269,13 +271,13 @@ pub(crate) fn note_received(
     let is_newer = added.iter().map(end).max() > earlier.iter().map(end).max();
     let is_saved = result.is_ok() && is_newer;
     // Whoever restores a cluster that is down wants its newest data, and no rollback.
-    if let Some(restore) = &mut model.state.restore
+    if let Some(restore) = model.state.restore()
         && is_saved
         && (data.is_reseeded()
             || has_turned_up
             || restore.before.len() < data.read_quorum)
     {
-        restore.saved_newer_data_at = Some(at);
+        model.state.cluster.note_newer_data_saved(at);
     }
 }
 
@@ -286,10 +288,8 @@ pub(crate) fn discard(state: &mut PersistedState) {
 
 /// The member whose data the cluster has formed from, until that restore is complete.
 fn reseeded_from(state: &PersistedState) -> Option<SupersededIdentity> {
-    match (state.lifecycle(), state.restore_source()?) {
-        (Lifecycle::Joining, RestoreSource::Member { identity, .. }) => Some(*identity),
-        _ => None,
-    }
+    let source = state.restore()?.member()?;
+    (state.lifecycle() == Lifecycle::Joining).then_some(source.identity)
 }
 
 /// Lets a reseed release the copies that are no newer than its source.
@@ -328,12 +328,12 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
     }
     draft.state.replaced = all;
     let is_deleted = draft.state.unsaved().next().is_none();
-    if let Some(restore) = &mut draft.state.restore
+    if let Some(restore) = draft.state.restore()
         && restore.deletes_old
         && is_deleted
         && matches!(restore.source(), Some(RestoreSource::Backup { .. }))
     {
-        restore.before.clear();
+        draft.state.cluster.set_rollback_sources(Vec::new());
     }
 }
 
@@ -373,11 +373,12 @@ fn forget_deleted(state: &mut PersistedState) {
         if !data.is_released {
             protect_former_volumes(state, data.cluster_id);
         }
-        let was_known = data.cluster_id != ClusterId(0) && data.replaced_by.is_some();
-        let restore = state.restore.as_mut().filter(|it| !it.without_saving);
-        if let Some(restore) = restore.filter(|_| was_known && !data.is_released) {
+        let was_known =
+            data.cluster_id != ClusterId::UNKNOWN && data.replaced_by.is_some();
+        let was_to_be_saved = state.restore().is_some_and(|it| !it.without_saving);
+        if was_to_be_saved && was_known && !data.is_released {
             let why = "the data from before the restore was not saved, and no volume has it any more";
-            restore.refused.get_or_insert_with(|| why.to_owned());
+            state.cluster.note_error(why);
         }
     }
     state.replaced = all;
@@ -389,7 +390,7 @@ fn waits_for_space(state: &PersistedState) -> bool {
         .slots
         .values()
         .filter_map(|it| it.membership().enrolled());
-    state.restore.as_ref().is_some_and(|it| it.deletes_old)
+    state.restore().is_some_and(|it| it.deletes_old)
         && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
         && members.any(|it| !it.started)
 }
@@ -473,5 +474,6 @@ pub(super) fn to_be_saved(state: &PersistedState) -> impl Iterator<Item = &Repla
 
 /// Whether the current restore begins with a copy of this data.
 pub(crate) fn is_source(state: &PersistedState, data: &ReplacedData) -> bool {
-    matches!(state.restore_source(), Some(RestoreSource::Member { identity, .. }) if identity.cluster_id == data.cluster_id)
+    let source = state.restore().and_then(Restore::member);
+    source.is_some_and(|source| source.identity.cluster_id == data.cluster_id)
 }

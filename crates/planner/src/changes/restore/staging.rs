@@ -85,10 +85,8 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
 
 /// Sets the backup of a restore whose check has not ended. What was staged of another one is never used.
 pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
-    let restore = model.state.restore.as_ref();
-    let Some(restore) =
-        restore.filter(|restore| restore.stage == RestoreStage::Preparing)
-    else {
+    let restore = model.state.restore();
+    let Some(restore) = restore.filter(|restore| restore.awaits_check()) else {
         return;
     };
     let candidate = Some((restore.number, from.clone()));
@@ -100,17 +98,14 @@ pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
 
 /// The restore of a backup, as it will be if a running check passes.
 fn expected_restore(model: &Model, state: &PersistedState) -> Option<Restore> {
-    let mut restore = state.restore.clone()?;
-    if restore.stage == RestoreStage::Preparing {
+    let mut restore = state.restore().cloned()?;
+    if restore.awaits_check() {
         let (_, from) = model
             .inventory
             .restore_candidate
             .clone()
             .filter(|(number, _)| *number == restore.number)?;
-        restore.stage = RestoreStage::Restoring {
-            replaces: None,
-            from,
-        };
+        restore.stage = RestoreStage::Restoring(from);
     }
     matches!(restore.source(), Some(RestoreSource::Backup { .. })).then_some(restore)
 }

@@ -1,11 +1,11 @@
 //! A dry run of the plans `update` and `switch-tls` on a copy of the persisted state, in which every step succeeds.
 
+use crate::model::state::ClusterInput;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{MemberId, SlotName};
 
 use super::{Method, method};
-use crate::changes::lifecycle::transition;
 use crate::changes::rollout::{
     Circumstances, MemberChange, Misfit, Outage, Prerequisite, Rollout,
 };
@@ -36,7 +36,7 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
     let mut run = DryRun::new(model, circumstances);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     // TLS is switched only in a cluster that has formed.
-    if transition::apply(&mut run.model.state, transition::Input::Quorum) {
+    if run.model.state.cluster.apply(ClusterInput::Quorum) {
         run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     }
     run.complete(PlanName::SwitchTls, Prerequisite::ClientApproval);

@@ -1,73 +1,61 @@
-//! The restore of a backup in a running service.
+//! A restore, reseed or rollback: who has requested it, and which data it begins with.
 
-use etcd_launch::{ClusterId, NEW_REVISIONS, SlotName, SupersededIdentity};
+use etcd_launch::{NEW_REVISIONS, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
+use super::{Cluster, Initiator, SlotId};
 use crate::model::time::Timestamp;
 
-/// The newest restore that an operator asked for.
+/// The change of the cluster to other data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// What is restored, for people: a backup, or the data of a member.
+    /// What is restored, for operators. Until a backup has passed its check, this is its ID or `latest`.
     pub what: String,
-    /// The operator.
-    pub by: String,
-    /// The first one has 1.
-    #[serde(default)]
-    pub number: u32,
-    /// Whether the present data may be deleted where a volume cannot hold both.
-    #[serde(default)]
-    pub deletes_old: bool,
-    /// Whether the restore goes on if the present data cannot be saved.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub without_saving: bool,
-    /// Whether the current data was saved as a backup, or is kept until it is.
-    #[serde(default)]
-    pub is_saved: bool,
-    /// Pods whose hosts never come back, as the operator says.
-    #[serde(default)]
-    pub fenced: Vec<SlotName>,
-    /// Why another restore could not take the place of this one.
-    #[serde(default)]
-    pub refused: Option<String>,
-    /// When it was asked for.
+    /// Who has requested it.
+    pub by: Initiator,
+    /// When it was requested.
     pub since: Timestamp,
+    /// The first one has 1.
+    pub number: u32,
     /// How far it is.
     pub stage: RestoreStage,
-    /// Members with the data from before, to take the restore back. The best one comes first.
-    #[serde(default)]
-    pub before: Vec<RestoreSource>,
-    /// The restore before this one. It continues if this one cannot be prepared, because the
-    /// members have stopped already.
-    #[serde(default)]
-    pub otherwise: Option<Box<Restore>>,
+    /// Whether the current data may be deleted where a volume cannot hold both.
+    pub deletes_old: bool,
+    /// Whether the restore continues if the current data cannot be saved.
+    pub without_saving: bool,
+    /// Whether the current data was saved as a backup, or is kept until it is.
+    pub is_saved: bool,
+    /// The slots whose hosts are off, as the operator says.
+    pub fenced: Vec<SlotId>,
+    /// What the plan reports although the restore continues, such as a later request that has failed.
+    pub error: Option<String>,
+    /// The members that a rollback can start from, the best one first.
+    pub before: Vec<MemberData>,
     /// The backup as it was requested, if it may be checked only on its way to the executors.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unchecked: Option<String>,
     /// When a safety backup got writes that the source of this reseed lacked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_newer_data_at: Option<Timestamp>,
 }
 
 /// How far a restore is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStage {
-    /// The backup is checked. Members serve.
-    Preparing,
-    /// The cluster starts anew with the backup.
-    Restoring {
-        /// The cluster that it replaces. `None` if there was none any more.
-        replaces: Option<ClusterId>,
-        /// What its initial members begin with.
-        from: RestoreSource,
-    },
-    /// All members have the data of the backup.
+    /// The backup is being checked. If it is unusable, the restore that this one has overtaken continues.
+    Checking(Option<Box<Overtaken>>),
+    /// The next cluster begins with this data.
+    Restoring(RestoreSource),
+    /// All members have the restored data.
     Complete,
-    /// It could not be prepared. The members were not changed for it.
-    Failed {
-        /// Why.
-        why: String,
-    },
+    /// It could not continue, for this reason.
+    Failed(String),
+}
+
+/// A restore that had stopped the members when another one was requested.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overtaken {
+    pub(super) restore: Restore,
+    /// Whether the current initial members have begun with its data.
+    pub(super) has_started: bool,
 }
 
 /// What a restored cluster begins with.
@@ -75,7 +63,7 @@ pub enum RestoreStage {
 pub enum RestoreSource {
     /// A backup.
     Backup {
-        /// Its id.
+        /// Its ID.
         id: String,
         /// Where the agent fetches the archive: a path of the scheduler's API.
         path: String,
@@ -84,45 +72,69 @@ pub enum RestoreSource {
         /// The size of the database.
         bytes: u64,
     },
-    /// The data of a member that is left.
-    Member {
-        /// Its pod.
-        pod: SlotName,
-        /// The member.
-        identity: SupersededIdentity,
-    },
+    /// The data of the member that an operator or `service.reseed_after` has chosen.
+    Reseed(MemberData),
+    /// The data that a member had before a restore that is taken back.
+    Rollback(MemberData),
+}
+
+/// One member's data on the volume of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberData {
+    /// The slot.
+    pub slot: SlotId,
+    /// The member.
+    pub identity: SupersededIdentity,
+}
+
+impl RestoreSource {
+    /// `None` for a backup.
+    pub fn member(&self) -> Option<MemberData> {
+        match self {
+            RestoreSource::Backup { .. } => None,
+            RestoreSource::Reseed(member) | RestoreSource::Rollback(member) => {
+                Some(*member)
+            }
+        }
+    }
 }
 
 impl Restore {
     /// Whether it is still to be done.
     pub fn is_under_way(&self) -> bool {
-        matches!(
-            self.stage,
-            RestoreStage::Preparing | RestoreStage::Restoring { .. }
-        )
+        self.awaits_check() || self.source().is_some()
     }
 
     /// What the restored cluster begins with, once that is known.
     pub fn source(&self) -> Option<&RestoreSource> {
         match &self.stage {
-            RestoreStage::Restoring { from, .. } => Some(from),
+            RestoreStage::Restoring(source) => Some(source),
             _ => None,
         }
     }
 
-    pub(crate) fn awaits_check(&self) -> bool {
-        self.stage == RestoreStage::Preparing
+    /// The source of a reseed or rollback.
+    pub fn member(&self) -> Option<MemberData> {
+        self.source()?.member()
     }
 
-    /// Whether its backup is still being checked, or it has failed.
-    pub(crate) fn lacks_source(&self) -> bool {
-        self.awaits_check() || matches!(self.stage, RestoreStage::Failed { .. })
+    /// Whether its backup is being checked.
+    pub fn awaits_check(&self) -> bool {
+        matches!(self.stage, RestoreStage::Checking(_))
     }
 
-    /// Whether it brings back the data from before another restore.
+    /// Whether it has ended without restoring anything.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.stage, RestoreStage::Failed(_))
+    }
+
     pub(crate) fn is_rollback(&self) -> bool {
-        self.refused.is_some()
-            && matches!(self.source(), Some(RestoreSource::Member { .. }))
+        matches!(self.source(), Some(RestoreSource::Rollback(_)))
+    }
+
+    /// The error of the plan `restore` if this one is given up.
+    pub(crate) fn not_restored(&self, why: &str) -> String {
+        format!("{} was not restored: {why}", self.what)
     }
 
     /// How many revisions the restored data skips.
@@ -135,10 +147,49 @@ impl Restore {
         };
         u64::from(self.number) * NEW_REVISIONS + newer
     }
+
+    pub(super) fn set_error(&mut self, error: String) {
+        self.error = Some(error);
+        if let Some(member) = self.member() {
+            self.stage = RestoreStage::Restoring(RestoreSource::Rollback(member));
+        }
+    }
 }
 
-impl super::PersistedState {
-    pub(crate) fn is_restoring(&self) -> bool {
-        self.restore.as_ref().is_some_and(Restore::is_under_way)
+/// What is learned during a restore. None of it changes the cluster's state.
+impl Cluster {
+    fn change_restore(&mut self, change: impl FnOnce(&mut Restore)) {
+        if let Some(restore) = self.restore_mut() {
+            change(restore);
+        }
+    }
+
+    pub(crate) fn note_check_skipped(&mut self, is_skipped: bool) {
+        self.change_restore(|restore| {
+            restore.unchecked = is_skipped.then(|| restore.what.clone())
+        });
+    }
+
+    pub(crate) fn note_saved(&mut self, is_saved: bool) {
+        self.change_restore(|restore| restore.is_saved = is_saved);
+    }
+
+    pub(crate) fn note_newer_data_saved(&mut self, at: Timestamp) {
+        self.change_restore(|restore| restore.saved_newer_data_at = Some(at));
+    }
+
+    /// The first error stays.
+    pub(crate) fn note_error(&mut self, error: &str) {
+        if let Some(restore) = self.restore_mut().filter(|it| it.error.is_none()) {
+            restore.set_error(error.to_owned());
+        }
+    }
+
+    pub(crate) fn set_rollback_sources(&mut self, sources: Vec<MemberData>) {
+        self.change_restore(|restore| restore.before = sources);
+    }
+
+    pub(crate) fn clear_fences(&mut self) {
+        self.change_restore(|restore| restore.fenced.clear());
     }
 }

@@ -1,5 +1,6 @@
 //! Lets tests put a state together without the transitions that lead to it.
 
+use super::cluster::{ClusterIdentity, ClusterState, Switch};
 use super::*;
 use crate::model::target::LaunchConfig;
 
@@ -88,5 +89,82 @@ impl SlotFields {
             launch_config,
             ..Slot::default()
         }
+    }
+}
+
+impl Cluster {
+    /// A cluster that has formed, and has never been restored.
+    pub fn formed(cluster: Incarnation) -> Self {
+        let identity = ClusterIdentity::Known(cluster);
+        let state = ClusterState::Formed {
+            identity,
+            restore: None,
+        };
+        Cluster { state, restores: 0 }
+    }
+
+    /// The first attempt of a new service.
+    pub fn bootstrapping(attempt: Incarnation) -> Self {
+        let state = ClusterState::Bootstrapping(attempt);
+        Cluster { state, restores: 0 }
+    }
+
+    /// An attempt that is given up.
+    pub fn abandoning(attempt: Incarnation, why: String) -> Self {
+        let state = ClusterState::AbandoningBootstrap { attempt, why };
+        Cluster { state, restores: 0 }
+    }
+
+    /// A cluster whose state store was lost, and that has had no quorum since.
+    pub fn adopting(since: Timestamp) -> Self {
+        let mut cluster = Cluster::default();
+        cluster.apply(ClusterInput::VolumesFound(since));
+        cluster
+    }
+
+    /// The cluster that has formed from the data of this restore.
+    pub fn joining(cluster: Incarnation, restore: Restore) -> Self {
+        let restores = restore.number;
+        let state = ClusterState::Joining { cluster, restore };
+        Cluster { state, restores }
+    }
+
+    /// The state between two clusters, before or after the initial members of the next one were chosen.
+    pub fn switching(restore: Restore, attempt: Option<Incarnation>) -> Self {
+        let (restores, step) = (
+            restore.number,
+            attempt.map_or(Switch::Stopped, Switch::Starting),
+        );
+        let state = ClusterState::Switching { restore, step };
+        Cluster { state, restores }
+    }
+
+    /// The identity of a cluster that has formed. It panics in any other state.
+    pub fn edit_incarnation(&mut self) -> &mut Incarnation {
+        match &mut self.state {
+            ClusterState::Formed {
+                identity: ClusterIdentity::Known(cluster),
+                ..
+            }
+            | ClusterState::Joining { cluster, .. } => cluster,
+            state => panic!("{state:?} has not formed"),
+        }
+    }
+
+    /// Gives a formed cluster a restore that is staged or has ended.
+    pub fn set_restore(&mut self, restore: Option<Restore>) {
+        let identity = match &self.state {
+            ClusterState::Formed { identity, .. } => identity.clone(),
+            ClusterState::Joining { cluster, .. } => {
+                ClusterIdentity::Known(cluster.clone())
+            }
+            state => panic!("{state:?} has not formed"),
+        };
+        self.state = ClusterState::Formed { identity, restore };
+    }
+
+    /// The newest restore. It panics without one.
+    pub fn edit_restore(&mut self) -> &mut Restore {
+        self.restore_mut().expect("there is a restore")
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::cluster::{ClusterIdentity, ClusterState, Switch};
 use super::{
-    Failures, Maintenance, PersistedState, Placement, PlacementStage, Replacement,
-    ResizeStage, Restore, Slot, Stage, back_off,
+    Cluster, Failures, Maintenance, PersistedState, Placement, PlacementStage,
+    Replacement, ResizeStage, Restore, RestoreStage, Slot, Stage, back_off,
 };
 use crate::model::time::Timestamp;
 
@@ -70,14 +71,9 @@ impl PersistedState {
             of_failures(&mut replaced.failures, visit);
         }
         of_maintenance(&mut self.maintenance, visit);
-        if let Some(restore) = &mut self.restore {
-            of_restore(restore, visit);
-        }
+        of_cluster(&mut self.cluster, visit);
         past(
             [
-                self.cluster
-                    .incarnation_mut()
-                    .map(|cluster| &mut cluster.since),
                 self.rolling_restart
                     .as_mut()
                     .map(|restart| &mut restart.since),
@@ -194,6 +190,40 @@ fn of_maintenance(maintenance: &mut Maintenance, visit: Visitor<'_>) {
     }
 }
 
+fn of_cluster(cluster: &mut Cluster, visit: Visitor<'_>) {
+    use ClusterState::{
+        AbandoningBootstrap, Absent, Bootstrapping, Formed, Joining, Switching,
+    };
+
+    if let Some(restore) = cluster.restore_mut() {
+        of_restore(restore, visit);
+    }
+    match &mut cluster.state {
+        Absent
+        | Switching {
+            step: Switch::Stopped,
+            ..
+        } => {}
+        Formed { identity, .. }
+        | Switching {
+            step: Switch::Stopping { identity, .. },
+            ..
+        } => match identity {
+            ClusterIdentity::Known(cluster) => visit(&mut cluster.since, Past),
+            ClusterIdentity::Adopting { since, .. } => visit(since, Past),
+        },
+        Bootstrapping(cluster)
+        | AbandoningBootstrap {
+            attempt: cluster, ..
+        }
+        | Joining { cluster, .. }
+        | Switching {
+            step: Switch::Starting(cluster) | Switch::Outdated(cluster),
+            ..
+        } => visit(&mut cluster.since, Past),
+    }
+}
+
 fn of_restore(restore: &mut Restore, visit: Visitor<'_>) {
     past(
         [
@@ -202,7 +232,7 @@ fn of_restore(restore: &mut Restore, visit: Visitor<'_>) {
         ],
         visit,
     );
-    if let Some(earlier) = &mut restore.otherwise {
-        of_restore(earlier, visit);
+    if let RestoreStage::Checking(Some(overtaken)) = &mut restore.stage {
+        of_restore(&mut overtaken.restore, visit);
     }
 }

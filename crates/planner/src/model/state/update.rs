@@ -176,7 +176,7 @@ impl Slot {
         }
     }
 
-    /// Takes a transition, and returns whether the input applies to the current stage. If not, nothing changes.
+    /// Takes a and returns whether the input applies to the current stage. If not, nothing changes.
     pub(crate) fn apply_update(
         &mut self,
         target: &TargetId,

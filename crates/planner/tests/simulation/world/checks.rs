@@ -1,5 +1,6 @@
 //! What must hold after every step, and in the end.
 
+use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::Fate;
 
 use super::*;
@@ -45,7 +46,7 @@ impl World {
 
     /// A formed cluster's first member with another etcd finds a snapshot taken.
     fn check_snapshot(&self, decision: &Decision) -> Result<(), String> {
-        if !matches!(self.stored.cluster, Cluster::Formed(_)) {
+        if !self.stored.cluster.is_formed() {
             return Ok(());
         }
         // What a member goes back to is among them.
@@ -69,7 +70,7 @@ impl World {
         });
         let snapshot = state.snapshot.as_ref();
         // A restore saves the data, too.
-        let is_restored = state.restore.as_ref().is_some_and(Restore::is_under_way);
+        let is_restored = state.is_restoring();
         if is_new
             && !is_restored
             && snapshot.is_none_or(|it| it.target != self.model.target_id)
@@ -98,11 +99,7 @@ impl World {
 
     /// The cluster is born once, unless an operator restores a backup.
     pub(super) fn check_stored(&mut self) -> Result<(), String> {
-        let restore = self.stored.restore.as_ref().map(|it| &it.stage);
-        let replaced = match restore {
-            Some(RestoreStage::Restoring { replaces, .. }) => *replaces,
-            _ => None,
-        };
+        let replaced = self.replaced_by_restore(&self.stored);
         match replaced {
             // Nobody knows which one it was.
             Some(ClusterId(0)) => self.formed.clear(),
@@ -111,23 +108,20 @@ impl World {
         }
         self.check_replaced()?;
         self.check_promise()?;
-        match &self.stored.cluster {
-            // After the loss of the state, its members still have to tell its id.
-            Cluster::Formed(incarnation) if incarnation.cluster_id == ClusterId(0) => {}
-            Cluster::Formed(incarnation) => {
-                self.formed.insert(incarnation.cluster_id);
+        let cluster = &self.stored.cluster;
+        // After the loss of the state, its members still have to tell its id.
+        self.formed.extend(self.stored.known_cluster());
+        if let Some((id, why)) = cluster.id().zip(cluster.why_stopping()) {
+            let writes = self
+                .etcd
+                .clusters
+                .get(&id)
+                .map_or(0, |cluster| cluster.committed);
+            if writes > 0 && replaced != Some(id) {
+                return Err(format!(
+                    "a cluster with {writes} acknowledged writes is given up: {why}"
+                ));
             }
-            Cluster::Abandoning { incarnation, why } => {
-                let cluster = self.etcd.clusters.get(&incarnation.cluster_id);
-                let writes = cluster.map_or(0, |cluster| cluster.committed);
-                let is_replaced = replaced == Some(incarnation.cluster_id);
-                if writes > 0 && !is_replaced {
-                    return Err(format!(
-                        "a cluster with {writes} acknowledged writes is given up: {why}"
-                    ));
-                }
-            }
-            Cluster::Unborn | Cluster::Forming(_) => {}
         }
         if let Some(host) = &self.destroyed_data {
             return Err(format!("a member's volume was destroyed on {host}"));
@@ -146,8 +140,9 @@ impl World {
         spec: &LaunchSpec,
         next: &PersistedState,
     ) -> Result<(), String> {
-        let stage = next.restore.as_ref().map(|restore| &restore.stage);
-        let is_replaced = |id: &ClusterId| matches!(stage, Some(RestoreStage::Restoring { replaces, .. }) if [Some(*id), Some(ClusterId(0))].contains(replaces));
+        let replaced = self.replaced_by_restore(next);
+        let is_replaced =
+            |id: &ClusterId| [Some(*id), Some(ClusterId::UNKNOWN)].contains(&replaced);
         if spec.start == ClusterStart::New && !self.formed.iter().all(is_replaced) {
             return Err(format!(
                 "{} is launched as new after the cluster formed",
@@ -187,10 +182,10 @@ impl World {
         });
         let nobody_else = decided
             && state.slots.values().count() == usize::from(self.model.target.members);
-        matches!(state.cluster, Cluster::Formed(_))
+        state.cluster.is_formed()
             && state.maintenance.open().is_none()
             && state.authority.rotation.is_none()
-            && !state.restore.as_ref().is_some_and(Restore::is_under_way)
+            && !state.is_restoring()
             && nobody_else
             && self.are_volumes_tidy()
             && !self.is_saving()

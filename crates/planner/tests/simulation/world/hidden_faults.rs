@@ -1,5 +1,6 @@
 //! Faults that neither Mesos nor a member's client port shows, and what executors report of them.
 
+use etcd_planner::model::state::ClusterPhase;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
@@ -170,8 +171,7 @@ impl World {
         let is_settled = self.stored.cluster.is_formed()
             && !self
                 .stored
-                .restore
-                .as_ref()
+                .restore()
                 .is_some_and(|restore| restore.is_under_way());
         if self.faults.hidden == 0
             || !is_settled
@@ -199,7 +199,7 @@ impl World {
             return;
         }
         let is_restoring = self.faults.restores > 0
-            && matches!(self.stored.cluster, Cluster::Forming(_));
+            && self.stored.cluster.phase() == ClusterPhase::Forming;
         if self
             .chance
             .once_in(if is_restoring { 4 } else { self.faults.stalls })

@@ -1,5 +1,6 @@
 //! Each operation with a host that goes off before it or in one of its phases. The operator follows only the remedies.
 
+use etcd_planner::model::state::ClusterPhase;
 use std::collections::BTreeSet;
 
 use etcd_launch::{ClusterId, SlotName, TlsStage};
@@ -101,8 +102,8 @@ impl World {
             seen.insert(format!(
                 "{:?}",
                 (
-                    std::mem::discriminant(&state.cluster),
-                    state.restore.as_ref().map(|restore| &restore.stage),
+                    state.cluster.phase(),
+                    state.restore().map(|restore| &restore.stage),
                     state.replaced.iter().any(|data| data.upload.is_some()),
                     state
                         .authority
@@ -156,9 +157,8 @@ impl World {
         for _ in 0..DONE_WITHIN {
             self.advance(row)?;
             self.check_writes_remain(cluster)?;
-            let stage = self.stored.restore.as_ref().map(|restore| &restore.stage);
-            if let Some(RestoreStage::Failed { why }) = stage.filter(|_| off_at.is_none())
-            {
+            let stage = self.stored.restore().map(|restore| &restore.stage);
+            if let Some(RestoreStage::Failed(why)) = stage.filter(|_| off_at.is_none()) {
                 return Err(format!("it has passed its dry run, and fails: {why}"));
             }
             if row.host_returns && self.tick == start + away_for {
@@ -256,12 +256,11 @@ impl World {
     fn advance(&mut self, row: Row) -> Result<(), String> {
         let is_restoring = self
             .stored
-            .restore
-            .as_ref()
-            .is_some_and(|restore| restore.refused.is_none() && restore.number == 1);
+            .restore()
+            .is_some_and(|restore| restore.error.is_none() && restore.number == 1);
         if row.operation == Operation::Rollback
             && is_restoring
-            && matches!(self.stored.cluster, Cluster::Forming(_))
+            && self.stored.cluster.phase() == ClusterPhase::Forming
         {
             self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
         }

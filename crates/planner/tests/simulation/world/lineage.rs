@@ -2,6 +2,7 @@
 //!
 //! The world knows which cluster came after which, and what each disk has. The scheduler has to find that out.
 
+use etcd_planner::model::state::MemberData;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_conditions::Action;
@@ -198,11 +199,10 @@ impl World {
         model.apply(event, self.now);
         let restore = model
             .state
-            .restore
+            .restore()
             .filter(|_| matches!(action, Action::Reseed { .. }))?;
-        let Some(&RestoreSource::Member { pod, identity }) = restore.source() else {
-            return None;
-        };
+        let MemberData { slot, identity } = restore.member()?;
+        let pod = model.state.slots.name_of(slot)?;
         let volume = model.state.slots[pod].placement()?.reservation_id.clone();
         let held = self
             .agents
@@ -289,25 +289,21 @@ impl World {
         }
 
         let is_rollback = |state: &PersistedState| {
-            let restore = state.restore.as_ref();
+            let restore = state.restore();
             restore.is_some_and(|restore| restore.what == "the data from before")
         };
         let Some(restore) = next
-            .restore
-            .as_ref()
+            .restore()
             .filter(|_| is_rollback(next) && !is_rollback(&self.stored))
         else {
             return Ok(());
         };
-        let reported = |source: &RestoreSource| match source {
-            RestoreSource::Member { identity, .. } => {
-                let end = self.lineage.reported.get(&identity.member_id)?;
-                Some((end.term, end.index))
-            }
-            RestoreSource::Backup { .. } => None,
+        let reported = |source: &MemberData| {
+            let end = self.lineage.reported.get(&source.identity.member_id)?;
+            Some((end.term, end.index))
         };
         let newest = restore.before.iter().filter_map(reported).max();
-        match restore.source().and_then(reported) {
+        match restore.member().as_ref().and_then(reported) {
             Some(chosen) if Some(chosen) < newest => Err(format!(
                 "the rollback starts from {chosen:?}, and a member has reported {newest:?}"
             )),

@@ -1,6 +1,7 @@
 //! The stand-in for Mesos: offers, operations, statuses.
 
 use etcd_planner::model::offer;
+use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::target::DiskRequirement;
 
 use super::updates::Value;
@@ -481,7 +482,7 @@ impl World {
                 !it.is_learner && it.running.is_some() && it.serving && !it.hangs
             })
         };
-        let is_formed = matches!(self.stored.cluster, Cluster::Formed(_));
+        let is_formed = self.stored.cluster.is_formed();
         // Without a leader no quorum is left to lose, and the scheduler cannot know of the last seconds.
         let started_at = cluster.members.get(&id).map(|member| member.started_at);
         let is_stable =

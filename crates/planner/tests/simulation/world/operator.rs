@@ -10,6 +10,7 @@ use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::retained::VolumeState;
+use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::{
     EndKind, MaintenanceRequest, Membership, NewPlace, Placement, ReplaceOptions, Slot,
@@ -193,7 +194,7 @@ impl World {
             && self.formed.is_empty()
         {
             self.install_again();
-        } else if self.model.state.is_cluster_unknown() {
+        } else if self.model.state.cluster.is_unknown() {
             // In doubt, an adoption leaves the choice to the operator.
             let has_choice = |condition: &&Condition| {
                 let needs_choice = |row: &etcd_conditions::Candidate| {
@@ -726,7 +727,9 @@ impl World {
             matches!(slot.membership(), Membership::InitialMember(_))
                 && deploying(next, index)
         };
-        if self.stored.cluster == Cluster::Unborn && next.slots.iter().any(is_held) {
+        if self.stored.cluster.phase() == ClusterPhase::Absent
+            && next.slots.iter().any(is_held)
+        {
             return Err("a cluster was founded while the plan was paused".into());
         }
         for index in wanted.filter(|index| deploying(next, *index)) {

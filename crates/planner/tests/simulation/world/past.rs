@@ -11,6 +11,7 @@ use etcd_planner::health::quorum;
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::{Cluster, ReplaceOptions};
 
 use super::World;
@@ -193,16 +194,16 @@ impl World {
     }
 
     fn continue_operation(&mut self, operation: Operation) -> Result<(), String> {
-        let restore = self.stored.restore.as_ref();
-        let is_starting = restore.is_some_and(|restore| restore.refused.is_none())
-            && matches!(self.stored.cluster, Cluster::Forming(_));
+        let restore = self.stored.restore();
+        let is_starting = restore.is_some_and(|restore| restore.error.is_none())
+            && self.stored.cluster.phase() == ClusterPhase::Forming;
         // The restored members do not meet, so the operator has time to see that.
         if operation == Operation::Rollback && is_starting {
             self.block_all_peers();
             if self.chance.once_in(8) {
                 self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
             }
-        } else if !matches!(self.stored.cluster, Cluster::Forming(_)) {
+        } else if self.stored.cluster.phase() != ClusterPhase::Forming {
             self.etcd.blocks.clear();
         }
         self.step()
@@ -229,8 +230,7 @@ impl World {
     fn has_all_voters(&self) -> bool {
         let (state, members) = (&self.stored, self.model.target.members);
         let is_restoring = state
-            .restore
-            .as_ref()
+            .restore()
             .is_some_and(|restore| restore.is_under_way());
         state.cluster.is_formed()
             && !is_restoring
@@ -271,12 +271,14 @@ impl World {
             // A host that is fenced has to stay off until its pod has a new member.
             let restore = self
                 .stored
-                .restore
-                .as_ref()
+                .restore()
                 .filter(|restore| restore.is_under_way());
-            let mut fenced = restore.iter().flat_map(|restore| &restore.fenced);
+            let fenced = restore.iter().flat_map(|restore| &restore.fenced);
+            let fenced: Vec<SlotName> = fenced
+                .filter_map(|id| self.stored.slots.name_of(*id))
+                .collect();
             if self.chance.once_in(3)
-                || fenced.any(|pod| self.agent_of(*pod) == Some(agent))
+                || fenced.iter().any(|pod| self.agent_of(*pod) == Some(agent))
             {
                 self.add_an_agent();
             } else {

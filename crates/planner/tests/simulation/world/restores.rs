@@ -1,6 +1,8 @@
 //! Stand-ins for the jobs of executors and for the backup store during a restore, and the property that
 //! replaced data is deleted only after it is saved.
 
+use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MemberData;
 use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
@@ -16,6 +18,8 @@ const REMINDS_EVERY: u64 = 30;
 
 #[derive(Default)]
 pub(super) struct Restores {
+    /// For each restore by its number: the member that it begins with, if any, and the cluster that it replaces.
+    choices: BTreeMap<u32, (Option<MemberData>, Option<ClusterId>)>,
     /// Each task's jobs.
     jobs: BTreeMap<TaskId, [Option<Job>; 2]>,
     /// Replaced clusters whose writes must not be lost, and how many of them a safety backup has.
@@ -55,7 +59,7 @@ impl World {
                 .state
                 .slot_of_executor(report.pod, report.generation)
             && self.model.state.slots[pod].runs()
-            && matches!(self.model.state.cluster, Cluster::Forming(_))
+            && self.model.state.cluster.phase() == ClusterPhase::Forming
         {
             let kept = report.kept.iter().flatten();
             self.lineage
@@ -94,7 +98,9 @@ impl World {
     /// If the preview promises a safety backup, volumes have every acknowledged write. From the stop on,
     /// `check_deleted` protects them.
     pub(super) fn check_promise(&self) -> Result<(), String> {
-        let Cluster::Formed(cluster) = &self.model.state.cluster else {
+        let cluster = &self.model.state.cluster;
+        let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed())
+        else {
             return Ok(());
         };
         let is_promised = self.model.state.uninstall.is_none()
@@ -125,10 +131,10 @@ impl World {
         let acknowledged = self
             .etcd
             .clusters
-            .get(&cluster.cluster_id)
+            .get(&cluster_id)
             .map_or(0, |cluster| cluster.committed);
         let left = self
-            .logs_left(cluster.cluster_id)
+            .logs_left(cluster_id)
             .map(|wal| wal.log)
             .max()
             .unwrap_or(0);
@@ -143,13 +149,43 @@ impl World {
         Ok(())
     }
 
+    /// The cluster that was stored when the source of the restore in progress was chosen.
+    pub(super) fn replaced_by_restore(
+        &self,
+        state: &PersistedState,
+    ) -> Option<ClusterId> {
+        let restore = state.restore()?;
+        let member = restore.source()?.member();
+        match self.restores.choices.get(&restore.number) {
+            Some((chosen, replaced)) if *chosen == member => *replaced,
+            // The run has begun in the middle of this restore.
+            _ if self.stored.restore() == Some(restore)
+                && self.stored.cluster.has_restored_data() =>
+            {
+                None
+            }
+            _ => self.stored.cluster.reported_id(),
+        }
+    }
+
     /// Notes the cluster that a decision stops for other data, whether or not it was seen to serve.
     pub(super) fn note_replaced(&mut self, next: &PersistedState) {
-        let live = |state: &PersistedState| match &state.cluster {
-            Cluster::Forming(cluster) | Cluster::Formed(cluster) => {
-                Some(cluster.cluster_id)
-            }
-            Cluster::Unborn | Cluster::Abandoning { .. } => None,
+        if let Some((restore, source)) =
+            next.restore().and_then(|it| Some((it, it.source()?)))
+        {
+            let choice = (source.member(), self.replaced_by_restore(next));
+            self.restores.choices.insert(restore.number, choice);
+        } else if let Some(restore) = next.restore() {
+            self.restores.choices.remove(&restore.number);
+        } else {
+            self.restores.choices.clear();
+        }
+        let live = |state: &PersistedState| {
+            let is_live = matches!(
+                state.cluster.phase(),
+                ClusterPhase::Forming | ClusterPhase::Formed
+            );
+            state.cluster.reported_id().filter(|_| is_live)
         };
         // After the loss of the state, a stopped cluster may be the one that continues.
         self.restores
@@ -163,9 +199,10 @@ impl World {
         if cluster != ClusterId(0) {
             self.restores.stopped_at = self.tick;
         }
-        let restore = next.restore.as_ref().filter(|it| !it.without_saving);
+        let restore = next.restore().filter(|it| !it.without_saving);
         if restore.and_then(Restore::source).is_some() {
-            let is_advised = restore.is_some_and(|restore| restore.by == OBEDIENT);
+            let is_advised =
+                restore.is_some_and(|restore| restore.by.to_string() == OBEDIENT);
             let restored = if is_advised {
                 self.backed_up(cluster)
             } else {

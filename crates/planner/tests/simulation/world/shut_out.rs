@@ -5,6 +5,8 @@ use etcd_launch::LogPosition;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observed::NoAnswer;
+use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MemberData;
 
 use super::*;
 
@@ -107,20 +109,21 @@ impl World {
 
     /// What clients were promised is in the new cluster, in a backup, or on no disk any more.
     pub(super) fn check_replaced(&self) -> Result<(), String> {
-        let restore = self.stored.restore.as_ref().filter(|it| !it.is_saved);
-        let Some(RestoreStage::Restoring { replaces, from }) =
-            restore.map(|it| &it.stage)
-        else {
+        let restore = self.stored.restore().filter(|it| !it.is_saved);
+        let Some(RestoreStage::Restoring(from)) = restore.map(|it| &it.stage) else {
             return Ok(());
         };
-        let is_begun = matches!(self.stored.cluster, Cluster::Abandoning { .. })
+        let is_begun = self.stored.cluster.phase() == ClusterPhase::Stopping
             || self.restores.stopped_at == self.tick;
-        let Some(replaced) = replaces.filter(|it| is_begun && *it != ClusterId(0)) else {
+        let Some(replaced) = self
+            .replaced_by_restore(&self.stored)
+            .filter(|it| is_begun && *it != ClusterId(0))
+        else {
             return Ok(());
         };
         // The operator may give up what no client is served from.
         let cluster = self.etcd.clusters.get(&replaced);
-        if restore.is_some_and(|it| it.without_saving && it.by != OBEDIENT) {
+        if restore.is_some_and(|it| it.without_saving && it.by.to_string() != OBEDIENT) {
             let serves = cluster.is_some_and(|it| it.leader.is_some());
             return match serves {
                 true => Err("a cluster that serves is given up without a copy".into()),
@@ -129,12 +132,14 @@ impl World {
         }
         // Each deletion of a protected cluster's data is checked. Beyond that, advice has to name the newest data.
         let is_protected = self.restores.protected.contains_key(&replaced);
-        let is_advised = restore.is_some_and(|restore| restore.by == OBEDIENT);
+        let is_advised =
+            restore.is_some_and(|restore| restore.by.to_string() == OBEDIENT);
         let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
         let kept = match from {
             RestoreSource::Backup { .. } if is_protected && !is_advised => return Ok(()),
             RestoreSource::Backup { .. } => self.best_backup(replaced),
-            RestoreSource::Member { identity, .. } => {
+            RestoreSource::Reseed(MemberData { identity, .. })
+            | RestoreSource::Rollback(MemberData { identity, .. }) => {
                 let is_source = |wal: &&Wal| wal.identity.member_id == identity.member_id;
                 // Its host may be off for a while.
                 let off = self
@@ -205,13 +210,7 @@ impl World {
 
     /// Takes the scheduled backups.
     pub(super) fn take_backups(&mut self) {
-        let Some(id) = self
-            .stored
-            .cluster
-            .incarnation()
-            .map(|it| it.cluster_id)
-            .filter(|_| self.obeys)
-        else {
+        let Some(id) = self.stored.cluster.reported_id().filter(|_| self.obeys) else {
             return;
         };
         if self.tick.is_multiple_of(BACKUP_EVERY)

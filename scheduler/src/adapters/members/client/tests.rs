@@ -130,9 +130,7 @@ impl Site {
         tokio::spawn(relay(listener, target_port.subscribe()));
 
         let mut published = with_versions(["3.7.4"; 3]);
-        let Cluster::Formed(cluster) = &mut published.state.cluster else {
-            unreachable!("the sample has formed");
-        };
+        let cluster = published.state.cluster.edit_incarnation();
         cluster.cluster_id = ClusterId(etcd.client.status().await.unwrap().cluster_id);
         let placement = published
             .state

@@ -77,7 +77,7 @@ impl Versions {
         }
         Versions {
             is_complete: state.unmanaged.is_empty()
-                && !state.is_cluster_unknown()
+                && !state.cluster.is_unknown()
                 && !all.contains(&None),
             known: all.into_iter().flatten().collect(),
         }

@@ -85,7 +85,7 @@ impl FullBackups {
             slots.find(|(pod, _)| state.reservation_of(*pod) == Some(&upload.from))?;
         let replaced_by = match &data.replaced_by {
             Some(backup) => backup,
-            None if state.adopted.is_some() && state.restore.is_none() => {
+            None if state.adopted.is_some() && state.restore().is_none() => {
                 "unknown data (before the scheduler lost its state)"
             }
             None => "a member's data (a reseed or rollback)",

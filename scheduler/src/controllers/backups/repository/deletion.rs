@@ -107,8 +107,8 @@ impl Repository {
                 .restored
                 .extend(hold.upgrade().as_deref().map(str::to_owned));
         }
-        if let Some(restore) = &self.context.published.borrow().state.restore {
-            in_use.is_any_needed = restore.stage == RestoreStage::Preparing;
+        if let Some(restore) = self.context.published.borrow().state.restore() {
+            in_use.is_any_needed = restore.awaits_check();
             if let Some(RestoreSource::Backup { id, .. }) = restore.source() {
                 in_use.restored.insert(backup_id::split(id).0.to_owned());
             }

@@ -42,13 +42,7 @@ impl Snapshots {
     pub(super) async fn expire_saved_users(&self) {
         let saved = self.saved_users().clone();
         let published = self.context.published.borrow().clone();
-        if saved.is_empty()
-            || published
-                .state
-                .restore
-                .as_ref()
-                .is_some_and(Restore::is_under_way)
-        {
+        if saved.is_empty() || published.state.is_restoring() {
             return;
         }
         let Ok(store) = self.repository.store().await else {

@@ -25,7 +25,7 @@ pub(super) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
         .values()
         .filter(|slot| u64::from(slot.pod().0) >= count);
     state.cluster.is_formed()
-        && !state.is_cluster_unknown()
+        && !state.cluster.is_unknown()
         && surplus.all(|slot| !slot.is_deployed() && !slot.membership().has_vote())
 }
 

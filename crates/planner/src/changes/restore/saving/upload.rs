@@ -1,5 +1,6 @@
 //! Chooses the copy of the replaced data that an executor uploads next, and follows that upload.
 
+use crate::model::state::ClusterPhase;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -20,14 +21,14 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 /// An export would slow the start of the new members, unless they wait for the space.
 pub(super) fn may_upload(draft: &Draft<'_>) -> bool {
     let state = &draft.state;
-    match &state.cluster {
-        Cluster::Formed(new) => {
+    match state.cluster.phase() {
+        ClusterPhase::Formed => {
+            let age = state.cluster.since().map(|since| draft.now().since(since));
             state.staging.is_none()
-                && (!state.is_restoring()
-                    || draft.now().since(new.since) >= REPORTS_WITHIN)
+                && (!state.is_restoring() || age >= Some(REPORTS_WITHIN))
         }
-        Cluster::Forming(_) => waits_for_space(state),
-        Cluster::Unborn | Cluster::Abandoning { .. } => false,
+        ClusterPhase::Forming => waits_for_space(state),
+        ClusterPhase::Absent | ClusterPhase::Stopping => false,
     }
 }
 
@@ -43,7 +44,7 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     if let Some(at) = data.failures.retry_at.filter(|at| *at > now) {
         return draft.wake_at(at);
     }
-    let born = draft.state.cluster.incarnation().map(|it| it.since);
+    let born = draft.state.cluster.since();
     // A member that joins late reports a copy that nobody knew of, and the others are asked only then.
     let slots = draft.state.slots.values();
     let steady =

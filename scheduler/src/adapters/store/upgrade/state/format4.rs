@@ -19,12 +19,15 @@ pub(super) struct Record {
     pub(super) cluster: Cluster,
     pub(super) pods: BTreeMap<u16, Seat>,
     pub(super) abandoned: Vec<Abandoned>,
+    pub(super) restore: Option<Restore>,
+    #[serde(default)]
+    pub(super) restores: u32,
     pub(super) staging: Option<Staging>,
     #[serde(flatten)]
     pub(super) unchanged: Fields,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize)]
 pub(super) enum Cluster {
     Unborn,
     Forming(Incarnation),
@@ -41,6 +44,55 @@ pub(super) struct Incarnation {
     pub(super) cluster_id: ClusterId,
     pub(super) since: u64,
     pub(super) first_raft_index: Option<u64>,
+}
+
+/// A cluster that was being adopted had the ID 0, and its token was this and the ID of the selected cluster.
+pub(super) const ADOPTED_TOKEN_PREFIX: &str = "adopted-";
+
+#[derive(Deserialize)]
+pub(super) struct Restore {
+    pub(super) what: String,
+    pub(super) by: String,
+    #[serde(default)]
+    pub(super) number: u32,
+    #[serde(default)]
+    pub(super) deletes_old: bool,
+    #[serde(default)]
+    pub(super) without_saving: bool,
+    #[serde(default)]
+    pub(super) is_saved: bool,
+    #[serde(default)]
+    pub(super) fenced: Vec<u16>,
+    pub(super) refused: Option<String>,
+    pub(super) since: u64,
+    pub(super) stage: RestoreStage,
+    #[serde(default)]
+    pub(super) before: Vec<RestoreSource>,
+    pub(super) otherwise: Option<Box<Restore>>,
+    pub(super) unchecked: Option<String>,
+    pub(super) saved_newer_data_at: Option<u64>,
+}
+
+#[derive(Deserialize)]
+pub(super) enum RestoreStage {
+    Preparing,
+    Restoring {
+        replaces: Option<ClusterId>,
+        from: RestoreSource,
+    },
+    Complete,
+    Failed {
+        why: String,
+    },
+}
+
+#[derive(Deserialize)]
+pub(super) enum RestoreSource {
+    Backup(Fields),
+    Member {
+        pod: u16,
+        identity: SupersededIdentity,
+    },
 }
 
 #[derive(Deserialize)]

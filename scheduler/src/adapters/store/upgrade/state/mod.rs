@@ -1,6 +1,7 @@
 //! Converts the planner's state from formats 1 to 4. The planner's simulation includes this module, so it uses nothing
 //! else of the scheduler.
 
+mod cluster;
 mod format4;
 mod repairs;
 mod slots;
@@ -28,7 +29,10 @@ pub(crate) fn convert(
     let changed = json!({
         "format": STATE_FORMAT,
         "target": record.target,
-        "cluster": record.cluster,
+        "cluster": {
+            "state": cluster::convert(&record.cluster, record.restore.as_ref()),
+            "restores": record.restores,
+        },
         "slots": slots::convert(record.pods),
         "abandoned": record.abandoned.into_iter().map(slots::abandoned).collect::<Value>(),
         "staging": record.staging.map(|it| merge(it.unchanged, json!({"initial_members": it.founders}))),

@@ -11,7 +11,8 @@ use super::format4::{
 use super::merge;
 
 pub(super) fn convert(seats: BTreeMap<u16, Seat>) -> Value {
-    let last_serial = seats.keys().next_back().copied().unwrap_or_default();
+    // A restore may name a slot that is gone, so no later slot gets an ID that a number stands for.
+    let last_serial = u16::MAX;
     let mut pods = Map::new();
     // The keys are sorted, so a pod's current slot comes before its leaving one.
     for (number, seat) in seats {

@@ -350,7 +350,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         // After a minute without offers, pods without a member would leave their agents.
         scenario.subscribe();
         scenario.model.target.restore_from = Some("latest".into());
-        scenario.model.state.cluster = Cluster::Unborn;
+        scenario.model.state.cluster = Cluster::default();
         for slot in scenario.model.state.slots.values_mut() {
             (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
         }

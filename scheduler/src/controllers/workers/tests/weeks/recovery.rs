@@ -3,6 +3,7 @@
 use etcd_backup::unpacking::Unpacker;
 use etcd_planner::changes::restore::retained;
 use etcd_planner::model::retained::{VolumeBackup, VolumeState};
+use etcd_planner::model::state::Initiator;
 use etcd_planner::model::state::{AbandonedPlacement, Fate, Restore, RestoreStage};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -95,25 +96,24 @@ impl World {
         let (backups, since) = (self.backups(), self.now());
         let set_stage = |world: &World, stage| {
             world.publish(|published| {
-                published.state.restore = Some(Restore {
+                published.state.cluster.set_restore(Some(Restore {
                     what: source.to_owned(),
-                    by: "alice".to_owned(),
+                    by: Initiator::Operator("alice".to_owned()),
                     number: 1,
                     deletes_old: false,
                     without_saving: false,
                     is_saved: false,
                     fenced: Vec::new(),
-                    refused: None,
+                    error: None,
                     since,
                     stage,
                     before: Vec::new(),
-                    otherwise: None,
                     unchecked: None,
                     saved_newer_data_at: None,
-                });
+                }));
             });
         };
-        set_stage(self, RestoreStage::Preparing);
+        set_stage(self, RestoreStage::Checking(None));
         let from = self
             .retry("the check of a restore", async || {
                 backups.restore.prepare_restore(source, true, false).await
@@ -121,8 +121,8 @@ impl World {
             .await;
         let replaced = self.current_cluster().await;
         let replaced_data = self.archive_of(&self.newest_backup()).await;
-        let replaces = Some(replaced);
-        set_stage(self, RestoreStage::Restoring { replaces, from });
+
+        set_stage(self, RestoreStage::Restoring(from));
 
         let (mut unpacker, mut snapshot) = (Unpacker::default(), Vec::new());
         for piece in self.archive_of(source).await {
@@ -157,11 +157,11 @@ impl World {
         let now = self.now();
         self.publish(|published| {
             let state = &mut published.state;
-            (state.snapshot, state.restore) = (None, None);
+            state.snapshot = None;
+            state.cluster.set_restore(None);
             state.adopted = Some(now);
-            if let Cluster::Formed(cluster) = &mut state.cluster {
-                cluster.since = now;
-            }
+            let cluster = state.cluster.edit_incarnation();
+            cluster.since = now;
         });
         self.change_volumes(|volumes| {
             for volume in volumes {

@@ -286,7 +286,12 @@ impl World {
         let member_id = MemberId(etcd.client.status().await.unwrap().member_id);
         self.etcd = Some(etcd);
         self.publish(|published| {
-            published.state.cluster = restored.state.cluster;
+            let cluster = restored.state.cluster.incarnation().unwrap().clone();
+            published.state.cluster =
+                match published.state.restore().filter(|it| it.is_under_way()) {
+                    Some(restore) => Cluster::joining(cluster, restore.clone()),
+                    None => Cluster::formed(cluster),
+                };
             for probe in published.probes.values_mut() {
                 probe.answer.as_mut().unwrap().member_id = member_id;
             }

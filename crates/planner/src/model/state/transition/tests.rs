@@ -1,10 +1,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use etcd_launch::{MemberId, SupersededIdentity};
+use etcd_launch::{ClusterToken, MemberId, SupersededIdentity};
 
 use super::*;
-use crate::model::state::TargetId;
+use crate::model::state::Lifecycle;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -26,9 +26,9 @@ fn backup() -> RestoreSource {
     }
 }
 
-fn member() -> RestoreSource {
-    RestoreSource::Member {
-        pod: SlotName::of(0),
+fn member() -> MemberData {
+    MemberData {
+        slot: SlotId::default(),
         identity: SupersededIdentity {
             cluster_id: CLUSTER,
             member_id: MemberId(1),
@@ -37,34 +37,55 @@ fn member() -> RestoreSource {
 }
 
 /// One of each input, with values that suit this state.
-fn inputs(state: &PersistedState) -> Vec<Input> {
+fn inputs(state: &Cluster) -> [ClusterInput; 19] {
+    use ClusterInput as Input;
+
     let why = || "a reason".to_owned();
-    let next_id = ClusterId(CLUSTER.0 + u64::from(state.restores));
-    let all = [
-        Input::Bootstrap(cluster(next_id)),
+    let request =
+        || RestoreRequest::new(Initiator::Operator("alice".into()), Timestamp(1));
+    [
+        Input::Bootstrap(cluster(ClusterId(CLUSTER.0 + u64::from(state.restores)))),
         Input::Quorum,
         Input::Abandon(why()),
         Input::AllStopped,
         Input::VolumesFound(Timestamp(1)),
         Input::Select(CLUSTER),
         Input::MembersNamed(CLUSTER, Timestamp(2)),
-        Input::RequestRestore("latest".into(), Request::default()),
-        Input::RequestReseed(member(), Request::default()),
+        Input::RequestRestore("latest".into(), request()),
+        Input::RequestReseed(SlotName::of(0), member(), request()),
         Input::SourceChecked(backup()),
+        Input::SourceRejected(why()),
         Input::CheckAgain,
         Input::Fail(why()),
         Input::StopMembers,
+        Input::ChangeSource(member()),
         Input::AllJoined,
         Input::Cancel,
-        Input::Resume(state.current(), why()),
+        Input::Resume(why()),
         Input::RollBack(member(), why()),
-    ];
-    let earlier = Some(rejection(state, why()))
-        .filter(|input| matches!(input, Input::ContinueEarlier(..)));
-    // Only a reseed or a rollback has another source to turn to.
-    let has_backup = matches!(state.restore_source(), Some(RestoreSource::Backup { .. }));
-    let other_source = (!has_backup).then(|| Input::ChangeSource(member()));
-    all.into_iter().chain(earlier).chain(other_source).collect()
+    ]
+}
+
+/// The lifecycle, with what is staged and on which cluster.
+fn label(cluster: &Cluster) -> String {
+    let lifecycle = cluster.lifecycle();
+    let Some(restore) = cluster
+        .restore()
+        .filter(|_| lifecycle == Lifecycle::Staging)
+    else {
+        return format!("{lifecycle:?}");
+    };
+    let current = if cluster.is_unknown() {
+        "Adopting"
+    } else {
+        "Running"
+    };
+    let source = match restore.source() {
+        None => "Unchecked",
+        Some(RestoreSource::Rollback(_)) => "Previous",
+        Some(_) => "Checked",
+    };
+    format!("Staging({current}, {source})")
 }
 
 fn name(value: &impl std::fmt::Debug) -> String {
@@ -74,44 +95,27 @@ fn name(value: &impl std::fmt::Debug) -> String {
 
 /// Every transition that a new service can reach, as its state, its input and the next state.
 ///
-/// Each is written to the stored fields, read back from JSON and decoded. An input that does not apply changes nothing.
+/// Each state is read back from JSON. An input that does not apply changes nothing.
 fn explore() -> BTreeSet<(String, String, String)> {
     let mut transitions = BTreeSet::new();
     let mut seen = BTreeSet::new();
-    let mut open = vec![PersistedState::new(TargetId("t".into()))];
-    while let Some(persisted) = open.pop() {
-        let state = persisted.lifecycle();
-        for input in inputs(&persisted) {
-            let context = format!("{state:?} and {input:?}");
-            let (input_name, expected) = (name(&input), transition(state, &input));
-            let mut next = persisted.clone();
-            assert_eq!(apply(&mut next, input), expected.is_some(), "{context}");
-            let Some(expected) = expected else {
-                assert_eq!(next, persisted, "{context}");
+    let mut open = vec![Cluster::default()];
+    while let Some(state) = open.pop() {
+        for input in inputs(&state) {
+            let input_name = name(&input);
+            let mut next = state.clone();
+            if !next.apply(input) {
+                assert_eq!(next, state, "{input_name}");
                 continue;
-            };
+            }
             let stored = serde_json::to_string(&next).unwrap();
-            let next: PersistedState = serde_json::from_str(&stored).unwrap();
-            assert_eq!(next.lifecycle(), expected, "{context}");
-            transitions.insert((
-                format!("{state:?}"),
-                input_name,
-                format!("{expected:?}"),
-            ));
+            assert_eq!(serde_json::from_str::<Cluster>(&stored).unwrap(), next);
+            transitions.insert((label(&state), input_name, label(&next)));
 
-            // Records in one state differ in what else they remember.
-            let restore = next.restore.as_ref();
-            let earlier = restore.and_then(|restore| restore.otherwise.as_ref());
-            let memory = (
-                next.is_cluster_unknown(),
-                restore.map(|restore| {
-                    (restore.refused.is_some(), restore.source().map(describe))
-                }),
-                earlier.map(|earlier| {
-                    (earlier.refused.is_some(), earlier.source().map(describe))
-                }),
-            );
-            if next.restores <= 3 && seen.insert(format!("{expected:?} {memory:?}")) {
+            // States with one label differ in their restore's stage, which includes the restore that it has overtaken.
+            let stage = next.restore().map(|restore| &restore.stage);
+            let memory = format!("{} {} {stage:?}", label(&next), next.is_unknown());
+            if next.restores <= 3 && seen.insert(memory) {
                 open.insert(0, next);
             }
         }

@@ -1,0 +1,389 @@
+//! The transitions of the cluster's lifecycle.
+//!
+//! The diagram is in `docs/development/design/cluster-lifecycle.md`, and a test compares it with [`Cluster::apply`].
+
+use etcd_launch::{ClusterId, SlotName};
+
+use super::cluster::{ClusterIdentity, ClusterState, Switch};
+use super::restore::Overtaken;
+use super::{
+    Cluster, Incarnation, Initiator, MemberData, Restore, RestoreSource, RestoreStage,
+    SlotId,
+};
+use crate::model::time::Timestamp;
+
+/// What has happened, or what has been decided.
+#[derive(Clone, Debug)]
+pub(crate) enum ClusterInput {
+    /// The initial members are chosen, and this is the cluster that they will form.
+    Bootstrap(Incarnation),
+    /// An initial member has proved a quorum.
+    Quorum,
+    /// The initial members cannot form their cluster, for this reason.
+    Abandon(String),
+    /// No member that was told to stop runs any more.
+    AllStopped,
+
+    /// A scheduler without state has found volumes of the service at this time.
+    VolumesFound(Timestamp),
+    /// The volumes of this cluster are the ones that may start.
+    Select(ClusterId),
+    /// A quorum of this cluster has named its members at this time.
+    MembersNamed(ClusterId, Timestamp),
+
+    /// A backup is requested, by its ID or as `latest`.
+    RequestRestore(String, RestoreRequest),
+    /// The data of the member in this slot is requested.
+    RequestReseed(SlotName, MemberData, RestoreRequest),
+    /// The requested backup has passed its check.
+    SourceChecked(RestoreSource),
+    /// The requested backup is unusable, for this reason. The restore that it has overtaken continues, if there is one.
+    SourceRejected(String),
+    /// The backup was accepted without a full check, and now needs one.
+    CheckAgain,
+    /// The restore cannot continue, for this reason.
+    Fail(String),
+    /// Nothing keeps the members from stopping for other data.
+    StopMembers,
+    /// The source of a reseed or rollback is unusable or outdated, and this one takes its place.
+    ChangeSource(MemberData),
+    /// All members of the new cluster serve.
+    AllJoined,
+
+    /// An operator withdraws a restore that has stopped no member.
+    Cancel,
+    /// The members that are stopping start again on their untouched data, for this reason.
+    Resume(String),
+    /// The data from before the restore comes back from this member, for this reason.
+    RollBack(MemberData, String),
+}
+
+/// Who asks for a restore or reseed, and with which flags.
+#[derive(Clone, Debug)]
+pub(crate) struct RestoreRequest {
+    pub(crate) by: Initiator,
+    pub(crate) since: Timestamp,
+    pub(crate) fenced: Vec<SlotId>,
+    pub(crate) deletes_old: bool,
+    pub(crate) without_saving: bool,
+}
+
+impl RestoreRequest {
+    /// A request without flags.
+    pub(crate) fn new(by: Initiator, since: Timestamp) -> Self {
+        RestoreRequest {
+            by,
+            since,
+            fenced: Vec::new(),
+            deletes_old: false,
+            without_saving: false,
+        }
+    }
+
+    /// A request between two clusters inherits the rollback of the restore that it overtakes.
+    fn into_restore(
+        self,
+        number: u32,
+        what: String,
+        stage: RestoreStage,
+        overtaken: Option<&Restore>,
+    ) -> Restore {
+        Restore {
+            what,
+            by: self.by,
+            since: self.since,
+            number,
+            stage,
+            deletes_old: self.deletes_old,
+            without_saving: self.without_saving,
+            is_saved: overtaken.is_some_and(|overtaken| overtaken.is_saved),
+            fenced: self.fenced,
+            error: None,
+            before: overtaken.map(|it| it.before.clone()).unwrap_or_default(),
+            unchecked: None,
+            saved_newer_data_at: None,
+        }
+    }
+}
+
+impl Cluster {
+    /// Takes a transition, and returns whether the input applies to the current state. If not, nothing changes.
+    pub(crate) fn apply(&mut self, input: ClusterInput) -> bool {
+        let number = self.restores + 1;
+        let Some(next) = self.state.clone().next(input, number) else {
+            return false;
+        };
+        self.state = next;
+        self.restores = self.restores.max(self.restore().map_or(0, |it| it.number));
+        true
+    }
+}
+
+impl ClusterState {
+    /// `number` is that of the next restore.
+    fn next(self, input: ClusterInput, number: u32) -> Option<ClusterState> {
+        use ClusterIdentity::{Adopting, Known};
+        use ClusterInput as Input;
+        use ClusterState::{
+            AbandoningBootstrap, Absent, Bootstrapping, Formed, Joining, Switching,
+        };
+
+        Some(match (self, input) {
+            (Absent, Input::Bootstrap(attempt)) => Bootstrapping(attempt),
+            (Absent, Input::VolumesFound(since)) => Formed {
+                identity: Adopting {
+                    since,
+                    selected: None,
+                },
+                restore: None,
+            },
+            (Absent, Input::RequestRestore(backup, request)) => Switching {
+                restore: request.into_restore(
+                    number,
+                    backup,
+                    RestoreStage::Checking(None),
+                    None,
+                ),
+                step: Switch::Stopped,
+            },
+            (Bootstrapping(cluster), Input::Quorum) => running(cluster, None),
+            (Bootstrapping(attempt), Input::Abandon(why)) => {
+                AbandoningBootstrap { attempt, why }
+            }
+            (AbandoningBootstrap { .. }, Input::AllStopped) => Absent,
+
+            (Joining { cluster, restore }, Input::AllJoined) => {
+                running(cluster, Some(restore.at(RestoreStage::Complete)))
+            }
+            (
+                Joining { cluster, .. },
+                input @ (Input::RequestRestore(..) | Input::RequestReseed(..)),
+            ) => after_formed(Known(cluster), None, input, number)?,
+            (Formed { identity, restore }, input) => {
+                after_formed(identity, restore, input, number)?
+            }
+            (Switching { restore, step }, input) => {
+                after_switching(restore, step, input, number)?
+            }
+            _ => return None,
+        })
+    }
+}
+
+fn running(cluster: Incarnation, restore: Option<Restore>) -> ClusterState {
+    let identity = ClusterIdentity::Known(cluster);
+    ClusterState::Formed { identity, restore }
+}
+
+/// The transitions of a cluster whose members are untouched.
+fn after_formed(
+    mut identity: ClusterIdentity,
+    restore: Option<Restore>,
+    input: ClusterInput,
+    number: u32,
+) -> Option<ClusterState> {
+    use ClusterIdentity::{Adopting, Known};
+    use ClusterInput as Input;
+
+    let staged = restore.clone().filter(Restore::is_under_way);
+    let restore = match (input, &mut identity) {
+        (Input::Select(cluster), Adopting { selected, .. }) => {
+            *selected = Some(cluster);
+            restore
+        }
+        (Input::MembersNamed(cluster, now), Adopting { .. }) => {
+            identity = Known(Incarnation::adopted(cluster, now));
+            // The restore was requested because there was no quorum.
+            let why = "the cluster has regained its quorum".to_owned();
+            staged.map(|staged| staged.failed(why)).or(restore)
+        }
+        (Input::RequestRestore(backup, request), _) => {
+            Some(request.into_restore(number, backup, RestoreStage::Checking(None), None))
+        }
+        (Input::RequestReseed(name, member, request), _) => {
+            Some(reseed(name, member, request, number, None))
+        }
+        (Input::SourceChecked(source), _) => Some(staged?.checked(source)?),
+        (Input::SourceRejected(why), _) => match (staged?.rejected(why)?, &identity) {
+            ((restore, true), Known(cluster)) => {
+                let cluster = cluster.clone();
+                return Some(ClusterState::Joining { cluster, restore });
+            }
+            ((restore, _), _) => Some(restore),
+        },
+        (Input::CheckAgain, _) => Some(staged?.check_again()?),
+        (Input::Fail(why), _) => Some(staged?.failed(why)),
+        (Input::Cancel, _) => None,
+        (Input::StopMembers, _) => return stop_members(identity, staged?),
+        _ => return None,
+    };
+    Some(ClusterState::Formed { identity, restore })
+}
+
+/// The transitions between two clusters.
+fn after_switching(
+    restore: Restore,
+    step: Switch,
+    input: ClusterInput,
+    number: u32,
+) -> Option<ClusterState> {
+    use ClusterInput as Input;
+    use Switch::{Outdated, Starting, Stopped, Stopping};
+
+    let (restore, step) = match (input, step) {
+        (Input::Bootstrap(attempt), Stopped) if restore.source().is_some() => {
+            (restore, Starting(attempt))
+        }
+        (Input::Quorum, Starting(cluster)) => {
+            return Some(ClusterState::Joining { cluster, restore });
+        }
+        // Clients may have written to it, so it is replaced with the care of any other cluster.
+        (Input::Quorum, Outdated(cluster)) => {
+            return Some(running(cluster, Some(restore)));
+        }
+        (Input::Abandon(why), Starting(attempt) | Outdated(attempt)) => {
+            let identity = ClusterIdentity::Known(attempt);
+            (restore, Stopping { identity, why })
+        }
+        (Input::StopMembers, Outdated(attempt)) => {
+            return stop_members(ClusterIdentity::Known(attempt), restore);
+        }
+        (Input::AllStopped, Stopping { .. }) => (restore, Stopped),
+        (Input::Resume(why), Stopping { identity, .. }) => {
+            let restore = Some(Restore {
+                before: Vec::new(),
+                ..restore.failed(why)
+            });
+            return Some(ClusterState::Formed { identity, restore });
+        }
+
+        (Input::RequestRestore(backup, request), step) => {
+            let overtaken = restore.source().is_some().then(|| Overtaken {
+                restore: restore.clone(),
+                has_started: matches!(step, Starting(_)),
+            });
+            let stage = RestoreStage::Checking(overtaken.map(Box::new));
+            (
+                request.into_restore(number, backup, stage, Some(&restore)),
+                step.outdated(),
+            )
+        }
+        (Input::RequestReseed(name, member, request), Stopped)
+            if restore.has_failed() =>
+        {
+            (
+                reseed(name, member, request, number, Some(&restore)),
+                Stopped,
+            )
+        }
+        (Input::SourceChecked(source), step) => (restore.checked(source)?, step),
+        (Input::SourceRejected(why), step) => match (restore.rejected(why)?, step) {
+            ((restore, true), Outdated(attempt)) => (restore, Starting(attempt)),
+            ((restore, _), step) => (restore, step),
+        },
+        (Input::CheckAgain, Starting(attempt)) => {
+            (restore.check_again()?, Outdated(attempt))
+        }
+        (Input::Fail(why), step) if restore.is_under_way() => {
+            (restore.failed(why), step.outdated())
+        }
+        (Input::ChangeSource(member), step) => {
+            (restore.with_member(member)?, step.outdated())
+        }
+        (Input::RollBack(member, why), step) => {
+            (restore.rolled_back(member, &why), step.outdated())
+        }
+        _ => return None,
+    };
+    Some(ClusterState::Switching { restore, step })
+}
+
+fn stop_members(identity: ClusterIdentity, restore: Restore) -> Option<ClusterState> {
+    restore.source()?;
+    let why = format!("{} is restored", restore.what);
+    let step = Switch::Stopping { identity, why };
+    Some(ClusterState::Switching { restore, step })
+}
+
+fn reseed(
+    name: SlotName,
+    member: MemberData,
+    request: RestoreRequest,
+    number: u32,
+    overtaken: Option<&Restore>,
+) -> Restore {
+    let stage = RestoreStage::Restoring(RestoreSource::Reseed(member));
+    request.into_restore(number, format!("the data of {name}"), stage, overtaken)
+}
+
+impl Switch {
+    /// The step after other data has been chosen. Members that are starting still have the earlier choice.
+    fn outdated(self) -> Switch {
+        match self {
+            Switch::Starting(attempt) => Switch::Outdated(attempt),
+            step => step,
+        }
+    }
+}
+
+/// The changes of a restore's stage. Those that return an `Option` do not apply to every stage.
+impl Restore {
+    fn at(self, stage: RestoreStage) -> Restore {
+        Restore { stage, ..self }
+    }
+
+    fn failed(self, why: String) -> Restore {
+        self.at(RestoreStage::Failed(why))
+    }
+
+    fn checked(mut self, source: RestoreSource) -> Option<Restore> {
+        if !self.awaits_check() {
+            return None;
+        }
+        if let RestoreSource::Backup { id, .. } = &source {
+            self.what = format!("backup {id}");
+        }
+        Some(self.at(RestoreStage::Restoring(source)))
+    }
+
+    /// Also returns whether the current members have begun with the data of the restore that continues.
+    fn rejected(self, why: String) -> Option<(Restore, bool)> {
+        let error = self.not_restored(&why);
+        match self.stage {
+            RestoreStage::Checking(None) => Some((self.failed(why), false)),
+            RestoreStage::Checking(Some(mut overtaken)) => {
+                overtaken.restore.set_error(error);
+                Some((overtaken.restore, overtaken.has_started))
+            }
+            _ => None,
+        }
+    }
+
+    fn check_again(mut self) -> Option<Restore> {
+        let RestoreSource::Backup { .. } = self.source()? else {
+            return None;
+        };
+        self.what = self.unchecked.take().unwrap_or_default();
+        Some(self.at(RestoreStage::Checking(None)))
+    }
+
+    fn with_member(self, member: MemberData) -> Option<Restore> {
+        let source = match self.source()? {
+            RestoreSource::Reseed(_) => RestoreSource::Reseed(member),
+            RestoreSource::Rollback(_) => RestoreSource::Rollback(member),
+            RestoreSource::Backup { .. } => return None,
+        };
+        Some(self.at(RestoreStage::Restoring(source)))
+    }
+
+    fn rolled_back(mut self, member: MemberData, why: &str) -> Restore {
+        if !self.is_rollback() {
+            self.error = Some(self.not_restored(why));
+            self.what = "the data from before".to_owned();
+        }
+        self.at(RestoreStage::Restoring(RestoreSource::Rollback(member)))
+    }
+}
+
+#[cfg(test)]
+mod tests;
