@@ -21,9 +21,7 @@ use crate::model::event::{Event, OperationStatus, OperationVerdict};
 use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::retries::Call;
-use crate::model::state::{
-    PersistedState, ReplaceCause, Resize, ResizeStage, Slot, TargetId,
-};
+use crate::model::state::{ReplaceCause, Resize, ResizeStage, Slot, TargetId};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::places::{amounts, giving_back};
@@ -46,8 +44,7 @@ impl Model {
                 framework_id,
                 master_region,
             } => {
-                self.state.framework_id = Some(framework_id);
-                self.state.shown_as_left.clear();
+                self.state.record_subscription(framework_id);
                 self.begin_session(epoch, master_region);
             }
             Event::Disconnected { why } => {
@@ -58,17 +55,9 @@ impl Model {
                 self.observed.offers_in_doubt.clear();
                 self.observed.mesos = MesosLink::Disconnected { why };
             }
-            Event::Adopted(state) if !self.state.has_begun() => {
-                let target = self.state.target.clone();
-                let authority = self.state.authority.clone();
-                self.state = PersistedState {
-                    target,
-                    authority,
-                    ..*state
-                };
-            }
+            Event::Adopted(state) if !self.state.has_begun() => self.state.adopt(*state),
             Event::AuthorityRestored(authority) if !self.state.has_begun() => {
-                self.state.authority = authority;
+                *self.state.authority_mut() = authority;
                 self.inventory.has_restored_cas = true;
             }
             Event::Adopted(_) | Event::AuthorityRestored(_) => {}
@@ -131,7 +120,7 @@ impl Model {
                 let is_for_target = taken.target == self.target_id;
                 self.inventory.snapshot_precedes =
                     self.target.program.version.filter(|_| is_for_target);
-                self.state.snapshot = Some(taken);
+                self.state.record_snapshot(taken);
             }
             Event::VerificationAsked(verification) => {
                 self.observed.verification = Some(verification);
@@ -235,7 +224,9 @@ impl Model {
         fenced: &[SlotName],
         now: Timestamp,
     ) -> RestoreRequest {
-        let slots = fenced.iter().filter_map(|name| self.state.slots.get(*name));
+        let slots = fenced
+            .iter()
+            .filter_map(|name| self.state.slots().get(*name));
         RestoreRequest {
             fenced: slots.map(Slot::id).collect(),
             ..RestoreRequest::new(Initiator::Operator(by), now)
@@ -243,7 +234,7 @@ impl Model {
     }
 
     fn change_slot(&mut self, pod: SlotName, change: impl FnOnce(&mut Slot)) {
-        if let Some(pod) = self.state.slots.get_mut(pod) {
+        if let Some(pod) = self.state.slots_mut().get_mut(pod) {
             change(pod);
         }
     }
@@ -298,8 +289,7 @@ impl Model {
     fn change_target(&mut self, id: TargetId, target: Target) {
         self.observed.target_since = self.clock;
         let switches_tls = self.target.tls != target.tls;
-        self.state.overrides.target_changed(switches_tls);
-        self.state.target = id.clone();
+        self.state.change_target(id.clone(), switches_tls);
         self.target_id = id;
         self.target = target;
         self.observed.target_errors.clear();
@@ -315,7 +305,7 @@ impl Model {
     /// Records what the agents of places have free, since offers are held only for a
     /// short time.
     fn note_room(&mut self, offers: &[Offer]) {
-        let slots = self.state.slots.values();
+        let slots = self.state.slots().values();
         for placement in slots.filter_map(|slot| slot.placement()) {
             let of_agent = offers.iter().filter(|it| it.agent_id == placement.agent_id);
             for seen in of_agent.filter_map(|it| RoomSeen::of(it, placement)) {
@@ -337,7 +327,7 @@ impl Model {
             }
             OperationVerdict::Failed => {}
         }
-        for slot in self.state.slots.values_mut() {
+        for slot in self.state.slots_mut().values_mut() {
             let Some(placement) = slot.placement_mut() else {
                 continue;
             };
@@ -387,11 +377,11 @@ impl Model {
                 revokes,
             } = &in_flight.effect
             {
-                self.state.authentication = *on;
-                self.state.authentication_in_doubt = false;
+                self.state.record_authentication(*on);
                 // A repair leaves the password as it is.
                 if !*on || *revokes || password.is_some() {
-                    self.state.root_password = password.clone().filter(|_| *on);
+                    self.state
+                        .set_root_password(password.clone().filter(|_| *on));
                     self.observed.authentication.root_password_is_new = false;
                 }
                 self.observed.authentication.refused = None;
@@ -466,7 +456,7 @@ impl Model {
         self.observed.volumes_seen = decision.volumes_seen;
         self.observed.unknown_reservations = decision.unknown_reservations;
         let is_of_slot = |id: &ReservationId| {
-            let mut slots = self.state.slots.values();
+            let mut slots = self.state.slots().values();
             slots.any(|it| it.placement().is_some_and(|it| it.reservation_id == *id))
         };
         self.observed.slots.retain(|id, _| is_of_slot(id));
@@ -511,7 +501,7 @@ impl Model {
             Effect::Revive => self.declined_for = None,
             Effect::Decline { offers, .. } => {
                 self.declined_for.get_or_insert_with(|| {
-                    (self.target_id.clone(), self.state.slots.clone())
+                    (self.target_id.clone(), self.state.slots().clone())
                 });
                 for offer in offers {
                     self.observed.offers.remove(offer);

@@ -54,15 +54,15 @@ pub(crate) fn is_due(
     plan: PlanName,
     index: SlotName,
 ) -> bool {
-    let slot = state.slots.get(index);
+    let slot = state.slots().get(index);
     slot.is_some_and(|slot| of(plan).is_due(model, state, slot))
-        && !state.overrides.is_forced(plan, index.current())
+        && !state.overrides().is_forced(plan, index.current())
         && !update::is_spared(model, index)
 }
 
 /// All pods that must be restarted now, each for the first plan that wants it.
 pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
-    let due = draft.state.slots.names().filter_map(|pod| {
+    let due = draft.state.slots().names().filter_map(|pod| {
         let mut plans = PlanName::ALL.into_iter();
         let plan = plans.find(|plan| is_due(draft.model, &draft.state, *plan, pod))?;
         Some(Due {
@@ -82,11 +82,11 @@ pub(crate) fn is_done(
     plan: PlanName,
     index: SlotName,
 ) -> bool {
-    let Some(pod) = state.slots.get(index) else {
+    let Some(pod) = state.slots().get(index) else {
         return true;
     };
     let stops = rolling::is_stopping(pod);
     let is_left = of(plan).is_left(model, state, index);
     let is_left = is_left.unwrap_or_else(|| stops || is_due(model, state, plan, index));
-    !is_left || state.overrides.is_forced(plan, index) && !stops
+    !is_left || state.overrides().is_forced(plan, index) && !stops
 }

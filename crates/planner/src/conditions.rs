@@ -52,7 +52,7 @@ pub fn all(
 ) -> Vec<Condition> {
     let model = &assess(model);
     let unmanaged = earlier_members(model);
-    let is_managed = model.state.uninstall.is_none() && unmanaged.is_none();
+    let is_managed = model.state.uninstall().is_none() && unmanaged.is_none();
     let trouble = HostTrouble::find(model).filter(|_| is_managed);
     let mut conditions = Vec::from_iter(match service_waiting {
         Some(reason)
@@ -85,7 +85,7 @@ pub fn all(
     }
     conditions.extend(other_clusters::of_earlier_clusters(model));
     conditions.extend(unmanaged);
-    if model.state.uninstall.is_some()
+    if model.state.uninstall().is_some()
         && !conditions.iter().any(|condition| {
             [Code::Uninstalling, Code::Uninstalled].contains(&condition.code)
         })
@@ -230,7 +230,7 @@ fn without_cluster(model: &Model) -> Option<Condition> {
 
 /// A paused member is the vote that is easiest to bring back. While `recovery` is paused, no member comes back by itself.
 fn with_resume(model: &Assessment<'_>, mut outage: Condition) -> Condition {
-    let mut slots = model.state.slots.iter();
+    let mut slots = model.state.slots().iter();
     let paused = slots.find(|(_, slot)| waiting::paused_by(slot).is_some());
     if outage.code != Code::NoQuorum {
         return outage;

@@ -143,7 +143,7 @@ impl Model {
     /// The task of a pod's newest launch, as reported in the present subscription.
     pub fn task(&self, pod: SlotName) -> Option<&TaskSeen> {
         let seen = self.seen(pod).task.as_ref()?;
-        let launch = self.state.slots.get(pod)?.launch()?;
+        let launch = self.state.slots().get(pod)?.launch()?;
         // What is known of an earlier task says nothing about this one.
         let is_newest = seen.task_id == launch.task_id;
         (is_newest && seen.epoch == self.session()?.epoch).then_some(seen)
@@ -168,24 +168,24 @@ impl Model {
         };
         is_starting
             && matches!(self.phase(pod), None | Some(Phase::Preparing))
-            && self.state.slots[pod].failures().in_a_row > 0
+            && self.state.slots()[pod].failures().in_a_row > 0
     }
 
     pub(crate) fn pods(&self) -> impl Iterator<Item = SlotName> + Clone {
-        self.state.slots.names()
+        self.state.slots().names()
     }
 
     pub(crate) fn placement(&self, pod: SlotName) -> Option<&Placement> {
-        self.state.slots.get(pod)?.placement()
+        self.state.slots().get(pod)?.placement()
     }
 
     pub(crate) fn running(&self, pod: SlotName) -> Option<&Launch> {
-        self.state.slots.get(pod)?.running()
+        self.state.slots().get(pod)?.running()
     }
 
     /// Whether the task of this pod runs.
     pub(crate) fn runs(&self, pod: SlotName) -> bool {
-        self.state.slots.get(pod).is_some_and(Slot::runs)
+        self.state.slots().get(pod).is_some_and(Slot::runs)
     }
 
     /// Whether a place can be changed to what the target wants, and keep its volume.

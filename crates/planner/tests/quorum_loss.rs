@@ -34,7 +34,7 @@ use agents::{T0, decide, subscribed, target};
 #[track_caller]
 fn check(voters: &str, expected: &str) {
     let mut model = subscribed(target(""));
-    model.state.cluster = Cluster::formed(Incarnation {
+    *model.state.edit_cluster() = Cluster::formed(Incarnation {
         first_raft_index: None,
         token: ClusterToken("dcos-1".into()),
         cluster_id: ClusterId(1),
@@ -43,7 +43,7 @@ fn check(voters: &str, expected: &str) {
     for (index, known) in (0..).zip(voters.split_whitespace()) {
         model
             .state
-            .slots
+            .edit_slots()
             .insert(etcd_launch::PodIndex(index), voter(index));
         learn(&mut model, index, known);
     }
@@ -105,20 +105,28 @@ fn learn(model: &mut Model, index: u16, known: &str) {
         }
         // Its last launch has failed, and Mesos has not told of the next one yet.
         "tried-again" => {
-            let pod = model.state.slots.get_mut(SlotName::of(index)).unwrap();
+            let pod = model
+                .state
+                .edit_slots()
+                .get_mut(SlotName::of(index))
+                .unwrap();
             pod.edit_failures().in_a_row = 4;
             pod.edit_launch().as_mut().unwrap().seen = false;
         }
         "ended" => {
             *model
                 .state
-                .slots
+                .edit_slots()
                 .get_mut(SlotName::of(index))
                 .unwrap()
                 .edit_launch() = None
         }
         "lost" => {
-            let pod = model.state.slots.get_mut(SlotName::of(index)).unwrap();
+            let pod = model
+                .state
+                .edit_slots()
+                .get_mut(SlotName::of(index))
+                .unwrap();
             *pod.edit_launch() = None;
             *pod.edit_membership() =
                 Membership::lost(MemberId(index.into()), "agent given up");

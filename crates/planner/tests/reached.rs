@@ -36,7 +36,7 @@ fn launched() -> Model {
     let mut model = subscribed(target);
     model.apply(Event::Offers(vec![offer("a")]), T0);
     let _ = carry_out(&mut model, T0);
-    assert!(model.state.slots[POD].launch().is_some());
+    assert!(model.state.slots()[POD].launch().is_some());
     model
 }
 
@@ -79,7 +79,7 @@ fn probed(model: &mut Model, seconds: u64, answer: MemberAnswer) {
 }
 
 fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
-    let pod = &model.state.slots[POD];
+    let pod = &model.state.slots()[POD];
     let launch = pod.launch().cloned().unwrap();
     let report = refusal
         .map(|refusal| Report::new(POD, pod.generation(), Phase::Refused(refusal)));
@@ -94,7 +94,7 @@ fn ended(model: &mut Model, seconds: u64, refusal: Option<Refusal>) {
 }
 
 fn recorded(model: &Model) -> String {
-    model.state.slots[POD]
+    model.state.slots()[POD]
         .reached()
         .map_or("nothing".into(), |position| position.to_string())
 }
@@ -163,7 +163,7 @@ fn what_is_not_believed() {
     assert_eq!(recorded(&model), "nothing");
     // What one member had says nothing about the next one in its place.
     probed(&mut model, 4, answer(1, 2, 10, true));
-    let pod = model.state.slots.get_mut(POD).unwrap();
+    let pod = model.state.edit_slots().get_mut(POD).unwrap();
     pod.edit_membership().enrolled_mut().unwrap().member_id = MemberId(7);
     assert_eq!(recorded(&model), "nothing");
     probed(&mut model, 5, answer(7, 1, 3, true));
@@ -183,7 +183,7 @@ fn at_rest_nothing_is_written() {
 
 /// The pod's own resources, offered once more, and the launch that follows.
 fn relaunched(model: &mut Model, seconds: u64) -> Option<LaunchSpec> {
-    let placement = model.state.slots[POD].placement().cloned().unwrap();
+    let placement = model.state.slots()[POD].placement().cloned().unwrap();
     let mut offer = offer("a");
     offer.id = OfferId(format!("again-{seconds}"));
     offer.received = after(seconds);
@@ -231,7 +231,7 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
     let mut at = 5;
     for times in 1..=3 {
         ended(&mut model, at, Some(refusal.clone()));
-        let pod = &model.state.slots[POD];
+        let pod = &model.state.slots()[POD];
         assert_eq!(pod.launch().unwrap().end.as_ref().unwrap().kind, kind);
         // The member stays who it is: an operator decides.
         assert_eq!(pod.membership().member_id(), Some(MemberId(1)));
@@ -240,7 +240,7 @@ fn check_refusal(refusal: Refusal, kind: EndKind, code: &str, text: &str, reache
         let waiting = &decision.waiting[&POD];
         assert_eq!(waiting.code(), code);
         let why = "TASK_FAILED: so said the executor";
-        assert_eq!(model.state.slots[POD].failures().in_a_row, times);
+        assert_eq!(model.state.slots()[POD].failures().in_a_row, times);
         let expected = format!("{text}, and no quorum to copy it from: {why}");
         assert_eq!(waiting.to_string(), expected);
         at += 60;

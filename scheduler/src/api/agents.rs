@@ -32,10 +32,10 @@ async fn list(State(state): State<ApiState>) -> Response {
 pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     let persisted = &published.state;
     let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
-    let pods = persisted.slots.iter();
+    let pods = persisted.slots().iter();
     let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement()?, None)));
     let kept = persisted
-        .abandoned
+        .abandoned()
         .iter()
         .map(|old| (old.pod.slot(), &old.placement, Some(old.why.clone())));
     for (pod, placement, kept_because) in in_use.chain(kept) {
@@ -83,7 +83,7 @@ fn empty(published: &Published, placement: &Placement) -> Agent {
 
 /// An operator and Mesos' statuses know more than the list of agents.
 fn state_by_pod(published: &Published, pod: SlotName) -> Option<AgentState> {
-    if published.state.slots.get(pod)?.notes().host_gone {
+    if published.state.slots().get(pod)?.notes().host_gone {
         return Some(AgentState::Gone);
     }
     let is_lost = published.task_state(pod) == Some("TASK_UNREACHABLE");

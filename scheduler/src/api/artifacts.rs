@@ -26,7 +26,7 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     let published = state.published();
     let restore = published.state.restore()?;
     let source = match restore.stage {
-        RestoreStage::Checking(_) if published.state.staging.is_some() => {
+        RestoreStage::Checking(_) if published.state.staging().is_some() => {
             state.backups.restore.candidate()?
         }
         _ => restore.source()?.clone(),
@@ -37,9 +37,9 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     else {
         return None;
     };
-    let has_formed = published.state.cluster.is_formed();
-    let mut pods = published.state.slots.values();
-    let is_needed = published.state.staging.is_some() || pods.any(
+    let has_formed = published.state.cluster().is_formed();
+    let mut pods = published.state.slots().values();
+    let is_needed = published.state.staging().is_some() || pods.any(
         |pod| matches!(pod.membership(), Membership::InitialMember(enrolled) if !enrolled.started),
     );
     (wanted == path && (!has_formed || is_needed)).then_some(id)
@@ -55,7 +55,11 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
     let (id, tasks) = match restored_at(state, &path) {
         Some(id) => {
             let published = state.published();
-            let launches = published.state.slots.values().filter_map(|it| it.running());
+            let launches = published
+                .state
+                .slots()
+                .values()
+                .filter_map(|it| it.running());
             (id, launches.map(|it| it.task_id.clone()).collect())
         }
         None => (

@@ -29,7 +29,7 @@ pub(crate) fn all(published: &Published) -> Vec<Certificate> {
     };
     // A member that was restarted without TLS has none any more.
     let has_some = |pod: &SlotName| {
-        let pod = published.state.slots.get(*pod);
+        let pod = published.state.slots().get(*pod);
         let launch_config = pod.and_then(Slot::launched_config);
         launch_config.is_some_and(|it| it.tls.has_certificates())
     };
@@ -43,7 +43,7 @@ pub(crate) fn all(published: &Published) -> Vec<Certificate> {
 
 /// Certificates that operators have to renew soon.
 pub(crate) fn warnings(state: &ApiState, published: &Published) -> Vec<String> {
-    let authority = state.certificates.warning(&published.state.authority);
+    let authority = state.certificates.warning(published.state.authority());
     let api = state.tls.as_ref().and_then(|tls| tls.warning());
     authority.into_iter().chain(api).collect()
 }
@@ -54,7 +54,7 @@ pub(crate) async fn status(State(state): State<ApiState>) -> Response {
     answer::ok(&TlsStatus {
         enabled: published.target.tls.has_certificates(),
         clients_need_certificates: published.target.tuning.client_cert_auth,
-        authority: published.state.authority.number + 1,
+        authority: published.state.authority().number + 1,
         problem: state.certificates.failure(),
         warnings: warnings(&state, &published),
         certificates: all(&published),
@@ -67,7 +67,7 @@ fn in_use(published: &Published) -> Result<Authority, Refusal> {
         Some(why @ WaitingReason::NotAdopted { .. }) => {
             Err(Refusal::NoCertificate(why.to_string()))
         }
-        _ => Ok(published.state.authority.clone()),
+        _ => Ok(published.state.authority().clone()),
     }
 }
 

@@ -74,7 +74,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     };
     let state_file = backups.context.findings.borrow().state_file.clone();
     let reported = [
-        state.certificates.expiry(&published.state.authority),
+        state.certificates.expiry(published.state.authority()),
         state.tls.as_ref().and_then(|tls| tls.expiry()),
         state
             .tls
@@ -89,7 +89,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         state.tls.as_ref().and_then(|tls| {
             state
                 .certificates
-                .shared_client_ca(&published.state.authority, tls)
+                .shared_client_ca(published.state.authority(), tls)
         }),
         state.certificates.member_names_user(),
         state
@@ -269,7 +269,7 @@ fn explain_expiry(facts: &Facts<'_>, conditions: &mut Vec<Condition>) {
             condition.code != Code::CaExpires || condition.pod().is_some()
         });
         // The warning knows whose CA it is.
-        let is_rotating = facts.published.state.authority.rotation.is_some();
+        let is_rotating = facts.published.state.authority().rotation.is_some();
         for condition in conditions {
             if condition.code == Code::CaExpired && !is_rotating {
                 condition.remedies.clone_from(&expires.remedies);

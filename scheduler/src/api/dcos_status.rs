@@ -55,10 +55,10 @@ fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {
         .filter_map(|name| published.plan(name))
         .any(|plan| !plan.errors.is_empty());
 
-    if state.uninstall.is_some() {
+    if state.uninstall().is_some() {
         return DcosStatus::Deploying;
     }
-    if !state.cluster.is_formed() {
+    if !state.cluster().is_formed() {
         let needs_operator = has(|fault| fault.is_fault() && fault.needs_operator());
         return match (state.restore().is_some(), needs_operator) {
             (true, true) => DcosStatus::Unavailable,

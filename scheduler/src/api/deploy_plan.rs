@@ -72,7 +72,7 @@ fn open_steps<'a>(
     let is_deployed = |pod: SlotName| {
         published
             .state
-            .slots
+            .slots()
             .get(pod)
             .is_some_and(|slot| slot.is_deployed())
     };

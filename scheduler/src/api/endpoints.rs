@@ -18,7 +18,7 @@ use crate::state::published::Published;
 const API: &str = "api";
 
 pub(crate) async fn list(State(state): State<ApiState>) -> Response {
-    let is_there = state.published().state.cluster.is_formed();
+    let is_there = state.published().state.cluster().is_formed();
     answer::ok(&Vec::from_iter(is_there.then_some(API)))
 }
 
@@ -32,7 +32,7 @@ pub(crate) async fn show(
         let text = format!("Endpoint {name} not found. The only endpoint is `{API}`.");
         return refused(&text);
     }
-    if !published.state.cluster.is_formed() {
+    if !published.state.cluster().is_formed() {
         // Until then the birth may still be given up, and whatever was written
         // would go with it.
         return refused(
@@ -45,7 +45,7 @@ pub(crate) async fn show(
 /// Every voter, for Prometheus.
 pub(crate) async fn scraped(State(state): State<ApiState>) -> Response {
     let published = state.published();
-    let voters = published.state.slots.iter().filter(|(_, pod)| votes(pod));
+    let voters = published.state.slots().iter().filter(|(_, pod)| votes(pod));
     let targets = voters.filter_map(|(index, pod)| {
         let placement = pod.placement()?;
         let port = placement.needs.client_port;
@@ -85,7 +85,7 @@ pub(crate) fn endpoint(published: &Published, options: &Options) -> Endpoint {
             published.target.needs.client_port
         ),
     };
-    for (index, pod) in published.state.slots.iter() {
+    for (index, pod) in published.state.slots().iter() {
         if let (true, Some(placement)) = (votes(pod), pod.placement()) {
             let port = placement.needs.client_port;
             let domain = match &placement.network {

@@ -13,7 +13,6 @@ use etcd_conditions::{Code, Condition, explanation};
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
 use etcd_planner::model::observed::MesosLink;
-use etcd_planner::model::state::Cluster;
 use etcd_planner::view::plans::{PlanView, Status};
 
 use super::{ApiState, answer, conditions, status};
@@ -123,7 +122,7 @@ fn questions(
         (
             HealthCode::Initializing,
             matches!(published.mesos, MesosLink::Disconnected { .. })
-                && published.state.cluster.phase() == ClusterPhase::Absent,
+                && published.state.cluster().phase() == ClusterPhase::Absent,
             "Never connected to a Mesos master".to_owned(),
         ),
         (HealthCode::Delayed, deploy.is_delayed(), deploy.to_string()),

@@ -77,13 +77,13 @@ pub(crate) fn known_pod(published: &Published, name: &str) -> Result<SlotName, R
 }
 
 pub(crate) fn newest_launch(published: &Published, pod: SlotName) -> Option<&Launch> {
-    published.state.slots.get(pod)?.launch()
+    published.state.slots().get(pod)?.launch()
 }
 
 /// The task's state as the SDK writes it, which has words of its own for pauses.
 fn sdk_state(published: &Published, pod: SlotName) -> Option<&'static str> {
     let state = published.task_state(pod)?.trim_start_matches("TASK_");
-    let recorded = published.state.slots.get(pod)?;
+    let recorded = published.state.slots().get(pod)?;
     let launch = recorded.launch()?;
     let running = recorded.runs() && state == "RUNNING";
     Some(match (recorded.paused().is_some(), launch.paused) {
@@ -112,7 +112,7 @@ fn task_records(published: &Published, pod: SlotName) -> Vec<TaskRecord> {
     };
     let placement = published
         .state
-        .slots
+        .slots()
         .get(pod)
         .and_then(|pod| pod.placement());
     let info = TaskInfo {

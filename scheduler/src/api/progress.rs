@@ -11,7 +11,7 @@ use crate::state::published::Published;
 pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
     let launch_configs = published
         .state
-        .slots
+        .slots()
         .values()
         .filter_map(|slot| slot.launched_config());
     let left = launch_configs
@@ -24,7 +24,7 @@ pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
 
 pub(super) fn transfer_percent(published: &Published, pod: SlotName) -> Option<u8> {
     if !matches!(
-        published.state.slots.get(pod)?.membership(),
+        published.state.slots().get(pod)?.membership(),
         Membership::Learner(_)
     ) {
         return published.transfers.get(&pod).copied();

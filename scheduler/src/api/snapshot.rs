@@ -65,7 +65,7 @@ pub(crate) async fn take(
 ) -> Answer {
     let slot = state.snapshots.take().ok_or_else(busy)?;
     let published = source_candidates(&state.published).await;
-    if !published.state.cluster.is_formed() {
+    if !published.state.cluster().is_formed() {
         return Err(Refusal::NoData.into());
     }
     let begun = begin_any(

@@ -12,9 +12,9 @@ use super::{ApiState, answer};
 /// means that there is no framework.
 pub(crate) async fn framework_id(State(state): State<ApiState>) -> Response {
     let persisted = &state.published().state;
-    let uninstall = persisted.uninstall.as_ref();
+    let uninstall = persisted.uninstall();
     let is_removed = uninstall.is_some_and(|uninstall| uninstall.complete);
-    match persisted.framework_id.as_ref().filter(|_| !is_removed) {
+    match persisted.framework_id().filter(|_| !is_removed) {
         Some(id) => answer::ok(&[&id.0]),
         None => answer::text(
             StatusCode::NOT_FOUND,

@@ -35,7 +35,7 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
         pod.slow_write_ms = state.history.slow_write_ms(index);
     }
-    if let Some(snapshot) = &published.state.snapshot
+    if let Some(snapshot) = published.state.snapshot()
         && state.backups.repository.lacks(snapshot)
     {
         status.update_snapshot = None;
@@ -54,9 +54,9 @@ pub(super) fn service_status(
         service: published.target.service.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         at_ms: published.at.0,
-        framework_id: published.state.framework_id.clone().map(|id| id.0),
+        framework_id: published.state.framework_id().cloned().map(|id| id.0),
         mesos: mesos_status(&published.mesos),
-        cluster: cluster_status(&published.state.cluster),
+        cluster: cluster_status(published.state.cluster()),
         leader: published.leader.map(|member_id| Leader {
             member_id: member_id.to_string(),
             pod: pod_of(published, member_id).map(|pod| pod.to_string()),
@@ -71,14 +71,14 @@ pub(super) fn service_status(
             .iter()
             .map(|plan| plan_summary(published, plan))
             .collect(),
-        update_snapshot: published.state.snapshot.as_ref().map(snapshot_file),
+        update_snapshot: published.state.snapshot().map(snapshot_file),
         newest_backup_at_ms: None,
         recovery_point_ms: None,
         standbys: Vec::new(),
         tolerated_failures: published.tolerated_failures,
         unmanaged_members: published
             .state
-            .unmanaged
+            .unmanaged()
             .iter()
             .map(|member| UnmanagedMember {
                 member_id: member.member_id.to_string(),
@@ -133,14 +133,14 @@ fn cluster_status(cluster: &Cluster) -> ClusterStatus {
 
 /// The pod that has this member.
 pub(crate) fn pod_of(published: &Published, member_id: MemberId) -> Option<SlotName> {
-    let mut pods = published.state.slots.iter();
+    let mut pods = published.state.slots().iter();
     pods.find(|(_, pod)| pod.membership().member_id() == Some(member_id))
         .map(|(index, _)| index)
 }
 
 fn pod_status(published: &Published, index: SlotName) -> PodStatus {
     let nobody = Slot::default();
-    let pod = published.state.slots.get(index).unwrap_or(&nobody);
+    let pod = published.state.slots().get(index).unwrap_or(&nobody);
     let placement = pod.placement();
     let member_id = pod.membership().member_id();
     let probe = published.probes.get(&index);
@@ -164,7 +164,7 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
         task_state: published.task_state(index).map(str::to_owned),
         executor: report.map(|report| report.phase.to_string()),
         member_id: member_id.map(|id| id.to_string()),
-        role: role(pod.membership(), &published.state.cluster),
+        role: role(pod.membership(), published.state.cluster()),
         healthy: published.healthy.contains(&index),
         serves: published.serving.get(&index).and_then(serves),
         leader: member_id.is_some() && member_id == published.leader,
@@ -278,7 +278,7 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
         operation: match PlanName::parse(plan.name) {
             Some(PlanName::Update) => Some(published.target_id.0.clone()),
             Some(PlanName::Restore) => {
-                Some(published.state.cluster.restores().to_string())
+                Some(published.state.cluster().restores().to_string())
             }
             _ => None,
         },

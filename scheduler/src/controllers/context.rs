@@ -15,7 +15,6 @@ use etcd_keys::Scratch;
 use etcd_planner::Event;
 use etcd_planner::changes::restore::retained::RetainedVolume;
 use etcd_planner::health::alarms::megabytes;
-use etcd_planner::model::state::RestoreStage;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -195,14 +194,14 @@ impl Context {
     /// The id of the cluster. Empty before there is one.
     pub(crate) fn cluster_id(&self) -> String {
         let published = self.published.borrow();
-        let cluster = published.state.cluster.reported_id();
+        let cluster = published.state.cluster().reported_id();
         cluster.map(|id| id.to_string()).unwrap_or_default()
     }
 
     pub(crate) fn prepares_restore(&self) -> bool {
         let state = &self.published.borrow().state;
         let restore = state.restore();
-        state.staging.is_some() || restore.is_some_and(|it| it.awaits_check())
+        state.staging().is_some() || restore.is_some_and(|it| it.awaits_check())
     }
 
     /// Waits until the workers' state is saved for the next scheduler, or that has timed out.

@@ -61,7 +61,7 @@ impl StateFileWatcher {
     /// Updates the fault that `status` shows. It blocks.
     pub(crate) fn check(&self) {
         // An uninstall on DC/OS deletes the file.
-        let is_uninstalling = self.context.published.borrow().state.uninstall.is_some();
+        let is_uninstalling = self.context.published.borrow().state.uninstall().is_some();
         let fault = self.fault().filter(|_| !is_uninstalling);
         self.context.findings.send_modify(|findings| {
             if let (Some(fault), None) = (&fault, &findings.state_file) {

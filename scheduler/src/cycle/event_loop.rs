@@ -16,7 +16,6 @@ use etcd_planner::model::effect::CompactionScope;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::offer::Offer;
-use etcd_planner::model::state::{Cluster, Restore};
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, PersistedState, Timestamp, Turn,
     WaitingReason, needs_task_list,
@@ -135,7 +134,7 @@ pub(crate) struct Wiring {
 
 /// Whether Mesos has removed the framework at an operator's request.
 pub(crate) fn is_removed(model: &Model) -> bool {
-    let uninstall = model.state.uninstall.as_ref();
+    let uninstall = model.state.uninstall();
     uninstall.is_some_and(|uninstall| uninstall.complete)
 }
 
@@ -338,7 +337,7 @@ impl EventLoop {
     /// members there, and whether an agent says what became of an operation. Without the latter, a
     /// place that was given back counts as gone a minute later.
     fn waits_for_agents(&self, now: Timestamp) -> bool {
-        let is_new = self.model.state.cluster.phase() == ClusterPhase::Absent
+        let is_new = self.model.state.cluster().phase() == ClusterPhase::Absent
             && !self.model.target.new_cluster;
         let since = self.model.session().map(|session| session.since);
         let is_early = since.is_some_and(|it| now.since(it) < LISTS_AGENTS_WITHIN);

@@ -191,11 +191,11 @@ fn healthy() -> Service {
 fn deploying() -> Service {
     let mut model = samples::healthy_model();
     let third = SlotName::of(2);
-    model.state.slots.remove(third);
+    model.state.edit_slots().remove(third);
     model.see(third, |it| it.task = None);
     model.see(third, |it| it.set_probe(None));
-    let incarnation = model.state.cluster.incarnation().unwrap().clone();
-    model.state.cluster = Cluster::bootstrapping(incarnation);
+    let incarnation = model.state.cluster().incarnation().unwrap().clone();
+    *model.state.edit_cluster() = Cluster::bootstrapping(incarnation);
     let unique = OfferRefusal::Constraint {
         rule: "hostname UNIQUE".into(),
     };
@@ -213,7 +213,7 @@ fn recovering() -> Model {
     let pod = SlotName::of(1);
     let launch = model
         .state
-        .slots
+        .edit_slots()
         .get_mut(pod)
         .unwrap()
         .edit_launch()

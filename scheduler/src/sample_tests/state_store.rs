@@ -8,7 +8,7 @@ use etcd_api::sealed;
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::PersistedState;
 use etcd_planner::model::state::{
-    Cluster, Fate, Membership, ReplaceCause, ReplaceMethod, Replacement, RestoreSource,
+    Fate, Membership, ReplaceCause, ReplaceMethod, Replacement, RestoreSource,
     RestoreStage, TargetId,
 };
 
@@ -37,7 +37,12 @@ fn record(name: &str) -> PersistedState {
 }
 
 fn cluster_id(state: &PersistedState) -> String {
-    state.cluster.incarnation().unwrap().cluster_id.to_string()
+    state
+        .cluster()
+        .incarnation()
+        .unwrap()
+        .cluster_id
+        .to_string()
 }
 
 fn prefix_restore(name: &str) -> PartialRestore {
@@ -61,17 +66,17 @@ fn the_state_file_opens_as_it_is_and_takes_the_next_write() {
 #[test]
 fn an_idle_service() {
     let state = record("entries/current.json");
-    assert_eq!(state.framework_id.as_ref().unwrap().0, FRAMEWORK);
-    assert_eq!(state.target, targets()[3]);
-    assert!(state.cluster.is_formed() && state.authentication);
+    assert_eq!(state.framework_id().unwrap().0, FRAMEWORK);
+    assert_eq!(state.target(), &targets()[3]);
+    assert!(state.cluster().is_formed() && state.is_authentication_enabled());
     assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
     assert_eq!(
         state.restore().unwrap().stage.clone(),
         RestoreStage::Complete
     );
 
-    assert!(state.slots.names().eq([SlotName::of(0)]));
-    let slot = state.slots.get(SlotName::of(0)).unwrap();
+    assert!(state.slots().names().eq([SlotName::of(0)]));
+    let slot = state.slots().get(SlotName::of(0)).unwrap();
     assert!(matches!(slot.membership(), Membership::Voter(_)) && slot.runs());
     assert_eq!(slot.placement().unwrap().hostname.0, "127.0.0.5");
     assert_eq!(slot.reached().unwrap().index, 179_916_187_687_497);
@@ -83,8 +88,8 @@ fn an_idle_service() {
 #[test]
 fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
     let state = record("entries/current.json");
-    let [replaced, second, first] = &state.abandoned[..] else {
-        panic!("{:?}", state.abandoned);
+    let [replaced, second, first] = &state.abandoned()[..] else {
+        panic!("{:?}", state.abandoned());
     };
     assert_eq!(replaced.placement.hostname.0, "127.0.0.4");
     assert_eq!(replaced.superseded.len(), 2);
@@ -103,7 +108,7 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
 #[test]
 fn a_replacement_in_format_2() {
     let state = record("entries/current.replacing.json");
-    let replacement = |pod| state.slots.get(SlotName::of(pod)).unwrap().replacement();
+    let replacement = |pod| state.slots().get(SlotName::of(pod)).unwrap().replacement();
     let Replacement::Leaving(ReplaceMethod::LeaveFirst, Some(replace)) = replacement(0)
     else {
         panic!("{:?}", replacement(0));
@@ -118,20 +123,20 @@ fn a_replacement_in_format_2() {
 #[test]
 fn a_restored_cluster_that_forms_in_format_3() {
     let state = record("entries/current.forming.json");
-    assert_eq!(state.cluster.phase(), ClusterPhase::Forming);
-    let cluster = state.cluster.incarnation().unwrap();
+    assert_eq!(state.cluster().phase(), ClusterPhase::Forming);
+    let cluster = state.cluster().incarnation().unwrap();
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
     // An operator has discarded the replaced data.
-    assert_eq!(state.replaced[0].cluster_id.to_string(), RESTORED_CLUSTER);
-    assert!(state.replaced[0].is_released);
+    assert_eq!(state.replaced()[0].cluster_id.to_string(), RESTORED_CLUSTER);
+    assert!(state.replaced()[0].is_released);
 }
 
 #[test]
 fn a_staged_restore_in_format_4() {
     let state = record("entries/current.staging.json");
-    assert!(state.cluster.is_formed());
+    assert!(state.cluster().is_formed());
     assert_eq!(cluster_id(&state), FIRST_CLUSTER);
-    let staging = state.staging.clone().unwrap();
+    let staging = state.staging().cloned().unwrap();
     assert_eq!(staging.token.0, "dcos-39660be8-2415-42de-a7b1-b2e29de47893");
     assert_eq!(staging.initial_members.len(), 3);
     assert_eq!(staging.first_raft_index, Some(179_916_187_687_400));
@@ -145,7 +150,7 @@ fn a_staged_restore_in_format_4() {
     else {
         panic!("{stage:?}");
     };
-    assert_eq!(state.cluster.id().unwrap().to_string(), FIRST_CLUSTER);
+    assert_eq!(state.cluster().id().unwrap().to_string(), FIRST_CLUSTER);
     assert_eq!((id.as_str(), *newer_revisions), (RESTORE_SOURCE, 5));
 }
 
@@ -153,8 +158,8 @@ fn a_staged_restore_in_format_4() {
 fn replaced_data_that_is_in_no_backup_in_format_4() {
     let state = record("entries/current.saving.json");
     assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
-    let [data] = &state.replaced[..] else {
-        panic!("{:?}", state.replaced);
+    let [data] = &state.replaced()[..] else {
+        panic!("{:?}", state.replaced());
     };
     assert_eq!(data.cluster_id.to_string(), FIRST_CLUSTER);
     assert!(!data.is_released && data.releases.is_empty());
@@ -269,7 +274,7 @@ fn the_key_opens_both_entries_of_the_cas() {
     assert_eq!(by_key, [first]);
 
     let cas = sealed::open(&by_key[0], &key).unwrap();
-    let number = record("entries/current.json").authority.number;
+    let number = record("entries/current.json").authority().number;
     for ca in &cas[&number] {
         let private_key = rcgen::KeyPair::from_pem(&ca.key).unwrap();
         let der = pem::parse(&ca.certificate).unwrap();

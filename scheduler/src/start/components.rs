@@ -80,7 +80,7 @@ pub(super) async fn build(
     let effective = options_in_use::effective(&store, &started)?.0.options;
     let artifacts = Arc::new(artifacts(&effective)?);
     let served = Served::with(&effective, &artifacts).await;
-    let target_before = store.load()?.map(|it| it.state.target);
+    let target_before = store.load()?.map(|it| it.state.target().clone());
     let secrets = SecretReader::new(
         service_account(&started.options, marathon)?,
         credentials.revoked.clone(),
@@ -245,7 +245,7 @@ async fn report_snapshot_target(
     model: &Model,
     client: &Client,
 ) -> Result<(), StartError> {
-    if let Some(snapshot) = &model.state.snapshot
+    if let Some(snapshot) = model.state.snapshot()
         && let Some(stored) = store.target(&snapshot.target)?
         && let Some(version) = stored.target.program.version
     {
@@ -272,7 +272,7 @@ fn certificates(
     let certificates =
         Certificates::with_secrets(Arc::clone(store), options, account, secrets.clone());
     if certificates::are_needed(&model.target, &model.state)
-        && let Err(error) = certificates.open(&model.state.authority)
+        && let Err(error) = certificates.open(model.state.authority())
     {
         // Members run on. It is tried again, and `status` says so.
         tracing::warn!(%error, "cannot use the CAs yet");
@@ -289,7 +289,7 @@ fn remove_service(model: &mut Model) {
         skip_lost_agents: false,
     };
     model.apply(asked, clock::monotonic());
-    if model.state.framework_id.is_none() {
+    if model.state.framework_id().is_none() {
         model.apply(Event::FrameworkRemoved, clock::monotonic());
     }
 }

@@ -26,8 +26,8 @@ impl Registration {
             .map(|stored| stored.state)
             .filter(|state| state.has_begun())?;
         Some(Registration {
-            masters: store.options(&state.target).ok()??.scheduler.masters,
-            framework_id: state.framework_id?.0,
+            masters: store.options(state.target()).ok()??.scheduler.masters,
+            framework_id: state.framework_id()?.0.clone(),
         })
     }
 }

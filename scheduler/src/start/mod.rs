@@ -193,7 +193,7 @@ async fn run_active(
         published: channels.published,
         journal: Journal::new(api.events),
         offer_history: api.offer_history,
-        frame: framework::launch_frame(&options, model.state.framework_id.as_ref()),
+        frame: framework::launch_frame(&options, model.state.framework_id()),
         claims: framework::claims(&options.service),
         backups: Arc::clone(&api.backups),
         files,

@@ -166,7 +166,7 @@ impl Reporter {
                 .load()
                 .ok()
                 .flatten()
-                .map(|stored| stored.state.target);
+                .map(|stored| stored.state.target().clone());
             let inputs = Some((
                 target,
                 Version::of(&files),

@@ -22,12 +22,16 @@ pub(super) fn replace_framework(
         .clone()
         .map(FrameworkId);
     if named.is_none()
-        || named != model.state.framework_id
+        || named.as_ref() != model.state.framework_id()
         || named != store.removed_framework()?
     {
         return Ok(());
     }
-    let launches = model.state.slots.values().filter_map(|slot| slot.running());
+    let launches = model
+        .state
+        .slots()
+        .values()
+        .filter_map(|slot| slot.running());
     let ends: Vec<_> = launches
         .map(|launch| TaskStatus {
             task_id: launch.task_id.clone(),
@@ -41,8 +45,7 @@ pub(super) fn replace_framework(
         model.apply(Event::TaskStatus(status), clock::monotonic());
     }
     let state = &mut model.state;
-    state.reserved_as = state.reserved_as.take().or(named);
-    state.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
+    state.replace_framework(FrameworkId(uuid::Uuid::new_v4().to_string()));
     beginning.version = store.save(state, beginning.version)?;
     Ok(())
 }

@@ -117,8 +117,8 @@ pub(crate) struct PublishedMember {
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
     let known = model.observed.agents.as_ref()?;
-    let pods = model.state.slots.values();
-    let kept = model.state.abandoned.iter().map(|old| &old.placement);
+    let pods = model.state.slots().values();
+    let kept = model.state.abandoned().iter().map(|old| &old.placement);
     let places = pods.filter_map(|pod| pod.placement()).chain(kept);
     let ids = places.map(|place| &place.agent_id);
     let facts = ids.filter_map(|id| Some((id.clone(), known.get(id)?.clone())));
@@ -160,7 +160,7 @@ impl Published {
                 replacement_cancelled_by: None,
                 freshness: None,
                 fault_since: status.fault_since().map(calendar),
-                replaced_at: replacement::due_at(model, &model.state.slots[pod])
+                replaced_at: replacement::due_at(model, &model.state.slots()[pod])
                     .map(calendar),
             }
         };
@@ -170,7 +170,7 @@ impl Published {
         }
         let members: BTreeMap<_, _> = model
             .state
-            .slots
+            .slots()
             .names()
             .map(|pod| (pod, member(pod)))
             .collect();
@@ -188,7 +188,7 @@ impl Published {
             ),
             being_removed: model
                 .state
-                .slots
+                .slots()
                 .names()
                 .filter(|pod| planned::is_being_removed(model, *pod))
                 .collect(),
@@ -239,7 +239,7 @@ impl Published {
             tolerated_failures: tolerance::tolerated_failures(model),
             connected_unmanaged: model
                 .state
-                .unmanaged
+                .unmanaged()
                 .iter()
                 .filter(|member| tolerance::is_connected(model, member))
                 .map(|member| member.member_id)
@@ -285,11 +285,11 @@ impl Published {
 
     /// Every pod that is wanted or recorded, by number.
     pub(crate) fn pods(&self) -> BTreeSet<SlotName> {
-        let is_kept = self.state.uninstall.is_none();
+        let is_kept = self.state.uninstall().is_none();
         let wanted = (0..self.target.members)
             .filter(|_| is_kept)
             .map(SlotName::of);
-        wanted.chain(self.state.slots.names()).collect()
+        wanted.chain(self.state.slots().names()).collect()
     }
 
     /// Pods, ports, and for how many days their certificates are valid.
@@ -322,7 +322,7 @@ impl Published {
     /// Mesos' newest word on a pod's task. None when there is no launch, or when
     /// this scheduler has not heard of it (yet).
     pub(crate) fn task_state(&self, pod: SlotName) -> Option<&'static str> {
-        let launch = self.state.slots.get(pod)?.launch()?;
+        let launch = self.state.slots().get(pod)?.launch()?;
         if let Some(end) = &launch.end {
             return Some(match end.kind {
                 EndKind::Asked => "TASK_KILLED",

@@ -97,7 +97,7 @@ impl History {
     fn observe(&self, now: &Published) {
         let mut fewest = self.fewest_healthy();
         let is_probed = || {
-            now.state.cluster.is_formed()
+            now.state.cluster().is_formed()
                 && running_members(now)
                     .iter()
                     .all(|(pod, _)| now.probes.contains_key(pod))

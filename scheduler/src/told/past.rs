@@ -149,7 +149,7 @@ impl Keeper {
 
     /// Whether it was written. Warns if it was not, and if that is news.
     async fn write(&self, has_ended: bool, is_news: bool) -> bool {
-        let uninstall = self.published.borrow().state.uninstall.clone();
+        let uninstall = self.published.borrow().state.uninstall().cloned();
         if uninstall.is_some_and(|uninstall| uninstall.complete) {
             // The state is being deleted.
             return true;

@@ -144,7 +144,7 @@ pub(super) async fn ask(
             Ok(said) => {
                 @if let Some(said) = said { p.panel { (with_code(said)) } }
                 @if let Some(outage) = &outage { p.panel { (outage) } (restore_impact(&asked.on, scope)) }
-                @if outage.is_some() && state.published().state.authentication { (user_choice(&asked.on, scope)) }
+                @if outage.is_some() && state.published().state.is_authentication_enabled() { (user_choice(&asked.on, scope)) }
                 (confirmation(&asked, &action))
             }
         }

@@ -12,7 +12,7 @@ pub(super) fn endpoints(state: &ApiState, published: &Published) -> Markup {
     // While TLS is switched, the scheme that all members accept.
     let has_tls = published
         .state
-        .slots
+        .slots()
         .values()
         .all(|it| published.client_scheme(it) == "https");
     let scheme = if has_tls { "https" } else { "http" };
@@ -21,7 +21,7 @@ pub(super) fn endpoints(state: &ApiState, published: &Published) -> Markup {
         None => ("Mesos-DNS", endpoint.mesos_dns),
     };
     html! {
-        @if published.state.cluster.is_formed() {
+        @if published.state.cluster().is_formed() {
             section aria-labelledby="clients" {
                 h2 #clients { "Client endpoints" }
                 dl.facts {

@@ -69,14 +69,14 @@ pub(super) async fn show(
 
 /// What can be done with a pod. One that leaves is left alone.
 fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
-    let mut pods = published.state.slots.iter();
+    let mut pods = published.state.slots().iter();
     let recorded = pods.find(|(index, _)| index.to_string() == pod.name);
     let Some((index, recorded)) = recorded.filter(|(index, _)| !index.is_leaving())
     else {
         return html! {};
     };
     let is_replaced =
-        recorded.is_to_be_replaced() || published.state.slots.has(index.leaving());
+        recorded.is_to_be_replaced() || published.state.slots().has(index.leaving());
     let does = |action, label| button(scope, action, &pod.name, label);
     html! {
         div.actions {
@@ -114,7 +114,7 @@ fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Mark
     let text = |value: &Option<String>| value.as_ref().map(|it| html! { (it) });
     let code = |value: &Option<String>| value.as_ref().map(|it| html! { code { (it) } });
     let size = pod.db_size_bytes;
-    let needs = published.state.slots.iter();
+    let needs = published.state.slots().iter();
     let needs = needs.filter(|(index, _)| index.to_string() == pod.name);
     let needs = needs.filter_map(|(_, pod)| Some(pod.placement()?.needs));
     let days = members::certificate_days(published, pod);

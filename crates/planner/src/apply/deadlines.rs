@@ -160,7 +160,7 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
         _ => None,
     });
     let mut mark = ProgressMark {
-        restores: model.state.cluster.restores(),
+        restores: model.state.cluster().restores(),
         transferred_percent: percentages.sum(),
         ..ProgressMark::default()
     };

@@ -109,7 +109,7 @@ impl Model {
                 && !quorum::leads(self, &self.state, index);
             let is_stopping = self
                 .state
-                .slots
+                .slots()
                 .get(index)
                 .is_some_and(crate::model::state::Slot::is_told_to_stop);
             let has_expired =

@@ -260,14 +260,14 @@ pub(super) fn forget_finished(model: &mut Model) {
 fn is_reserved(model: &Model, attempts: &Attempts) -> bool {
     let mut held = model
         .state
-        .slots
+        .slots()
         .names()
         .filter_map(|pod| model.state.reservation_of(pod));
     held.any(|id| attempts.reservations.contains(id))
 }
 
 fn has_grown(model: &Model, pod: SlotName) -> bool {
-    let slot = model.state.slots.get(pod);
+    let slot = model.state.slots().get(pod);
     let resize = slot.and_then(|slot| slot.placement()?.resize.as_ref());
     resize.is_some_and(|resize| {
         matches!(
@@ -284,7 +284,7 @@ fn is_unfinished(
     kind: OperationKind,
     attempts: &Attempts,
 ) -> bool {
-    let slot = model.state.slots.get(pod);
+    let slot = model.state.slots().get(pod);
     let placement = slot.and_then(|slot| slot.placement());
     let is_attempted = |placement: &&Placement| {
         attempts.reservations.contains(&placement.reservation_id)
@@ -315,7 +315,7 @@ fn is_unfinished(
             own.is_some_and(|placement| placement.over_since.is_some())
         }
         OperationKind::ResizeVolume => resize.is_some() && !model.runs(pod),
-        OperationKind::Release => model.state.abandoned.iter().any(|former| {
+        OperationKind::Release => model.state.abandoned().iter().any(|former| {
             is_attempted(&&former.placement) && former.absent_since.is_none()
         }),
     }

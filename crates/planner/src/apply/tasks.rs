@@ -159,14 +159,14 @@ impl Model {
         now: Timestamp,
         find: impl Fn(&Placement, bool) -> Option<Host>,
     ) {
-        for old in &mut self.state.abandoned {
+        for old in self.state.abandoned_mut() {
             if let Some(host) = find(&old.placement, false) {
                 host.has(&mut old.placement);
             }
         }
         let mut ended = Vec::new();
         let states = self.seen_of_all(|seen| Some(seen.task.as_ref()?.state));
-        for slot in self.state.slots.values_mut() {
+        for slot in self.state.slots_mut().values_mut() {
             let is_out_of_reach = states
                 .get(&slot.name())
                 .is_some_and(|it| it.is_out_of_reach());
@@ -195,7 +195,7 @@ impl Model {
     /// these are over. If one comes back, it is killed.
     pub(super) fn give_up_fenced(&mut self, now: Timestamp) {
         let (mut lost, mut left) = (Vec::new(), Vec::new());
-        for (index, slot) in self.state.slots.iter() {
+        for (index, slot) in self.state.slots().iter() {
             let is_gone = agents::is_given_up(self, index);
             match slot.running() {
                 Some(launch) if is_gone && self.is_unreachable(index) => {
@@ -215,7 +215,7 @@ impl Model {
             self.apply_status(status, now);
         }
         for index in left {
-            let slot = self.state.slots.get_mut(index);
+            let slot = self.state.slots_mut().get_mut(index);
             if let Some(placement) = slot.and_then(|slot| slot.placement_mut()) {
                 placement.stage = PlacementStage::GivenUp;
             }
@@ -236,7 +236,7 @@ impl Model {
         agent_id: &AgentId,
         executor_id: Option<&ExecutorId>,
     ) {
-        let launches = self.state.slots.values().filter_map(Slot::running);
+        let launches = self.state.slots().values().filter_map(Slot::running);
         let doubted: Vec<TaskId> = launches
             .filter(|launch| launch.agent_id == *agent_id)
             .filter(|launch| executor_id.is_none_or(|id| *id == launch.executor_id))
@@ -251,7 +251,7 @@ impl Model {
 
     /// The pod whose newest launch has this task, if the launch has not ended.
     fn pod_of_live_launch(&self, task_id: &TaskId) -> Option<SlotName> {
-        let mut slots = self.state.slots.iter();
+        let mut slots = self.state.slots().iter();
         let is_its =
             |slot: &Slot| slot.running().is_some_and(|it| it.task_id == *task_id);
         slots.find(|(_, slot)| is_its(slot)).map(|(index, _)| index)
@@ -259,7 +259,7 @@ impl Model {
 
     /// The master has answered about a placement that its agent is gone for good.
     fn note_agent_given_up(&mut self, inquiry: &TaskId) {
-        for slot in self.state.slots.values_mut() {
+        for slot in self.state.slots_mut().values_mut() {
             if let Some(placement) = slot.placement_mut()
                 && placement.inquiry() == *inquiry
             {
@@ -303,7 +303,7 @@ impl Model {
             report.pod.current() == index.current()
                 && self.state.is_present(index, report.generation)
         });
-        let Some(slot) = self.state.slots.get_mut(index) else {
+        let Some(slot) = self.state.slots_mut().get_mut(index) else {
             return;
         };
         if !state.is_out_of_reach() {
@@ -390,7 +390,8 @@ impl Model {
         if let Some(fault) = refusal.and_then(|refusal| VolumeFault::of(refusal, fault)) {
             self.state.set_volume_fault(index, Some(fault));
         }
-        let Some(slot) = self.state.slots.get_mut(index) else {
+        let is_adopted = self.state.adopted().is_some();
+        let Some(slot) = self.state.slots_mut().get_mut(index) else {
             return;
         };
         // An executor's statuses come in order, and its agent has stored the one that
@@ -404,7 +405,7 @@ impl Model {
         // Records of older releases have this fact with the member, not with the place.
         let place_was_used = slot.notes().was_used
             || slot.membership().enrolled().is_some_and(|it| it.started);
-        let was_never_seen = self.state.adopted.is_some() && slot.reached().is_none();
+        let was_never_seen = is_adopted && slot.reached().is_none();
         let Some(launch) = slot.launch() else {
             return;
         };

@@ -69,7 +69,7 @@ fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
         let placement = slot.placement();
         placement.is_some_and(|placement| is_on(placement, host))
     };
-    let slots = state.slots.iter().filter(|(_, slot)| is_there(slot));
+    let slots = state.slots().iter().filter(|(_, slot)| is_there(slot));
     slots.map(|(index, _)| index).collect()
 }
 
@@ -100,7 +100,7 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, Agent
     let model = &assess(model);
     let state = &model.state;
     let retained = state
-        .abandoned
+        .abandoned()
         .iter()
         .filter(|former| is_awaited_on(state, former, host));
     let retained: Vec<SlotName> = retained.map(|former| former.pod.slot()).collect();
@@ -121,13 +121,13 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, Agent
 
 /// Notes that a host is gone for good.
 pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
-    for position in 0..state.abandoned.len() {
-        if is_awaited_on(state, &state.abandoned[position], host) {
-            state.abandoned[position].placement.stage = PlacementStage::GivenUp;
+    for position in 0..state.abandoned().len() {
+        if is_awaited_on(state, &state.abandoned()[position], host) {
+            state.abandoned_mut()[position].placement.stage = PlacementStage::GivenUp;
         }
     }
     for index in pods_on(state, host) {
-        if let Some(slot) = state.slots.get_mut(index) {
+        if let Some(slot) = state.slots_mut().get_mut(index) {
             slot.note(|place| place.host_gone = true);
         }
     }
@@ -139,7 +139,7 @@ pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
     let is_switching =
         model.state.is_restoring() && model.state.lifecycle() != Lifecycle::Joining;
     let is_needed = model.observed.without_quorum_since.is_some() && !is_switching;
-    if let Some(slot) = model.state.slots.get_mut(pod).filter(|_| is_needed) {
+    if let Some(slot) = model.state.slots_mut().get_mut(pod).filter(|_| is_needed) {
         slot.note(|notes| notes.host_gone = false);
     }
 }
@@ -147,10 +147,14 @@ pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
 /// Whether the member of a host that is gone is given up now.
 pub(crate) fn is_given_up(model: &Model, index: SlotName) -> bool {
     let state = &model.state;
-    let Some(slot) = state.slots.get(index).filter(|slot| slot.notes().host_gone) else {
+    let Some(slot) = state
+        .slots()
+        .get(index)
+        .filter(|slot| slot.notes().host_gone)
+    else {
         return false;
     };
-    let is_formed = state.cluster.is_formed();
+    let is_formed = state.cluster().is_formed();
     let others = quorum::count_without(&assess(model), state, index);
     !is_formed || !slot.membership().has_vote() || others.is_majority()
 }
@@ -200,10 +204,10 @@ fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
         let is_there = slot.placement().is_some_and(|it| is_on(it, host));
         is_on_its_way(*index, slot) && !(is_there && leaves_agent(*index, slot))
     };
-    if let Some((busy, _)) = state.slots.iter().find(at_work) {
+    if let Some((busy, _)) = state.slots().iter().find(at_work) {
         return Some(Cause::JoiningOrLeaving(busy.current()));
     }
-    let mut others = state.abandoned.iter();
+    let mut others = state.abandoned().iter();
     let is_needed =
         others.any(|old| old.fate == Fate::Keep && !is_on(&old.placement, host));
     is_needed.then_some(Cause::LastReplacement)
@@ -242,7 +246,7 @@ pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp
             ReplaceCause::Operator,
         )
         .is_ok();
-        let Some(slot) = model.state.slots.get_mut(index) else {
+        let Some(slot) = model.state.slots_mut().get_mut(index) else {
             continue;
         };
         match drained {

@@ -19,7 +19,7 @@ use crate::turn::draft::Draft;
 /// Brings the cluster to what the target wants.
 pub(crate) fn switch(draft: &mut Draft<'_>) {
     let on = draft.model.target.authentication;
-    let is_formed = draft.state.cluster.is_formed();
+    let is_formed = draft.state.cluster().is_formed();
     let is_applied = is_applied(draft.model, &draft.state);
     // Enabling it again takes nothing away. The other differences are only reported.
     let is_repair = is_applied && difference(draft.model) == Some(AuthState::Disabled);
@@ -41,11 +41,11 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
         });
     } else {
         // The answer may get lost, and the target may change meanwhile.
-        draft.state.authentication_in_doubt = true;
+        draft.state.doubt_authentication();
         let password = draft.model.target.root_password.clone();
         let effect = Effect::SwitchAuthentication {
             on,
-            revokes: password.is_none() && draft.state.root_password.is_some(),
+            revokes: password.is_none() && draft.state.root_password().is_some(),
             password,
         };
         draft.effects.push(effect);
@@ -55,17 +55,20 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
 /// Whether the scheduler has set all that the target wants.
 fn is_applied(model: &Model, state: &PersistedState) -> bool {
     let on = model.target.authentication;
-    let has_password = state.root_password == model.target.root_password
+    let has_password = state.root_password() == model.target.root_password.as_deref()
         && !model.observed.authentication.root_password_is_new;
-    state.authentication == on && !state.authentication_in_doubt && (has_password || !on)
+    state.is_authentication_enabled() == on
+        && !state.is_authentication_in_doubt()
+        && (has_password || !on)
 }
 
 /// Whether the options have changed what etcd's authentication should be, and that is not set yet.
 pub(crate) fn is_pending(model: &Model) -> bool {
     let (state, target) = (&model.state, &model.target);
-    state.cluster.is_formed()
-        && (state.authentication != target.authentication
-            || target.authentication && state.root_password != target.root_password)
+    state.cluster().is_formed()
+        && (state.is_authentication_enabled() != target.authentication
+            || target.authentication
+                && state.root_password() != target.root_password.as_deref())
 }
 
 /// A reading that began before the scheduler's last change had ended may not show it.
@@ -78,12 +81,12 @@ pub(crate) fn record_reading(model: &mut Model, at: Timestamp, state: AuthState)
 /// What etcd has, if that is not what the scheduler has set.
 pub(crate) fn difference(model: &Model) -> Option<AuthState> {
     let persisted = &model.state;
-    let expected = if persisted.authentication {
+    let expected = if persisted.is_authentication_enabled() {
         AuthState::Enabled
     } else {
         AuthState::Disabled
     };
-    let is_settled = persisted.cluster.is_formed() && is_applied(model, persisted);
+    let is_settled = persisted.cluster().is_formed() && is_applied(model, persisted);
     model
         .observed
         .authentication
@@ -99,7 +102,7 @@ fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
     // A member that is about to restart still serves with its old options.
     let mut running = draft
         .state
-        .slots
+        .slots()
         .values()
         .filter(|it| it.votes())
         .filter_map(|it| it.launched_config());
@@ -116,7 +119,8 @@ fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
 /// Whether users are on, and have to be switched off before a member is updated. Without a
 /// quorum they cannot be, and the update may bring the quorum back.
 pub(crate) fn delays_update(draft: &Draft<'_>) -> bool {
-    let may_be_on = draft.state.authentication || draft.state.authentication_in_doubt;
+    let may_be_on = draft.state.is_authentication_enabled()
+        || draft.state.is_authentication_in_doubt();
     may_be_on
         && !draft.model.target.authentication
         && quorum::leader(draft.model).is_some()

@@ -28,7 +28,7 @@ const HASHES_ARE_FRESH: Duration = Duration::from_secs(60);
 pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
     let model = draft.model;
     for member_id in corrupt_members(model) {
-        let mut slots = model.state.slots.iter();
+        let mut slots = model.state.slots().iter();
         // Alarms of former members are cleared elsewhere.
         if let Some((index, _)) =
             slots.find(|(_, slot)| slot.membership().member_id() == Some(member_id))
@@ -111,7 +111,7 @@ fn others_agree(model: &Model, index: SlotName) -> bool {
 fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<SlotName>> {
     let mut groups: BTreeMap<(i64, u32), Vec<SlotName>> = BTreeMap::new();
     for (index, seen) in &round.hashes {
-        let slot = model.state.slots.get(*index);
+        let slot = model.state.slots().get(*index);
         let is_its_own = slot.is_some_and(|slot| {
             slot.membership().has_vote()
                 && slot.membership().member_id() == Some(seen.member_id)

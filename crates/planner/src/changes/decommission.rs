@@ -19,7 +19,7 @@ impl Procedure for Plan {
 
 /// Pods that the target does not want. The next one to leave is first.
 pub(crate) fn surplus(state: &PersistedState, target: &Target) -> Vec<SlotName> {
-    let slots = state.slots.names().rev();
+    let slots = state.slots().names().rev();
     slots.filter(|index| !target.wants(*index)).collect()
 }
 
@@ -32,8 +32,8 @@ pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
         }
         let had_place = draft.slot(index).placement().is_some();
         giving_up::abandon_placement(draft, index, removal::DECOMMISSIONED);
-        draft.state.slots.remove(index);
-        let left = draft.state.abandoned.last_mut();
+        draft.state.slots_mut().remove(index);
+        let left = draft.state.abandoned_mut().last_mut();
         if let Some(place) = left.filter(|it| had_place && it.fate == Fate::Keep) {
             place.fate = Fate::KeepForOperator;
         }

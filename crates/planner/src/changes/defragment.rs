@@ -49,7 +49,7 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
     note_sizes(draft);
     reclaim::advance(draft);
     schedule::begin_round(draft);
-    if draft.state.maintenance.open().is_none() {
+    if draft.state.maintenance().open().is_none() {
         return;
     }
     follow_voters(draft);
@@ -101,7 +101,7 @@ fn choose_with_room(
 /// voters, since they have copied the whole database.
 fn follow_voters(draft: &mut Draft<'_>) {
     let voters = quorum::voters(&draft.state);
-    if let Some(round) = draft.state.maintenance.open_mut() {
+    if let Some(round) = draft.state.maintenance_mut().open_mut() {
         round.steps.retain(|index, _| voters.contains(index));
         if round.space.is_some() {
             for voter in voters {
@@ -115,7 +115,7 @@ fn follow_voters(draft: &mut Draft<'_>) {
 /// seen later.
 fn note_sizes(draft: &mut Draft<'_>) {
     let model = draft.model;
-    let Some(round) = &mut draft.state.maintenance.round else {
+    let Some(round) = &mut draft.state.maintenance_mut().round else {
         return;
     };
     for (index, step) in &mut round.steps {
@@ -130,12 +130,12 @@ fn note_sizes(draft: &mut Draft<'_>) {
 
 /// The pods of the round whose step meets the condition.
 fn steps(draft: &Draft<'_>, is_so: impl Fn(&Step) -> bool) -> Vec<SlotName> {
-    let round = draft.state.maintenance.open();
+    let round = draft.state.maintenance().open();
     let steps = round.into_iter().flat_map(|round| &round.steps);
     let found = steps.filter(|(index, step)| {
         let is_forced = draft
             .state
-            .overrides
+            .overrides()
             .is_forced(PlanName::Maintenance, **index);
         // A defragmentation that has begun is always waited for.
         is_so(step) && (!is_forced || is_begun(step))
@@ -155,7 +155,7 @@ fn is_to_be_done(step: &Step) -> bool {
 fn without_held(draft: &mut Draft<'_>) -> Vec<SlotName> {
     let mut pending = steps(draft, is_to_be_done);
     pending.retain(|index| {
-        let overrides = &draft.state.overrides;
+        let overrides = draft.state.overrides();
         let found = overrides.interruption_over(PlanName::Maintenance, *index);
         let Some(found) = found.filter(|_| !is_begun(step(draft, *index))) else {
             return true;
@@ -176,14 +176,14 @@ fn step<'d>(draft: &'d Draft<'_>, index: SlotName) -> &'d Step {
             retry_at: None,
         },
     };
-    let round = draft.state.maintenance.open();
+    let round = draft.state.maintenance().open();
     let step = round.and_then(|round| round.steps.get(&index));
     step.unwrap_or(&NONE)
 }
 
 /// Why the round has failed, if it has.
 fn gave_up(draft: &Draft<'_>) -> Option<Cause> {
-    let round = draft.state.maintenance.open()?;
+    let round = draft.state.maintenance().open()?;
     let is_final = |failures: &Failures| failures.in_a_row >= ATTEMPTS;
     let last = |failures: &Failures| failures.last.clone().unwrap_or_default();
     if let Some(space) = &round.space
@@ -275,7 +275,7 @@ fn defragment(draft: &mut Draft<'_>, index: SlotName) {
         return;
     };
     let size_before = answer.db_size_bytes();
-    let Some(round) = draft.state.maintenance.open_mut() else {
+    let Some(round) = draft.state.maintenance_mut().open_mut() else {
         return;
     };
     let since = round.since;
@@ -294,16 +294,16 @@ fn defragment(draft: &mut Draft<'_>, index: SlotName) {
 
 fn end(draft: &mut Draft<'_>, why: Option<String>) {
     let at = draft.now();
-    if let Some(round) = draft.state.maintenance.open_mut() {
+    if let Some(round) = draft.state.maintenance_mut().open_mut() {
         round.end = Some(RoundEnd { at, why });
     }
-    let overrides = &mut draft.state.overrides;
+    let overrides = draft.state.overrides_mut();
     overrides.plan_completed(PlanName::Maintenance);
     overrides.forget_forced(PlanName::Maintenance);
 }
 
 fn fail(state: &mut PersistedState, index: SlotName, why: &str, now: Timestamp) {
-    let Some(round) = state.maintenance.open_mut() else {
+    let Some(round) = state.maintenance_mut().open_mut() else {
         return;
     };
     if let Some(step) = round.steps.get_mut(&index) {
@@ -329,9 +329,9 @@ pub(crate) fn note_outcome(
         scope: CompactionScope::Before { .. },
     } = effect
     {
-        reclaim::record_outcome(&mut state.maintenance.reclaim, outcome, now);
+        reclaim::record_outcome(&mut state.maintenance_mut().reclaim, outcome, now);
     }
-    let Some(open) = state.maintenance.open_mut() else {
+    let Some(open) = state.maintenance_mut().open_mut() else {
         return;
     };
     match (effect, outcome) {
@@ -378,7 +378,7 @@ pub(crate) fn note_outcome(
 
 /// Whether the cluster has formed. Maintenance begins only then.
 fn is_formed(state: &PersistedState) -> bool {
-    state.cluster.is_formed()
+    state.cluster().is_formed()
 }
 
 #[cfg(test)]

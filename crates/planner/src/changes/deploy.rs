@@ -26,7 +26,7 @@ impl Procedure for Plan {
     }
 
     fn approve(&self, model: &mut Model) {
-        let approved = &mut model.state.overrides.approved;
+        let approved = &mut model.state.overrides_mut().approved;
         *approved = match approved {
             Approval::Nothing => Approval::First,
             Approval::First | Approval::All => Approval::All,

@@ -84,7 +84,7 @@ pub(crate) fn cancel_if_unwanted(draft: &mut Draft<'_>) {
 
 /// The version that the cluster is being downgraded to.
 fn downgrade_target(draft: &Draft<'_>) -> Option<EtcdVersion> {
-    if !draft.state.cluster.is_formed() {
+    if !draft.state.cluster().is_formed() {
         return None;
     }
     let voters = quorum::voters(&draft.state).into_iter();

@@ -42,7 +42,7 @@ pub fn judge(model: &Model, index: SlotName) -> Result<(), PauseRefusal> {
     if index.is_leaving() {
         return Err(PauseRefusal::Leaving);
     }
-    if !state.cluster.is_formed() {
+    if !state.cluster().is_formed() {
         return Err(PauseRefusal::NotFormed);
     }
     stopping::judge(model, index)?;

@@ -61,7 +61,7 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
         slot.placement()
             .is_some_and(|placement| placement.agent_id == agent.id)
     };
-    model.state.slots.values().filter(is_there).all(|slot| {
+    model.state.slots().values().filter(is_there).all(|slot| {
         let is_held = plan_order::obstacle_to_repair(&model.state, slot.name()).is_some();
         let is_moving =
             agents::leaves_agent(slot.name(), slot) && !slot.replacement().is_cancelled();
@@ -89,7 +89,7 @@ fn come_back(draft: &mut Draft<'_>, index: SlotName) {
 fn may_leave(draft: &Draft<'_>, index: SlotName) -> bool {
     let (state, slot) = (&draft.state, draft.slot(index));
     let is_being_replaced = index.is_leaving()
-        || state.slots.has(index.leaving())
+        || state.slots().has(index.leaving())
         || slot.is_to_be_replaced();
     let is_held = plan_order::obstacle_to_repair(state, index).is_some();
     slot.votes() && slot.paused().is_none() && !is_being_replaced && !is_held

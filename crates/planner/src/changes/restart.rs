@@ -11,7 +11,7 @@ use crate::health::{assess, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::retries::{Call, OperationKind};
-use crate::model::state::{Cluster, ReplaceCause, ReplaceOptions, StopCause};
+use crate::model::state::{ReplaceCause, ReplaceOptions, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 
@@ -81,7 +81,7 @@ pub(crate) fn validate(
 fn obstacle(model: &Assessment<'_>, pod: SlotName) -> Option<(String, String)> {
     let host = model
         .state
-        .slots
+        .slots()
         .get(pod)
         .filter(|slot| slot.runs())?
         .hostname()?;
@@ -107,7 +107,7 @@ fn obstacle(model: &Assessment<'_>, pod: SlotName) -> Option<(String, String)> {
 
 /// Records an operator's request. The next launch has no backoff.
 pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestartRequest) {
-    if let Some(slot) = model.state.slots.get_mut(pod) {
+    if let Some(slot) = model.state.slots_mut().get_mut(pod) {
         slot.request_restart(request);
     }
     model
@@ -135,7 +135,7 @@ pub fn judge(model: &Model, index: SlotName) -> Result<(), WouldLoseQuorum> {
 
 /// Continues the restart that has begun, or begins the next one.
 pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
-    if draft.state.cluster.phase() == ClusterPhase::Stopping {
+    if draft.state.cluster().phase() == ClusterPhase::Stopping {
         return;
     }
     forget_restarts_of_stopped_pods(draft);

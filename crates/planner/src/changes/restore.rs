@@ -68,7 +68,7 @@ impl Procedure for Plan {
 
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
         let restore = model.state.restore()?;
-        let stages = model.state.cluster.is_formed();
+        let stages = model.state.cluster().is_formed();
         let doing = match staging::progress(model).filter(|_| stages) {
             Some(progress) if restore.awaits_check() => {
                 format!("checking backup {}, and {progress}", restore.what)
@@ -111,7 +111,7 @@ pub(crate) fn lacks_data(
     let restore = state.restore().filter(|it| it.is_under_way());
     restore.is_some_and(|_| {
         // A pod that growth has yet to add belongs to the plan `deploy`.
-        let is_member = state.slots.get(pod).is_some_and(|slot| {
+        let is_member = state.slots().get(pod).is_some_and(|slot| {
             slot.is_deployed() || slot.membership().enrolled().is_some()
         });
         state.lifecycle() != Lifecycle::Joining

@@ -10,11 +10,11 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     fn is_idle(&self, state: &PersistedState) -> bool {
-        state.rolling_restart.is_none()
+        state.rolling_restart().is_none()
     }
 
     fn is_due(&self, _: &Model, state: &PersistedState, slot: &Slot) -> bool {
-        let restart = state.rolling_restart.as_ref();
+        let restart = state.rolling_restart();
         let restart = restart.filter(|restart| !restart.is_complete);
         let mut launches = restart.zip(slot.running()).into_iter();
         launches.any(|(restart, launch)| launch.issued < restart.since)
@@ -25,17 +25,21 @@ impl Procedure for Plan {
         let is_whole = command.part.phase.is_none();
         match command.verb {
             PlanVerb::Start | PlanVerb::Restart if is_whole => {
-                state.rolling_restart = Some(RollingRestart {
+                *state.rolling_restart_mut() = Some(RollingRestart {
                     since: model.clock,
                     by: command.by.clone(),
                     is_complete: false,
                 });
-                state.overrides.plan_completed(PlanName::RollingRestart);
-                state.overrides.forget_forced(PlanName::RollingRestart);
+                state
+                    .overrides_mut()
+                    .plan_completed(PlanName::RollingRestart);
+                state
+                    .overrides_mut()
+                    .forget_forced(PlanName::RollingRestart);
                 true
             }
             PlanVerb::Stop if is_whole => {
-                state.rolling_restart = None;
+                *state.rolling_restart_mut() = None;
                 true
             }
             _ => false,

@@ -50,7 +50,7 @@ pub(crate) fn awaiting_clients() -> Condition {
 
 /// The client port gets a certificate of the new CA only in the last stage.
 pub(crate) fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
-    if model.state.authority.rotation.is_none() {
+    if model.state.authority().rotation.is_none() {
         let rotate = Action::plan(
             etcd_conditions::PlanCommand::Start,
             crate::model::overrides::PlanName::RotateCa,
@@ -72,11 +72,11 @@ pub(crate) struct Plan;
 impl Procedure for Plan {
     /// After the first exchange, the plan is complete.
     fn is_idle(&self, state: &PersistedState) -> bool {
-        state.authority == Authority::default()
+        *state.authority() == Authority::default()
     }
 
     fn is_due(&self, _: &Model, state: &PersistedState, slot: &Slot) -> bool {
-        let rotation = state.authority.rotation.as_ref();
+        let rotation = state.authority().rotation.as_ref();
         rotation.is_some_and(|rotation| {
             rotation.stage != RotationStage::Renew
                 && slot.running().is_some_and(|it| it.issued < rotation.since)
@@ -89,14 +89,14 @@ impl Procedure for Plan {
         state: &PersistedState,
         _: SlotName,
     ) -> Option<bool> {
-        Some(state.authority.rotation.is_some())
+        Some(state.authority().rotation.is_some())
     }
 
     /// A restarted member trusts other CAs. The next one waits until the peers have connected to it.
     fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
         let (model, state) = (draft.model, &draft.state);
         let unconfirmed = state
-            .slots
+            .slots()
             .values()
             .filter(|slot| !self.is_due(model, state, slot))
             .find_map(|slot| links::unconfirmed(model, slot.name()));
@@ -115,15 +115,15 @@ impl Procedure for Plan {
         model: &Assessment<'_>,
         state: &PersistedState,
     ) -> Option<WaitingReason> {
-        let rotation = state.authority.rotation.as_ref();
-        let mut slots = state.slots.iter();
+        let rotation = state.authority().rotation.as_ref();
+        let mut slots = state.slots().iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)
             && slots.all(|(index, pod)| !has_old_certificate(model, index, pod));
         is_renewed.then(|| awaiting_clients().into())
     }
 
     fn approve(&self, model: &mut Model) {
-        if let Some(rotation) = &mut model.state.authority.rotation {
+        if let Some(rotation) = &mut model.state.authority_mut().rotation {
             rotation.stage = RotationStage::Forget;
             rotation.since = model.clock;
         }
@@ -148,16 +148,16 @@ impl Procedure for Plan {
     fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
         let state = &mut model.state;
         if begins(state, command) {
-            begin(&mut state.authority, &command.by, model.clock);
-            state.overrides.plan_completed(PlanName::RotateCa);
+            begin(state.authority_mut(), &command.by, model.clock);
+            state.overrides_mut().plan_completed(PlanName::RotateCa);
             return true;
         }
         // It can be taken back as long as no member has a new certificate.
-        let rotation = state.authority.rotation.as_ref();
+        let rotation = state.authority().rotation.as_ref();
         let is_early = rotation.is_some_and(|it| it.stage == RotationStage::Trust);
         let is_stopped = command.verb == PlanVerb::Stop && command.part.phase.is_none();
         if is_early && is_stopped {
-            state.authority.rotation = None;
+            state.authority_mut().rotation = None;
         }
         is_early && is_stopped
     }
@@ -166,7 +166,7 @@ impl Procedure for Plan {
 fn begins(state: &PersistedState, command: &PlanCommand) -> bool {
     command.part == PlanPart::plan(PlanName::RotateCa)
         && command.verb == PlanVerb::Start
-        && state.authority.rotation.is_none()
+        && state.authority().rotation.is_none()
 }
 
 fn begin(authority: &mut Authority, by: &str, now: Timestamp) {
@@ -180,7 +180,7 @@ fn begin(authority: &mut Authority, by: &str, now: Timestamp) {
 /// The certificate authorities that must exist before this command is carried out.
 pub fn next_authorities(model: &Model, command: &PlanCommand) -> Option<Authority> {
     begins(&model.state, command).then(|| {
-        let mut authority = model.state.authority.clone();
+        let mut authority = model.state.authority().clone();
         begin(&mut authority, &command.by, model.clock);
         authority
     })
@@ -194,13 +194,13 @@ fn has_old_certificate(model: &Model, index: SlotName, slot: &Slot) -> bool {
         .is_some_and(|it| it.tls.has_certificates());
     let seen = model.seen(index).certificates.as_ref();
     let peers = seen.and_then(|seen| seen.peers.as_ref());
-    let next = model.state.authority.number + 1;
+    let next = model.state.authority().number + 1;
     has_some && peers.and_then(|seen| seen.authority) != Some(next)
 }
 
 /// Goes on to the next stage when all members are ready for it.
 pub(crate) fn go_on(draft: &mut Draft<'_>) {
-    let Some(rotation) = draft.state.authority.rotation.clone() else {
+    let Some(rotation) = draft.state.authority().rotation.clone() else {
         return;
     };
     if rotation.stage == RotationStage::Renew {
@@ -216,7 +216,7 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
         return;
     }
     let now = draft.now();
-    let authority = &mut draft.state.authority;
+    let authority = draft.state.authority_mut();
     if rotation.stage == RotationStage::Forget {
         authority.number += 1;
         authority.rotation = None;

@@ -35,7 +35,7 @@ impl Procedure for Plan {
             && launch_config::update_failure(model, slot).is_none()
             && !has_to_prove_stage(model, slot)
             && !state
-                .slots
+                .slots()
                 .values()
                 .any(|slot| update::differs(model, slot))
     }
@@ -46,7 +46,7 @@ impl Procedure for Plan {
         state: &PersistedState,
         index: SlotName,
     ) -> Option<bool> {
-        let slot = state.slots.get(index)?;
+        let slot = state.slots().get(index)?;
         let own = slot.launch_config();
         let is_other = own.is_some_and(|own| own.tls != model.target.tls);
         Some(is_other || launch_config::is_switching_tls(slot))
@@ -95,7 +95,7 @@ impl Procedure for Plan {
         state: &PersistedState,
     ) -> Option<WaitingReason> {
         let reached = launch_config::tls_of_new_members(model, state);
-        let is_under_way = state.slots.values().any(|slot| slot.updating().is_some());
+        let is_under_way = state.slots().values().any(|slot| slot.updating().is_some());
         (needs_approval(model, state, reached)
             && is_even(state, reached)
             && !is_under_way)
@@ -103,7 +103,7 @@ impl Procedure for Plan {
     }
 
     fn approve(&self, model: &mut Model) {
-        model.state.overrides.tls_approved = Some(model.target_id.clone());
+        model.state.overrides_mut().tls_approved = Some(model.target_id.clone());
     }
 
     fn needs_all(&self) -> bool {
@@ -144,7 +144,7 @@ pub(crate) fn awaiting_clients(model: &Model) -> Condition {
 
 /// The stage that members are brought to now. `None` if they stay as they are.
 fn next_stage(model: &Model, state: &PersistedState) -> Option<TlsStage> {
-    if !state.cluster.is_formed() {
+    if !state.cluster().is_formed() {
         return None;
     }
     let reached = launch_config::tls_of_new_members(model, state);
@@ -155,7 +155,10 @@ fn next_stage(model: &Model, state: &PersistedState) -> Option<TlsStage> {
     // An only voter gets its new URL after its start. Until then, a learner could not call it.
     if next.peer_scheme() != reached.peer_scheme()
         && quorum::voters(state).len() == 1
-        && state.slots.values().any(|it| it.membership().is_learner())
+        && state
+            .slots()
+            .values()
+            .any(|it| it.membership().is_learner())
     {
         return None;
     }
@@ -167,7 +170,7 @@ fn next_stage(model: &Model, state: &PersistedState) -> Option<TlsStage> {
 fn is_even(state: &PersistedState, stage: TlsStage) -> bool {
     let calls =
         |slot: &&Slot| slot.votes() || slot.membership().is_learner() && slot.runs();
-    let members = state.slots.values().filter(calls);
+    let members = state.slots().values().filter(calls);
     let mut launch_configs = members.filter_map(|slot| slot.launch_config());
     launch_configs.all(|launch_config| launch_config.tls == stage)
 }
@@ -177,7 +180,7 @@ fn is_even(state: &PersistedState, stage: TlsStage) -> bool {
 fn needs_approval(model: &Model, state: &PersistedState, reached: TlsStage) -> bool {
     let goal = model.target.tls;
     let is_last = reached != goal && reached.towards(goal) == goal;
-    is_last && state.overrides.tls_approved.as_ref() != Some(&model.target_id)
+    is_last && state.overrides().tls_approved.as_ref() != Some(&model.target_id)
 }
 
 /// Whether all members use TLS, and will go on to.

@@ -31,7 +31,7 @@ pub(crate) fn ask(
     skip_lost_agents: bool,
     now: Timestamp,
 ) {
-    let uninstall = state.uninstall.get_or_insert(Uninstall {
+    let uninstall = state.uninstall_mut().get_or_insert(Uninstall {
         since: now,
         by,
         skip_lost_agents,
@@ -43,19 +43,19 @@ pub(crate) fn ask(
 
 /// A new master may not know that the framework was removed, so it is removed again.
 pub(crate) fn note_subscribed(state: &mut PersistedState) {
-    if let Some(uninstall) = &mut state.uninstall {
+    if let Some(uninstall) = state.uninstall_mut() {
         uninstall.complete = false;
     }
 }
 
 /// Whether the service is being removed, or was removed.
 pub(crate) fn is_asked(model: &Model) -> bool {
-    model.state.uninstall.is_some()
+    model.state.uninstall().is_some()
 }
 
 /// Reports that the service was removed, if it was.
 pub(crate) fn is_complete(draft: &mut Draft<'_>) -> bool {
-    let uninstall = draft.state.uninstall.as_ref();
+    let uninstall = draft.state.uninstall();
     let Some(complete) = uninstall.filter(|uninstall| uninstall.complete) else {
         return false;
     };
@@ -68,16 +68,14 @@ pub(crate) fn is_complete(draft: &mut Draft<'_>) -> bool {
 /// Notes that Mesos has removed the framework. Places that are left then cannot be given
 /// back any more.
 pub(crate) fn note_framework_removed(state: &mut PersistedState) {
-    let Some(uninstall) = &mut state.uninstall else {
+    let hosts: Vec<_> = state.placements().map(|it| it.hostname.clone()).collect();
+    let Some(uninstall) = state.uninstall_mut() else {
         return;
     };
-    let slots = std::mem::take(&mut state.slots);
-    let of_pods = slots.values().filter_map(|slot| slot.placement().cloned());
-    let abandoned = std::mem::take(&mut state.abandoned).into_iter();
-    let places = of_pods.chain(abandoned.map(|place| place.placement));
-    let hosts = places.map(|place| place.hostname);
     uninstall.left_behind.extend(hosts);
     uninstall.complete = true;
+    state.slots_mut().clear();
+    state.abandoned_mut().clear();
 }
 
 /// Does the next steps. Quorum does not matter any more, so all members stop at once.
@@ -89,7 +87,7 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
     draft.wants_declined_offers |= release_guard::release_for_uninstall(&mut draft.state);
     giving_back::give_back_places(draft);
     leave_lost_agents(draft);
-    let is_empty = draft.state.slots.is_empty() && draft.state.abandoned.is_empty();
+    let is_empty = draft.state.slots().is_empty() && draft.state.abandoned().is_empty();
     let is_asked = |effect: &Effect| *effect == Effect::TearDown;
     if is_empty
         && !draft.model.is_in_flight(is_asked)
@@ -108,20 +106,20 @@ fn remove_pod(draft: &mut Draft<'_>, index: SlotName) {
         stopping::stop_at_once(draft, index, StopCause::Uninstall);
     } else if !draft.accept_in_flight(index) {
         giving_up::abandon_placement(draft, index, "the service is uninstalled");
-        draft.state.slots.remove(index);
+        draft.state.slots_mut().remove(index);
     }
 }
 
 /// Leaves out unwritable volumes and the places on lost agents, and remembers their hosts for the operator.
 fn leave_lost_agents(draft: &mut Draft<'_>) {
-    let places = std::mem::take(&mut draft.state.abandoned);
+    let places = std::mem::take(draft.state.abandoned_mut());
     let is_lost = |place: &AbandonedPlacement| {
         is_given_up(draft, &place.placement.agent_id)
             || draft.state.is_unwritable(&place.placement)
     };
     let (lost, left): (Vec<_>, Vec<_>) = places.into_iter().partition(is_lost);
-    draft.state.abandoned = left;
-    if let Some(uninstall) = &mut draft.state.uninstall {
+    *draft.state.abandoned_mut() = left;
+    if let Some(uninstall) = draft.state.uninstall_mut() {
         let hosts = lost.into_iter().map(|place| place.placement.hostname);
         uninstall.left_behind.extend(hosts);
     }
@@ -131,7 +129,7 @@ fn leave_lost_agents(draft: &mut Draft<'_>) {
 /// change of masters, agents need some time to register again.
 fn is_given_up(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
     let (Some(session), Some(uninstall)) =
-        (draft.model.session(), draft.state.uninstall.as_ref())
+        (draft.model.session(), draft.state.uninstall())
     else {
         return false;
     };
@@ -146,9 +144,9 @@ fn is_lost(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
 }
 
 fn reason(draft: &Draft<'_>) -> WaitingReason {
-    let of_pods = draft.state.slots.values();
+    let of_pods = draft.state.slots().values();
     let of_pods = of_pods.filter_map(|slot| slot.placement());
-    let abandoned = draft.state.abandoned.iter().map(|place| &place.placement);
+    let abandoned = draft.state.abandoned().iter().map(|place| &place.placement);
     let places = of_pods.chain(abandoned);
     let (lost, present): (Vec<_>, Vec<_>) =
         places.partition(|place| is_lost(draft, &place.agent_id));

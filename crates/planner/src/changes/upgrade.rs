@@ -31,7 +31,7 @@ const SNAPSHOT_COUNTS_FOR: Duration = Duration::from_secs(10 * 60);
 /// be taken.
 pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingReason> {
     let target = &draft.model.target.program;
-    if !draft.state.cluster.is_formed() {
+    if !draft.state.cluster().is_formed() {
         let why = forms_first(draft, next)?;
         return Some(WaitingReason::BeforeAnotherEtcd { why });
     }
@@ -76,7 +76,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingR
 /// writes since then, and explains no crash. If a version is unknown, the snapshot counts, since the members may be
 /// unable to start without the upgrade.
 fn has_snapshot_for(draft: &Draft<'_>, wanted: Option<EtcdVersion>) -> bool {
-    if draft.state.snapshot.is_none() {
+    if draft.state.snapshot().is_none() {
         return false;
     }
     match (draft.model.inventory.snapshot_precedes, wanted) {
@@ -182,7 +182,7 @@ fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
             alarm.member_id
         ));
     }
-    let mut slots = draft.state.slots.iter();
+    let mut slots = draft.state.slots().iter();
     let is_joining = slots.find(|(_, slot)| slot.membership().joins());
     if let Some((index, _)) = is_joining {
         return Some(Cause::NotVoter(index));
@@ -259,7 +259,7 @@ fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
 /// Has a snapshot taken, unless there is a recent one.
 fn no_snapshot(draft: &mut Draft<'_>) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
-    let snapshot = draft.state.snapshot.as_ref();
+    let snapshot = draft.state.snapshot();
     let is_new = snapshot.is_some_and(|snapshot| {
         let is_for_this = snapshot.target == model.target_id;
         is_for_this && now.since(snapshot.at) <= SNAPSHOT_COUNTS_FOR

@@ -31,7 +31,7 @@ pub(crate) fn launch(draft: &mut Draft<'_>) {
     let offers = draft.untaken_offers().into_iter();
     let with_room = offers.filter(|it| it.base.is_empty() && it.free.covers(&needed));
     // It writes the whole database, and members on the same disk would notice that.
-    let others = draft.state.slots.values();
+    let others = draft.state.slots().values();
     let others = others.filter_map(|slot| Some(&slot.placement()?.agent_id));
     let others: BTreeSet<&AgentId> = others.collect();
     let best = |offer: &&Offer| (!others.contains(&offer.agent_id), offer.free.mem);

@@ -18,8 +18,8 @@ fn address(slot: &Slot) -> Option<String> {
 
 /// The addresses from before the moves that still work. If none does, clients must have the current ones.
 fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
-    let current: BTreeSet<String> = state.slots.values().filter_map(address).collect();
-    match &current & &state.client_addresses {
+    let current: BTreeSet<String> = state.slots().values().filter_map(address).collect();
+    match &current & state.client_addresses() {
         none if none.is_empty() => current,
         left => left,
     }
@@ -28,11 +28,11 @@ fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
 /// Remembers the addresses while a member is about to move.
 pub(crate) fn note_addresses(state: &mut PersistedState) {
     if state
-        .slots
+        .slots()
         .values()
         .any(|it| it.votes() && (it.is_to_be_replaced() || it.notes().host_gone))
     {
-        state.client_addresses = known_to_clients(state);
+        state.set_client_addresses(known_to_clients(state));
     }
 }
 
@@ -43,7 +43,7 @@ pub(super) fn of_move(
 ) -> String {
     let retired: Vec<String> = pods
         .into_iter()
-        .filter_map(|pod| address(state.slots.get(pod)?))
+        .filter_map(|pod| address(state.slots().get(pod)?))
         .collect();
     let list = retired.join(", ");
     if retired.is_empty() {

@@ -14,11 +14,14 @@ fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[SlotName]) {
             |index: &SlotName| changes::is_done(draft.model, &draft.state, plan, *index);
         let has_failed = !changes::of(plan).errors(draft.model).is_empty();
         if !has_failed && wanted.iter().all(is_done) {
-            draft.state.overrides.plan_completed(plan);
+            draft.state.overrides_mut().plan_completed(plan);
         }
     }
     if decommission::surplus(&draft.state, &draft.model.target).is_empty() {
-        draft.state.overrides.plan_completed(PlanName::Decommission);
+        draft
+            .state
+            .overrides_mut()
+            .plan_completed(PlanName::Decommission);
     }
 }
 
@@ -30,14 +33,14 @@ fn note_restarted(draft: &mut Draft<'_>) {
             && draft.status(index).is_serving()
     };
     // A scale-down or a move can be taken back until its members are removed.
-    let is_moving = draft.state.slots.names().any(SlotName::is_leaving);
+    let is_moving = draft.state.slots().names().any(SlotName::is_leaving);
     let surplus = decommission::surplus(&draft.state, &draft.model.target);
-    let asked = draft.state.rolling_restart.as_ref();
+    let asked = draft.state.rolling_restart();
     if asked.is_some_and(|asked| !asked.is_complete)
         && draft.wanted_pods().all(is_done)
         && surplus.is_empty()
         && !is_moving
-        && let Some(asked) = &mut draft.state.rolling_restart
+        && let Some(asked) = draft.state.rolling_restart_mut()
     {
         asked.is_complete = true;
     }
@@ -46,16 +49,16 @@ fn note_restarted(draft: &mut Draft<'_>) {
 /// Forgets operators' commands for steps and plans that have completed.
 pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     note_restarted(draft);
-    if draft.state.overrides.forced.is_empty()
-        && draft.state.overrides.interruptions.is_empty()
+    if draft.state.overrides().forced.is_empty()
+        && draft.state.overrides().interruptions.is_empty()
     {
         return;
     }
     let wanted: Vec<SlotName> = draft.wanted_pods().collect();
     // A pod that comes back later begins anew.
-    let slots = &draft.state.slots;
-    let is_there = |pod: &SlotName| wanted.contains(pod) || slots.has(*pod);
-    let forced = &mut draft.state.overrides.forced;
+    let slots = draft.slot_names();
+    let is_there = |pod: &SlotName| wanted.contains(pod) || slots.contains(pod);
+    let forced = &mut draft.state.overrides_mut().forced;
     forced.retain(|step| is_there(&step.pod));
     let is_well = |draft: &Draft<'_>, index: SlotName| {
         draft.status(index).is_serving() && draft.slot(index).restart().is_none()
@@ -63,7 +66,7 @@ pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
     let mut recovered = true;
     for index in draft.slot_names() {
         let (well, deployed) = (is_well(draft, index), draft.slot(index).is_deployed());
-        let overrides = &mut draft.state.overrides;
+        let overrides = draft.state.overrides_mut();
         if deployed {
             overrides.step_completed(PlanName::Deploy, index);
         }
@@ -77,12 +80,12 @@ pub(crate) fn forget_completed(draft: &mut Draft<'_>) {
         .iter()
         .all(|index| plan_order::is_deployed(&draft.state, *index))
     {
-        draft.state.overrides.plan_completed(PlanName::Deploy);
+        draft.state.overrides_mut().plan_completed(PlanName::Deploy);
     }
     if recovered {
         // A pause of the whole recovery plan stays, since operators set it before they
         // maintain agents.
-        let overrides = &mut draft.state.overrides;
+        let overrides = draft.state.overrides_mut();
         let is_for_later = |found: &Interruption| found.at.phase.is_none();
         overrides
             .interruptions

@@ -201,7 +201,7 @@ impl Command {
             Command::TellPlan { .. } => None,
             _ => self.pod(),
         };
-        if let Some(pod) = pod.filter(|pod| !model.state.slots.has(*pod)) {
+        if let Some(pod) = pod.filter(|pod| !model.state.slots().has(*pod)) {
             return Err(CommandRefusal::UnknownPod(pod));
         }
         match &self {
@@ -214,7 +214,7 @@ impl Command {
                 return Err(CommandRefusal::ReservationInUse(id.clone()));
             }
             Command::FreeReservation { .. } => {}
-            _ if model.state.uninstall.is_some() => {
+            _ if model.state.uninstall().is_some() => {
                 return Err(CommandRefusal::Uninstalled);
             }
             Command::MayDeleteHost { host } => {

@@ -52,7 +52,7 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
         return judged;
     }
     let is_complete = steps.iter().all(|step| step.status == Status::Complete);
-    let is_interrupted = state.overrides.interruption(part).is_some();
+    let is_interrupted = state.overrides().interruption(part).is_some();
     let something_to_do = match command.verb {
         // `start` does not say that clients are ready. Only `continue` does.
         PlanVerb::Start => !procedure.needs_all() || !held_below(state, part).is_empty(),
@@ -84,7 +84,7 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
 pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp) {
     let part = &command.part;
     if adoption::is_asked_for_minority(model, command) {
-        model.state.adopted = Some(now);
+        model.state.allow_minority_adoption(now);
         return;
     }
     let plan = view(model, part.plan);
@@ -103,12 +103,17 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
     // The other plans do not repeat steps that are complete.
     let begins_anew = matches!(part.plan, PlanName::Deploy | PlanName::Recovery);
     match command.verb {
-        PlanVerb::Interrupt => model.state.overrides.interrupt(part, &command.by, now),
+        PlanVerb::Interrupt => {
+            model
+                .state
+                .overrides_mut()
+                .interrupt(part, &command.by, now)
+        }
         PlanVerb::Continue => go_on(model, part),
         PlanVerb::ForceComplete => force(&mut model.state, part.plan, &pods),
         PlanVerb::Restart => {
             restart(&mut model.state, part.plan, &pods);
-            model.state.overrides.resume(part);
+            model.state.overrides_mut().resume(part);
         }
         PlanVerb::Start if procedure.needs_all() => {
             resume(&mut model.state, part);
@@ -120,7 +125,10 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
             go_on(model, part);
         }
         PlanVerb::Stop => {
-            model.state.overrides.interrupt(part, &command.by, now);
+            model
+                .state
+                .overrides_mut()
+                .interrupt(part, &command.by, now);
             if begins_anew {
                 restart(&mut model.state, part.plan, &pods);
             }
@@ -163,7 +171,7 @@ fn selected_steps<'a>(
 /// failures.
 fn is_to_be_done(state: &PersistedState, step: &StepView) -> bool {
     let failed = state
-        .slots
+        .slots()
         .get(step.pod)
         .is_some_and(|slot| slot.failures().in_a_row > 0);
     step.status == Status::Pending && !failed
@@ -172,7 +180,7 @@ fn is_to_be_done(state: &PersistedState, step: &StepView) -> bool {
 /// The interruption of the part itself. If there is none, the widest interruptions within
 /// the part.
 fn held_below(state: &PersistedState, part: &PlanPart) -> Vec<PlanPart> {
-    let overrides = &state.overrides;
+    let overrides = state.overrides();
     if overrides.interruption(part).is_some() {
         return vec![part.clone()];
     }
@@ -222,7 +230,7 @@ pub(crate) fn validate_release(
 fn resume(state: &mut PersistedState, part: &PlanPart) -> bool {
     let held = held_below(state, part);
     for part in &held {
-        state.overrides.resume(part);
+        state.overrides_mut().resume(part);
     }
     !held.is_empty()
 }
@@ -242,12 +250,12 @@ fn go_on(model: &mut Model, part: &PlanPart) {
 fn force(state: &mut PersistedState, plan: PlanName, pods: &[SlotName]) {
     for pod in pods {
         state
-            .overrides
+            .overrides_mut()
             .forced
             .insert(ForcedStep { plan, pod: *pod });
         // A forced restart that has not begun is dropped. Maintenance restarts no pod.
         let is_for_restart = plan != PlanName::Maintenance;
-        if let Some(slot) = state.slots.get_mut(*pod).filter(|_| is_for_restart)
+        if let Some(slot) = state.slots_mut().get_mut(*pod).filter(|_| is_for_restart)
             && !slot.is_told_to_stop()
         {
             slot.clear_restart();
@@ -258,9 +266,9 @@ fn force(state: &mut PersistedState, plan: PlanName, pods: &[SlotName]) {
 fn restart(state: &mut PersistedState, plan: PlanName, pods: &[SlotName]) {
     for pod in pods {
         state
-            .overrides
+            .overrides_mut()
             .forced
             .remove(&ForcedStep { plan, pod: *pod });
-        changes::of(plan).repeat(&mut state.slots, *pod);
+        changes::of(plan).repeat(state.slots_mut(), *pod);
     }
 }

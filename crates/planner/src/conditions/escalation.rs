@@ -61,7 +61,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotNa
 }
 
 fn way_out(model: &Model, pod: SlotName) -> Remedy {
-    let has_old_member = !pod.is_leaving() && model.state.slots.has(pod.leaving());
+    let has_old_member = !pod.is_leaving() && model.state.slots().has(pod.leaving());
     let pod = Pod(pod);
     if has_old_member {
         Remedy::command(

@@ -193,7 +193,7 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
     if is_within(model, expected_since, Source::HealthReport.lifetime()) {
         return Some(not_checked_yet(pod));
     }
-    let host = model.state.slots[pod].hostname()?;
+    let host = model.state.slots()[pod].hostname()?;
     if task.is_none() {
         let check =
             format!("Check the Mesos agent on {host}, and its connection to the master");

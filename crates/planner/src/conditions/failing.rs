@@ -37,7 +37,7 @@ pub(super) fn condition(model: &Assessment<'_>, pod: SlotName) -> Condition {
 
 /// The status, and the best explanation that a source has.
 pub(super) fn describe(model: &Assessment<'_>, pod: SlotName) -> String {
-    let (slot, status) = (&model.state.slots[pod], model.status(pod));
+    let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     match explanation(model, pod, slot) {
         Some(explanation) => format!("{status}: {explanation}"),
         None => status.to_string(),
@@ -86,7 +86,7 @@ fn logged_error(
 
 /// The next etcd would wait for the same lock, so no restart is advised.
 fn release_database_lock(model: &Model, pod: SlotName) -> Option<Remedy> {
-    let host = model.state.slots[pod].hostname()?;
+    let host = model.state.slots()[pod].hostname()?;
     // etcd logs the same line if the disk hangs.
     let diagnostics = diagnostics(model, pod).filter(|found| found.process.is_none())?;
     diagnostics.awaits_database_lock.then(|| {
@@ -190,7 +190,7 @@ pub(super) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
 
 /// Advice for a member that has not served for longer than a start takes.
 pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
-    let (slot, status) = (&model.state.slots[pod], model.status(pod));
+    let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let symptom = status.symptom();
     let is_at_work = matches!(
         symptom,
@@ -267,8 +267,8 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
 /// An installation has no trial of its options, so a bad flag first shows as a crash.
 fn correct_extra_flags(model: &Model, pod: SlotName) -> Option<Remedy> {
     let state = &model.state;
-    let is_installation = !state.cluster.is_formed() && !state.is_restoring();
-    let flags = &state.slots[pod].launch_config()?.tuning.extra_flags;
+    let is_installation = !state.cluster().is_formed() && !state.is_restoring();
+    let flags = &state.slots()[pod].launch_config()?.tuning.extra_flags;
     if !is_installation || flags.is_empty() || !has_not_served_since_crash(model, pod) {
         return None;
     }
@@ -294,7 +294,7 @@ fn waits_for_majority(model: &Assessment<'_>, pod: SlotName) -> bool {
 
 /// What to look at on the member's host, where the symptom points to something.
 fn on_host(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
-    let (slot, status) = (&model.state.slots[pod], model.status(pod));
+    let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let placement = slot.placement()?;
     let (host, needs) = (&placement.hostname, &placement.needs);
     let network = |text: String| Some(Remedy::new(text, [Action::CheckNetwork]));
@@ -328,7 +328,7 @@ fn on_host(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
             "Check the Mesos agent and the disk on {host}, and end the processes of {pod} there"
         ))),
         Symptom::ReceivesNoData => {
-            let mut slots = model.state.slots.iter();
+            let mut slots = model.state.slots().iter();
             let (_, leader) =
                 slots.find(|(other, _)| quorum::leads(model, &model.state, *other))?;
             network(format!(

@@ -13,7 +13,7 @@ use crate::health::{certificates, defragmenting, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::member_status::{MemberStatus, Operation};
-use crate::model::state::{Cluster, Slot, VolumeFault};
+use crate::model::state::{Slot, VolumeFault};
 
 /// `known` are the conditions that were found so far. A cause among them hides its symptoms.
 pub(super) fn conditions(
@@ -28,7 +28,7 @@ pub(super) fn conditions(
         lacks_certificates || holds(Code::ShutOut) || holds(Code::UsersAreOn);
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
     let impact = impact_on_clients(model);
-    for (pod, slot) in model.state.slots.iter() {
+    for (pod, slot) in model.state.slots().iter() {
         let (lost, flapping) = (
             unreachable_agent(model, pod, slot),
             flapping::of_agent(model, pod),
@@ -83,7 +83,7 @@ pub(super) fn conditions(
     conditions.extend(evidence::conditions(model, &serving, trouble));
     let unplaced = (0..model.target.members)
         .map(SlotName::of)
-        .filter(|pod| !model.state.slots.has(*pod));
+        .filter(|pod| !model.state.slots().has(*pod));
     conditions.extend(
         unplaced.map(|pod| Condition::new(Code::MemberChanging, pod, "has no agent yet")),
     );
@@ -106,14 +106,14 @@ fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
 
 /// A member that is out of service for planned work, or has not been seen for a moment.
 fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
-    let (slot, status) = (&model.state.slots[pod], model.status(pod));
+    let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     if slot.is_being_compared() {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
     }
-    let is_slow_bootstrap = model.state.cluster.phase() == ClusterPhase::Forming
+    let is_slow_bootstrap = model.state.cluster().phase() == ClusterPhase::Forming
         && model
             .state
-            .cluster
+            .cluster()
             .since()
             .is_some_and(|since| model.clock.since(since) >= ADVISED_AFTER);
     if !is_slow_bootstrap {
@@ -187,7 +187,7 @@ fn unreachable_agent(
 
 /// Whether Mesos does not reach or list the agent of a pod whose host is not given up.
 pub(super) fn is_agent_away(model: &Assessment<'_>, pod: SlotName) -> bool {
-    let slot = &model.state.slots[pod];
+    let slot = &model.state.slots()[pod];
     !slot.notes().host_gone && unreachable_agent(model, pod, slot).is_some()
 }
 
@@ -254,7 +254,7 @@ pub(super) fn bring_back_host(
 /// It holds also while the pod is launched again, when no waiting reason names it.
 fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let fault = quorum_loss::volume_fault(model, pod)?;
-    let slot = &model.state.slots[pod];
+    let slot = &model.state.slots()[pod];
     let cause = match &slot.failures().last {
         Some(last) if fault == VolumeFault::Unusable => {
             format!("{}: {last}", fault.as_str())

@@ -28,7 +28,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
             format!("{why}. Running members stay. A lost member could not be replaced.");
         conditions.push(Condition::of_service(Code::NoSpareAgent, cause));
     }
-    if model.state.uninstall.is_none() {
+    if model.state.uninstall().is_none() {
         conditions.extend(model.pods().filter_map(|pod| excluded_host(model, pod)));
         conditions.extend(
             PlanName::ALL
@@ -40,7 +40,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 }
 
 fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
-    let slot = &model.state.slots[pod];
+    let slot = &model.state.slots()[pod];
     if !slot.votes()
         || slot.is_to_be_replaced()
         || pod.is_leaving()
@@ -71,7 +71,7 @@ fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
 fn failed_maintenance(model: &Model) -> Option<Condition> {
     let why = model
         .state
-        .maintenance
+        .maintenance()
         .round
         .as_ref()?
         .end
@@ -102,7 +102,7 @@ fn options(model: &Model) -> Vec<Condition> {
     }
     // After a restore it is switched off as a precaution, which fails until the members have a leader.
     if let Some((_, why)) = &observed.authentication.refused
-        && (model.target.authentication || state.authentication)
+        && (model.target.authentication || state.is_authentication_enabled())
     {
         let cause = format!(
             "etcd authentication does not match the options yet; retrying: {why}"
@@ -110,7 +110,7 @@ fn options(model: &Model) -> Vec<Condition> {
         conditions.push(Condition::of_service(Code::AuthNotApplied, cause));
     }
     let adopted = state
-        .slots
+        .slots()
         .iter()
         .filter(|(_, slot)| state.runs_as_found(slot));
     let adopted: Vec<String> = adopted.map(|(pod, _)| pod.to_string()).collect();
@@ -145,7 +145,7 @@ fn many_open_files(model: &Model) -> impl Iterator<Item = Condition> {
 /// Offers show them only while the scheduler asks for offers, and the list of agents at any time.
 fn unknown_reservations(model: &Model) -> Vec<String> {
     let offered = &model.observed.unknown_reservations;
-    if !offered.is_empty() || !model.state.cluster.is_formed() {
+    if !offered.is_empty() || !model.state.cluster().is_formed() {
         return offered.iter().cloned().collect();
     }
     let is_known = |id: &ReservationId| {
@@ -195,7 +195,7 @@ fn volumes(model: &Model) -> Vec<Condition> {
                 .is_none()
     };
     let left = persisted
-        .abandoned
+        .abandoned()
         .iter()
         .filter(|old| !is_explained(old) && !was_never_granted(old))
         .map(|old| {

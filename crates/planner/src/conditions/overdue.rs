@@ -24,7 +24,7 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
     waits
         .filter_map(|(subject, wait)| {
             let overdue = wait.overdue.as_ref()?;
-let is_replaced = matches!(subject, Subject::Pod(pod) if model.state.slots.get(pod.0).is_some_and(Slot::is_to_be_replaced));
+let is_replaced = matches!(subject, Subject::Pod(pod) if model.state.slots().get(pod.0).is_some_and(Slot::is_to_be_replaced));
 if has_next_step(subject) && !is_replaced { return None; }
             let cause = format!(
                 "no progress for over {} s: {}",
@@ -49,7 +49,7 @@ fn remedy(model: &Assessment<'_>, subject: &Subject, code: Code) -> Remedy {
         Subject::Pod(pod) => Some(*pod),
         _ => None,
     };
-    let host = pod.and_then(|pod| model.state.slots.get(pod.0)?.hostname());
+    let host = pod.and_then(|pod| model.state.slots().get(pod.0)?.hostname());
     let offers = Action::Show {
         report: Report::Offers,
     };
@@ -87,7 +87,7 @@ fn remedy(model: &Assessment<'_>, subject: &Subject, code: Code) -> Remedy {
         )),
         (Code::Retrying | Code::Uninstalling, _) => refusals::mesos_remedy(None),
         (Code::StopWouldCostQuorum | Code::RemovalBlocked | Code::OthersNotWell, _) => {
-            let missing = model.state.slots.iter().find(|(other, slot)| {
+            let missing = model.state.slots().iter().find(|(other, slot)| {
                 Some(*other) != pod.map(|pod| pod.0)
                     && (slot.is_told_to_stop() || !model.status(*other).is_serving())
             });

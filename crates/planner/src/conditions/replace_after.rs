@@ -14,11 +14,11 @@ use crate::model::state::{ReplaceCause, ReplaceOptions};
 
 /// One condition for each reason, since an outage gives all members the same one.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
-    if model.target.replace_after_ms.is_none() || !model.state.cluster.is_formed() {
+    if model.target.replace_after_ms.is_none() || !model.state.cluster().is_formed() {
         return Vec::new();
     }
     let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (pod, slot) in model.state.slots.iter() {
+    for (pod, slot) in model.state.slots().iter() {
         let is_subject = slot.votes() && !slot.is_to_be_replaced() && !pod.is_leaving();
         if is_subject
             && model.status(pod).has_failed_for(DOWN_AFTER, model.clock)
@@ -39,7 +39,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 
 /// `None` while the timer runs.
 fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
-    let slot = &model.state.slots[pod];
+    let slot = &model.state.slots()[pod];
     let reason = match model.finding(pod).standing {
         Standing::Up(Witness::Executor) => "its executor sees the member serve",
         Standing::Up(Witness::Peers) => "the other members follow it as their leader",
@@ -69,7 +69,7 @@ fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
 }
 
 fn obstacle_when_due(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
-    if model.clock < policy::due_at(model, &model.state.slots[pod])? {
+    if model.clock < policy::due_at(model, &model.state.slots()[pod])? {
         return None;
     }
     if let Err(refusal) =
@@ -79,7 +79,7 @@ fn obstacle_when_due(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     }
     let (busy, _) = model
         .state
-        .slots
+        .slots()
         .iter()
         .find(|(_, slot)| slot.is_to_be_replaced())?;
     Some(format!("{busy} is replaced first"))

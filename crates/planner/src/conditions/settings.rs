@@ -65,7 +65,7 @@ fn authentication_differs(model: &Model) -> Option<Condition> {
 fn peer_urls(model: &Assessment<'_>) -> Vec<Condition> {
     let listed = member_list::members_now(model).unwrap_or_default();
     let mut conditions = Vec::new();
-    for (pod, slot) in model.state.slots.iter() {
+    for (pod, slot) in model.state.slots().iter() {
         let Some(recorded) = slot.membership().enrolled().filter(|_| !slot.has_moved())
         else {
             continue;

@@ -87,7 +87,7 @@ pub(super) fn of_pod(
     pod: SlotName,
     reason: &WaitingReason,
 ) -> Option<Condition> {
-    let slot = model.state.slots.get(pod);
+    let slot = model.state.slots().get(pod);
     match reason.condition_code() {
         // These have checks of their own.
         Code::DataDeleted
@@ -120,7 +120,7 @@ pub(super) fn with_remedies(
     mut condition: Condition,
 ) -> Condition {
     let pod = Pod(index);
-    let host = model.state.slots.get(index).and_then(Slot::hostname);
+    let host = model.state.slots().get(index).and_then(Slot::hostname);
     let host = host.map(|host| host.0).unwrap_or_default();
     let replace = Action::replace(pod.0);
     let logs = Action::logs(pod.0);
@@ -185,7 +185,7 @@ pub(super) fn with_remedies(
             vec![Remedy::manual(format!("Reactivate agent {host} in Mesos"))]
         }
         Code::CannotBePlaced | Code::NoSuitableOffer => {
-            let mut slots = model.state.slots.values();
+            let mut slots = model.state.slots().values();
             let is_updating = slots.any(|slot| update::differs(model, slot));
             let cancel = Remedy::command(
                 "If the new options fit no agent, roll them back with",
@@ -232,7 +232,7 @@ pub(super) fn with_remedies(
 
 /// A launch after a failure usually repairs it, as after a killed executor. Two ends in a row can still be an accident.
 fn may_recover_by_itself(model: &Assessment<'_>, pod: SlotName) -> bool {
-    let slot = model.state.slots.get(pod);
+    let slot = model.state.slots().get(pod);
     slot.is_some_and(|slot| slot.failures().in_a_row <= 2)
         && !model.status(pod).has_failed_for(ADVISED_AFTER, model.clock)
 }
@@ -240,7 +240,7 @@ fn may_recover_by_itself(model: &Assessment<'_>, pod: SlotName) -> bool {
 fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
     let request = model
         .state
-        .slots
+        .slots()
         .get(pod)
         .and_then(|slot| slot.replacement().request());
     request.is_some_and(|request| request.how.place == NewPlace::InPlace)
@@ -248,6 +248,6 @@ fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
 
 /// Whether the pod's launches are those of an update's successor. The update fails at the third that does.
 fn is_starting_with_new_options(model: &Model, pod: SlotName) -> bool {
-    let slot = model.state.slots.get(pod).filter(|slot| !slot.votes());
+    let slot = model.state.slots().get(pod).filter(|slot| !slot.votes());
     slot.is_some_and(|slot| slot.is_moved_by_update())
 }

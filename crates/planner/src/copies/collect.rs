@@ -24,10 +24,10 @@ pub(crate) const READER_ATTEMPTS: u32 = 3;
 pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
     let state = &model.state;
     let mut copies = Vec::new();
-    for slot in state.slots.values() {
-        if state.cluster.is_formed() && state.cluster.is_unknown() {
+    for slot in state.slots().values() {
+        if state.cluster().is_formed() && state.cluster().is_unknown() {
             copies.extend(of_adopted_member(model, slot));
-        } else if state.cluster.is_formed() {
+        } else if state.cluster().is_formed() {
             copies.extend(of_member(model, slot));
         }
         copies.extend(set_aside_beside(model, slot));
@@ -155,7 +155,7 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
         None if is_away => Access::Unreachable,
         None if member.is_some() || runs_etcd(model, slot) => Access::Readable,
-        None => unread(model, model.state.adopted.unwrap_or_default()),
+        None => unread(model, model.state.adopted().unwrap_or_default()),
     };
     let position = if has_no_wal(model, pod) {
         Some(LogPosition::default())
@@ -257,7 +257,7 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
 
 /// What the task on a volume says in its label, while the state does not know the cluster. Only a slot has notes.
 fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
-    if !model.state.cluster.is_unknown() {
+    if !model.state.cluster().is_unknown() {
         return None;
     }
     let mut tasks = model.inventory.labels.tasks().iter();
@@ -297,7 +297,7 @@ fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> 
 fn in_ledger(model: &Model) -> Vec<KnownCopy> {
     let state = &model.state;
     let slot_with = |volume: &ReservationId| {
-        let mut slots = state.slots.values();
+        let mut slots = state.slots().values();
         slots.find(|slot| state.reservation_of(slot.name()) == Some(volume))
     };
     let is_read = |volume: &ReservationId| {
@@ -306,7 +306,7 @@ fn in_ledger(model: &Model) -> Vec<KnownCopy> {
     };
 
     let mut copies = Vec::new();
-    for entry in &state.replaced {
+    for entry in state.replaced() {
         for copy in &entry.copies {
             let (Some(kept), Some(slot)) =
                 (entry.kept(copy), slot_with(&copy.reservation_id))

@@ -27,7 +27,7 @@ pub(crate) fn volumes<'r>(
     state: &'r PersistedState,
     inventory: &Inventory,
 ) -> impl Iterator<Item = IdleVolume<'r>> {
-    let in_slots = state.slots.values().filter(|slot| is_idle(slot));
+    let in_slots = state.slots().values().filter(|slot| is_idle(slot));
     let in_slots = in_slots.filter_map(|slot| {
         Some(IdleVolume {
             pod: slot.name(),
@@ -35,7 +35,7 @@ pub(crate) fn volumes<'r>(
             is_retained: false,
         })
     });
-    let former = state.abandoned.iter();
+    let former = state.abandoned().iter();
     // A release waits for the end of an export.
     let retained = former.filter(|former| {
         let volume = &former.placement.reservation_id;
@@ -58,7 +58,7 @@ fn is_idle(slot: &Slot) -> bool {
 pub(crate) fn are_candidates(model: &Model) -> bool {
     let state = &model.state;
     match state.lifecycle() {
-        _ if state.uninstall.is_some() => false,
+        _ if state.uninstall().is_some() => false,
         Lifecycle::Adopting | Lifecycle::AwaitingSource(SwitchStep::Stopped) => true,
         Lifecycle::Running => {
             let voters = quorum::voters(state);
@@ -76,7 +76,7 @@ fn outage(model: &Model) -> Option<Duration> {
     let state = &model.state;
     let is_running = matches!(state.lifecycle(), Lifecycle::Running | Lifecycle::Joining);
     let since = model.observed.without_quorum_since;
-    let since = since.filter(|_| is_running && state.uninstall.is_none())?;
+    let since = since.filter(|_| is_running && state.uninstall().is_none())?;
     Some(model.clock.since(since))
 }
 

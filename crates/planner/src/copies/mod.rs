@@ -129,8 +129,8 @@ pub(crate) fn rank(model: &Model) -> Ranking {
 
 /// The clusters that this scheduler knows to have followed each other, the oldest first.
 fn history(state: &PersistedState) -> Vec<ClusterId> {
-    let replaced = state.replaced.iter().map(|entry| entry.cluster_id);
-    let current = state.cluster.reported_id();
+    let replaced = state.replaced().iter().map(|entry| entry.cluster_id);
+    let current = state.cluster().reported_id();
     let history: Vec<ClusterId> = replaced.chain(current).collect();
     // Before an adoption that never learned its cluster, nothing is known.
     let mut after_unknown = history.rsplit(|cluster| *cluster == ClusterId(0));

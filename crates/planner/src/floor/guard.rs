@@ -17,7 +17,7 @@ use crate::model::effect::Effect;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberSeen;
 use crate::model::offer::{AgentId, TaskId};
-use crate::model::state::{Cluster, Slot, StopCause};
+use crate::model::state::{Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -101,7 +101,7 @@ pub(crate) fn request_removal_permit(
     pod: SlotName,
     members: &[MemberSeen],
 ) -> Result<RemovalPermit, Cause> {
-    let (slots, target) = (&draft.state.slots, &draft.model.target);
+    let (slots, target) = (draft.state.slots(), &draft.model.target);
     let member_id = slots[pod].membership().member_id();
     let member_id = member_id.ok_or(Cause::NoMemberList)?;
     let voters = members.iter().filter(|member| !member.is_learner).count();
@@ -184,15 +184,15 @@ pub(super) fn unconditional_permit(
     pod: SlotName,
 ) -> Option<StopPermit> {
     let (state, slot) = (&draft.state, draft.slot(pod));
-    let ground = if state.cluster.phase() == ClusterPhase::Stopping {
+    let ground = if state.cluster().phase() == ClusterPhase::Stopping {
         StopGround::ClusterEnding
-    } else if state.uninstall.is_some() {
+    } else if state.uninstall().is_some() {
         StopGround::Uninstall
     } else if slot.is_told_to_stop() {
         StopGround::AlreadyStopping
     } else if slot.running().is_none_or(|launch| launch.paused) {
         StopGround::NoEtcd
-    } else if state.cluster.is_unknown() {
+    } else if state.cluster().is_unknown() {
         StopGround::NoCluster
     } else if slot.runs_as_former_member() || member_list::is_proven_learner(draft, pod) {
         StopGround::NoVoter
@@ -253,13 +253,13 @@ fn quorum_ground(
     witnesses: Witnesses,
 ) -> Result<StopGround, WaitingReason> {
     let (model, state) = (draft.model, &draft.state);
-    if !state.cluster.is_formed() {
+    if !state.cluster().is_formed() {
         return Ok(StopGround::NoCluster);
     }
     if runs_no_etcd(model, state, pod) {
         return Ok(StopGround::NoEtcd);
     }
-    if state.staging.is_some() {
+    if state.staging().is_some() {
         return Err(waits!(
             RestoreIsStaging,
             "waiting for the restore, whose data the members are staging"
@@ -276,13 +276,13 @@ fn quorum_ground(
     let is_unprobed =
         |pod: &SlotName| model.status(*pod).gap() == Some(Gap::NotProbedYet);
     if count.allows_stop().is_err()
-        && let Some(unprobed) = state.slots.names().find(is_unprobed)
+        && let Some(unprobed) = state.slots().names().find(is_unprobed)
     {
         let why = Cause::NotAsked(unprobed);
         return Err(WaitingReason::WaitingForOthers { why });
     }
     count.allows_stop()?;
-    let mut others = state.slots.iter().filter(|(other, _)| *other != pod);
+    let mut others = state.slots().iter().filter(|(other, _)| *other != pod);
     if let Some((busy, _)) =
         others.find(|(other, slot)| is_being_worked_on(model, *other, slot, witnesses))
     {
@@ -361,7 +361,7 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: SlotName) -> Option<StopGround> {
         .has_failed_for(member_status::DOWN_AFTER, draft.now())
         && model.finding(pod).is_inactive();
     // These serve without it, whatever their links report.
-    let serving = draft.state.slots.iter().filter(|(other, slot)| {
+    let serving = draft.state.slots().iter().filter(|(other, slot)| {
         !slot.is_told_to_stop() && draft.status(*other).is_serving()
     });
     if !is_silent {
@@ -375,7 +375,11 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: SlotName) -> Option<StopGround> {
 
 /// Whether nobody is served, and no other member is about to start. With that one, this one may make a quorum.
 fn is_idle_without_quorum(draft: &Draft<'_>, pod: SlotName) -> bool {
-    let mut others = draft.state.slots.iter().filter(|(other, _)| *other != pod);
+    let mut others = draft
+        .state
+        .slots()
+        .iter()
+        .filter(|(other, _)| *other != pod);
     quorum::possible_quorum(draft.model, &[]).is_empty()
         && others.all(|(other, slot)| {
             let is_stopping = slot.runs()

@@ -24,10 +24,10 @@ pub(crate) fn plan_of(state: &PersistedState, index: SlotName) -> PlanName {
 /// an operator forced the step to complete.
 pub(crate) fn is_deployed(state: &PersistedState, index: SlotName) -> bool {
     state
-        .slots
+        .slots()
         .get(index)
         .is_some_and(|slot| slot.is_deployed())
-        || state.overrides.is_forced(PlanName::Deploy, index)
+        || state.overrides().is_forced(PlanName::Deploy, index)
 }
 
 /// Why no new work begins for a pod.
@@ -55,7 +55,7 @@ pub(crate) fn obstacle_to_launch(
     state: &PersistedState,
     index: SlotName,
 ) -> Option<WaitingReason> {
-    let slot = state.slots.get(index)?;
+    let slot = state.slots().get(index)?;
     let recovers = plan_of(state, index) == PlanName::Recovery && slot.votes();
     let ended_by_itself = slot.last_end().is_some_and(|it| it.kind != EndKind::Asked);
     if recovers && ended_by_itself {
@@ -73,7 +73,7 @@ pub(crate) fn awaits_approval(state: &PersistedState, target: &Target) -> bool {
         .is_some_and(|first| lets_others_begin(state, first));
     let rest_is_up = pods.all(|index| lets_others_begin(state, index));
     target.deploy_strategy.has_canary()
-        && match state.overrides.approved {
+        && match state.overrides().approved {
             Approval::Nothing => !first_is_up || !rest_is_up,
             Approval::First => first_is_up && !rest_is_up,
             Approval::All => false,
@@ -83,7 +83,7 @@ pub(crate) fn awaits_approval(state: &PersistedState, target: &Target) -> bool {
 /// Whether later pods may continue. A running voter with a requested restart must not
 /// hold them back: of two voters neither can stop before a third has joined.
 fn lets_others_begin(state: &PersistedState, index: SlotName) -> bool {
-    let slot = state.slots.get(index);
+    let slot = state.slots().get(index);
     let is_to_be_restarted =
         slot.is_some_and(|slot| slot.restart().is_some() && slot.votes());
     is_to_be_restarted || is_deployed(state, index)
@@ -91,7 +91,7 @@ fn lets_others_begin(state: &PersistedState, index: SlotName) -> bool {
 
 fn interruption(state: &PersistedState, index: SlotName) -> Option<&Interruption> {
     let plan = plan_of(state, index);
-    state.overrides.interruption_over(plan, index)
+    state.overrides().interruption_over(plan, index)
 }
 
 /// Why a pod waits for the order of the deploy plan.
@@ -112,7 +112,7 @@ fn order(
         .find(|earlier| !lets_others_begin(state, *earlier));
     let is_first = index == SlotName::of(0);
     if strategy.has_canary() {
-        match state.overrides.approved {
+        match state.overrides().approved {
             Approval::Nothing => return Some(approval()),
             Approval::First if !is_first && earlier != Some(SlotName::of(0)) => {
                 return Some(approval());

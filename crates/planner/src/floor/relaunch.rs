@@ -14,7 +14,7 @@ pub(crate) fn obstacle(
     cause: StopCause,
     is_unresponsive: bool,
 ) -> Option<WaitingReason> {
-    let slot = model.state.slots.get(pod)?;
+    let slot = model.state.slots().get(pod)?;
     let placement = slot.placement().filter(|_| cause != StopCause::Replace)?;
     if links::is_data_deleted(model, pod) && !is_unresponsive {
         return Some(waits!(

@@ -36,7 +36,7 @@ pub(crate) fn judge(
     model: &Assessment<'_>,
     index: SlotName,
 ) -> Result<(), WouldLoseQuorum> {
-    let slots = model.state.slots.iter();
+    let slots = model.state.slots().iter();
     let slots = slots.filter(|(index, slot)| !index.is_leaving() && slot.is_deployed());
     let (mut voters, mut left) = (0, 0);
     let (mut paused, mut down) = (Vec::new(), Vec::new());
@@ -58,7 +58,7 @@ pub(crate) fn judge(
             } => model.seen(other).in_use.is_some(),
             MemberStatus::Unobserved { gap, .. } => gap.is_transient(),
             MemberStatus::OutOfService { .. } | MemberStatus::Failing { .. } => false,
-        } || model.state.slots.has(other.leaving());
+        } || model.state.slots().has(other.leaving());
         if slot.paused().is_some() {
             paused.push(other);
         } else if is_up || is_replaced || guard::returns_by_itself(model, other, slot) {
@@ -151,7 +151,7 @@ pub(crate) fn finish_stops(draft: &mut Draft<'_>) {
         };
         // The restore that wanted this stop was rolled back.
         let is_withdrawn = launch.stop_asked == Some(StopCause::AbandonedBirth)
-            && draft.state.cluster.is_formed();
+            && draft.state.cluster().is_formed();
         let is_needed = || {
             draft.status(index).is_serving()
                 && draft.count_without(index).allows_stop().is_err()
@@ -172,7 +172,7 @@ fn is_unheard(draft: &Draft<'_>, task_id: &TaskId) -> bool {
     let session = draft.model.session().map(|session| session.since);
     let told = draft.model.observed.kills.get(task_id).copied();
     let is_late = |told| draft.now().since(told) >= KILL_AGAIN_AFTER;
-    told.max(session).is_some_and(is_late) && draft.state.cluster.is_formed()
+    told.max(session).is_some_and(is_late) && draft.state.cluster().is_formed()
 }
 
 /// Whether a task outlasts its kill, although its agent is reachable. Nothing waits for its end then.
@@ -191,7 +191,7 @@ pub(crate) fn runs_no_etcd(
         model.phase(index),
         Some(Phase::Crashed { crashes, .. }) if *crashes >= CRASHES_IN_A_ROW
     );
-    let running = state.slots.get(index).and_then(Slot::running);
+    let running = state.slots().get(index).and_then(Slot::running);
     has_crashed || running.is_none_or(|launch| launch.paused)
 }
 

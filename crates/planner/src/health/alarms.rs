@@ -91,7 +91,7 @@ pub(crate) fn of_members(model: &Model, kind: &AlarmKind) -> Vec<Alarm> {
 }
 
 fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
-    let mut slots = model.state.slots.iter();
+    let mut slots = model.state.slots().iter();
     slots
         .find(|(_, slot)| slot.membership().member_id() == Some(alarm.member_id))
         .map(|(index, _)| index)
@@ -101,7 +101,7 @@ fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
 /// larger quota or made room. A maintenance round that frees space clears them itself.
 pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     let full = of_members(draft.model, &AlarmKind::NoSpace);
-    let open = draft.state.maintenance.open();
+    let open = draft.state.maintenance().open();
     if full.is_empty() || open.is_some_and(|round| round.space.is_some()) {
         return;
     }
@@ -155,7 +155,7 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
 pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<SlotName> {
     let frees_space = model
         .state
-        .maintenance
+        .maintenance()
         .open()
         .is_some_and(|round| round.space.is_some());
     if !frees_space
@@ -165,7 +165,7 @@ pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<SlotName> {
     {
         return Vec::new();
     }
-    let absent = model.state.slots.iter().filter(|(pod, slot)| {
+    let absent = model.state.slots().iter().filter(|(pod, slot)| {
         model.status(*pod).is_fault()
             || slot.paused().is_some()
             || slot.placement().is_none()
@@ -209,12 +209,12 @@ pub(crate) fn full_databases(
         told.join(", ")
     );
     let is_mended = state
-        .maintenance
+        .maintenance()
         .open()
         .is_some_and(|round| round.space.is_some());
     if let Some(pod) = blocking_member(model).filter(|_| is_mended) {
         let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
-        let slot = &model.state.slots[pod];
+        let slot = &model.state.slots()[pod];
         if !slot.votes() || slot.is_to_be_replaced() || slot.paused().is_some() {
             return Some(Condition::of_service(Code::NoSpace, cause));
         }
@@ -257,7 +257,7 @@ pub(crate) fn full_databases(
 }
 
 fn said_of(model: &Model, state: &PersistedState, index: SlotName) -> String {
-    let quota = state.slots.get(index).and_then(quota).unwrap_or_default();
+    let quota = state.slots().get(index).and_then(quota).unwrap_or_default();
     answers::current(model, index).map_or_else(
         || index.to_string(),
         |answer| fullness(index, answer, quota),

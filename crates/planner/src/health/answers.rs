@@ -37,7 +37,7 @@ pub(super) fn all(
 /// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
 /// leader, alarms, version and size must not count, and the member itself may well serve.
 pub(crate) fn validate(model: &mut Model, pod: SlotName, probe: &mut Probe) {
-    let expected = model.state.cluster.incarnation();
+    let expected = model.state.cluster().incarnation();
     let foreign = probe.answer.as_ref().ok().filter(|answer| {
         expected.is_some_and(|expected| expected.cluster_id != answer.cluster_id)
     });
@@ -90,7 +90,7 @@ pub(super) fn is_repeated(model: &Model, pod: SlotName, answer: &MemberAnswer) -
 
 /// The pods whose members a list lacks, although the scheduler is not removing them.
 fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<SlotName> {
-    let slots = model.state.slots.iter();
+    let slots = model.state.slots().iter();
     let missing = slots.filter(|(pod, slot)| {
         slot.membership()
             .enrolled()
@@ -101,7 +101,7 @@ fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<SlotName> {
 }
 
 fn is_majority(model: &Model, pods: &[SlotName]) -> bool {
-    let voters = pods.iter().filter(|pod| model.state.slots[**pod].votes());
+    let voters = pods.iter().filter(|pod| model.state.slots()[**pod].votes());
     voters.count() >= quorum::majority(quorum::voters(&model.state).len())
 }
 
@@ -119,7 +119,7 @@ fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<SlotName>
 
 /// Whether an answer has a member list of this cluster that nothing contradicts.
 pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -> bool {
-    let cluster = model.state.cluster.incarnation();
+    let cluster = model.state.cluster().incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == answer.cluster_id)
         && lists(answer, answer.member_id)
         && disputed_pods(model, answer).is_empty()
@@ -133,7 +133,7 @@ pub(crate) fn disputed_majority(
         let answer = current(model, source).filter(|answer| {
             answer.linearizable
                 && !answer.members.is_empty()
-                && !model.state.cluster.is_unknown()
+                && !model.state.cluster().is_unknown()
         })?;
         let disputed = disputed_pods(model, answer);
         (!disputed.is_empty() && is_majority(model, &unlisted(model, answer)))

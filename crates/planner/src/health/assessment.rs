@@ -19,7 +19,7 @@ const STABILITY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Derives the health of all members from what was seen of them.
 pub fn assess(model: &Model) -> Assessment<'_> {
-    let slots = model.state.slots.iter();
+    let slots = model.state.slots().iter();
     let members = slots.map(|(pod, slot)| (pod, health(model, pod, slot)));
     let members = members.collect();
     Assessment { model, members }

@@ -15,7 +15,7 @@ pub(crate) fn has_expired(model: &Model, pod: SlotName) -> bool {
     certificate.is_some_and(|certificate| {
         certificate.expires < model.to_calendar(model.clock)
             && !clocks::is_in_future_there(model, pod, certificate.expires)
-    }) && model.state.slots.get(pod).is_some_and(|slot| slot.runs())
+    }) && model.state.slots().get(pod).is_some_and(|slot| slot.runs())
         && answers::current(model, pod).is_none()
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn outage(model: &Model) -> Option<Condition> {
 }
 
 fn renewal(model: &Model, pod: SlotName, place: &str) -> Remedy {
-    let launch_config = model.state.slots[pod].launched_config();
+    let launch_config = model.state.slots()[pod].launched_config();
     match launch_config
         .and_then(|launch_config| launch_config.tuning.certificate.as_ref())
     {

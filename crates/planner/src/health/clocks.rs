@@ -61,7 +61,7 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
         return vec![Condition::of_service(Code::ClockSkew, cause).with([remedy])];
     }
     let of_pod = |(pod, skew): (SlotName, Option<String>)| {
-        let host = model.state.slots[pod].hostname()?;
+        let host = model.state.slots()[pod].hostname()?;
         let cause = format!("the scheduler's clock is {} that of agent {host}", skew?);
         let remedy =
             format!("Synchronize the clocks of agent {host} and of the scheduler's host");

@@ -36,7 +36,7 @@ pub(crate) fn busy(
     state: &PersistedState,
     now: Timestamp,
 ) -> Option<SlotName> {
-    let round = state.maintenance.round.as_ref()?;
+    let round = state.maintenance().round.as_ref()?;
     let mut steps = round.steps.iter();
     let begun = steps.find(|(index, step)| match step.stage {
         Stage::Begun { at, size_before } => {

@@ -163,7 +163,7 @@ pub(crate) fn record_task_end(
 ) {
     model.see(pod, forget_answers);
     model.see(pod, |seen| seen.probes.silent_since = None);
-    let slot = model.state.slots.get(pod);
+    let slot = model.state.slots().get(pod);
     if kind != EndKind::Asked && !slot.is_some_and(planned::was_never_sent) {
         record_crash(model, pod, reason);
     }
@@ -184,7 +184,7 @@ pub(crate) fn record_task_end(
 
 /// Whether a voter's launch ends before it has served. Of an earlier scheduler's launch, that is not known.
 fn is_start_abandoned(model: &Model, pod: SlotName) -> bool {
-    let slot = model.state.slots.get(pod).filter(|slot| slot.votes());
+    let slot = model.state.slots().get(pod).filter(|slot| slot.votes());
     slot.and_then(|slot| slot.launch()).is_some_and(|launch| {
         !launch.paused
             && model.started.is_some_and(|started| started < launch.issued)
@@ -218,14 +218,14 @@ fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
 /// Before the model takes over `next`: a voter that leaves without a request has failed, even if nobody saw that.
 pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
     let is_replaced_in_next = |pod, slot: &Slot| {
-        next.slots.get(pod).is_some_and(|new| {
+        next.slots().get(pod).is_some_and(|new| {
             new.membership().member_id() != slot.membership().member_id()
                 && next.reservation_of(pod) == model.state.reservation_of(pod)
         })
     };
     let lost: Vec<SlotName> = model
         .state
-        .slots
+        .slots()
         .iter()
         .filter(|(pod, slot)| {
             slot.votes()
@@ -240,9 +240,9 @@ pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
 /// Before the model takes over `next`.
 pub(crate) fn record_member_list(model: &mut Model, next: &PersistedState) {
     let member_ids = |state: &PersistedState| -> BTreeSet<MemberId> {
-        let slots = state.slots.values();
+        let slots = state.slots().values();
         let managed = slots.filter_map(|slot| slot.membership().member_id());
-        let unmanaged = state.unmanaged.iter().map(|member| member.member_id);
+        let unmanaged = state.unmanaged().iter().map(|member| member.member_id);
         managed.chain(unmanaged).collect()
     };
     if member_ids(&model.state) != member_ids(next) {
@@ -253,7 +253,7 @@ pub(crate) fn record_member_list(model: &mut Model, next: &PersistedState) {
 /// After each pass. Only what a pass has seen counts as a failure, since the events before it come in any order.
 pub(crate) fn record_pass(model: &mut Model) {
     let state = &model.state;
-    let is_formed = state.cluster.is_formed();
+    let is_formed = state.cluster().is_formed();
     if !is_formed {
         // A restored cluster has the users of its backup.
         model.observed.authentication.state = None;
@@ -261,7 +261,7 @@ pub(crate) fn record_pass(model: &mut Model) {
     model
         .observed
         .failed_pods
-        .retain(|pod| is_formed && state.slots.has(*pod));
+        .retain(|pod| is_formed && state.slots().has(*pod));
     let assessment = assess(model);
     let counting: Vec<SlotName> = model
         .pods()
@@ -269,7 +269,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         .collect();
     for (pod, MemberHealth { status, .. }) in assessment.members {
         count_downtime(model, pod, counting.contains(&pod));
-        let is_stopping = model.state.slots[pod].is_told_to_stop();
+        let is_stopping = model.state.slots()[pod].is_told_to_stop();
         if status.is_fault() || is_formed && is_stopping && is_start_abandoned(model, pod)
         {
             model.observed.failed_pods.insert(pod);
@@ -288,7 +288,7 @@ pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: SlotName) -> b
 fn count_downtime(model: &mut Model, pod: SlotName, counts: bool) {
     let (now, is_unreachable) = (model.clock, model.is_unreachable(pod));
     let is_reported = model.task(pod).is_some();
-    let is_down = model.state.slots[pod].down_since().is_some();
+    let is_down = model.state.slots()[pod].down_since().is_some();
     let Some(history) = model.history_mut(pod) else {
         return;
     };
@@ -308,7 +308,7 @@ fn count_downtime(model: &mut Model, pod: SlotName, counts: bool) {
 
 fn record_status(model: &mut Model, pod: SlotName, status: MemberStatus, at: Timestamp) {
     let now: Timestamp = model.clock;
-    let is_formed = model.state.cluster.is_formed();
+    let is_formed = model.state.cluster().is_formed();
     let launch = model.running(pod);
     let generation = launch.map(|launch| launch.generation);
     let is_stopping = launch.is_some_and(|launch| launch.stop_asked.is_some());
@@ -344,7 +344,7 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
         // On a lost agent, the task cannot be told to stop.
         let is_stopped = (slot.restart().is_some() || slot.is_told_to_stop())
             && draft.is_reachable(pod);
-        let counts = (slot.is_deployed() || draft.state.cluster.is_formed())
+        let counts = (slot.is_deployed() || draft.state.cluster().is_formed())
             && slot.votes()
             && slot.paused().is_none()
             && !is_stopped

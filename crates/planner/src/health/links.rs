@@ -54,7 +54,7 @@ pub(crate) fn note_losses(model: &mut Model, from: SlotName, new: &HealthReport)
 fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
     let member_id = model
         .state
-        .slots
+        .slots()
         .get(to)
         .and_then(|slot| slot.membership().member_id());
     let Some(lost) = member_id.and_then(|id| model.observed.links_lost.get(&(from, id)))
@@ -101,7 +101,7 @@ fn state(
     report
         .links
         .outgoing
-        .get(&model.state.slots.get(to)?.membership().member_id()?)
+        .get(&model.state.slots().get(to)?.membership().member_id()?)
 }
 
 fn error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
@@ -159,8 +159,8 @@ fn failed_link(
     )?;
     // A member that hangs, or still loads its data, neither answers nor complains. A learner
     // cannot answer before it has got the data through this link.
-    let awaits_data = model.state.slots.get(to)?.membership().is_learner()
-        && model.state.slots[from]
+    let awaits_data = model.state.slots().get(to)?.membership().is_learner()
+        && model.state.slots()[from]
             .membership()
             .member_id()
             .is_some_and(|id| is_up(model, to, id));
@@ -171,7 +171,7 @@ fn failed_link(
     }
     let slot = model
         .state
-        .slots
+        .slots()
         .get(to)
         .filter(|slot| !slot.is_told_to_stop() && !slot.has_moved())?;
     let url = &slot.membership().enrolled()?.peer_url;
@@ -185,7 +185,7 @@ fn failed_link(
 }
 
 pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = FailedLink> {
-    let slots = &model.state.slots;
+    let slots = model.state.slots();
     let pods = move || {
         slots
             .iter()

@@ -146,7 +146,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
 /// its vote.
 pub(crate) fn is_proven_learner(draft: &Draft<'_>, index: SlotName) -> bool {
     let model = draft.model;
-    let pod = model.state.slots.get(index);
+    let pod = model.state.slots().get(index);
     let member_id = pod.and_then(|slot| slot.membership().member_id());
     let is_promotion =
         |effect: &Effect| matches!(effect, Effect::Promote { pod, .. } if *pod == index);
@@ -169,7 +169,7 @@ pub(crate) fn is_settled(draft: &Draft<'_>, index: SlotName) -> bool {
 /// The voter that is furthest behind, if it is too far behind the others.
 pub(crate) fn lagging(model: &Model) -> Option<Cause> {
     let answers = answers::all(model)
-        .filter(|(pod, _)| model.state.slots[*pod].membership().has_vote())
+        .filter(|(pod, _)| model.state.slots()[*pod].membership().has_vote())
         .map(|(pod, answer)| (pod, answer.raft_applied_index));
     let newest = answers.clone().map(|(_, applied)| applied).max()?;
     let (pod, applied) = answers.min_by_key(|(_, applied)| *applied)?;
@@ -181,7 +181,7 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
 /// A member that belongs to no pod and keeps etcd from adding others. Its owner may be
 /// about to start it, so only an operator may remove it.
 pub(crate) fn unfinished(model: &Assessment<'_>) -> Option<Cause> {
-    let slots = model.state.slots.values();
+    let slots = model.state.slots().values();
     let is_ours = |member: &MemberSeen| {
         slots.clone().any(|slot| match slot.membership() {
             Membership::Adding { peer_url } => member.peer_urls.contains(peer_url),

@@ -35,7 +35,7 @@ pub fn of(model: &Model, pod: SlotName) -> MemberStatus {
 }
 
 pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> MemberStatus {
-    let Some(slot) = model.state.slots.get(pod) else {
+    let Some(slot) = model.state.slots().get(pod) else {
         return MemberStatus::ABSENT;
     };
     if finding.probe == ProbeResult::Healthy {
@@ -140,7 +140,7 @@ fn unplanned(
         ProbeResult::Healthy | ProbeResult::NoAnswer | ProbeResult::NotProbed => None,
     };
     let is_probed = finding.probe != ProbeResult::NotProbed;
-    let slot = &model.state.slots[pod];
+    let slot = &model.state.slots()[pod];
     let failing = |symptom| MemberStatus::Failing { symptom, since };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since };
     let is_within = |grace| {

@@ -27,7 +27,7 @@ use crate::model::task_list::LabelledTask;
 pub(crate) fn tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     let listed = model.inventory.labels.tasks().iter();
     listed.filter(|task| {
-        model.state.uninstall.is_none()
+        model.state.uninstall().is_none()
             && is_suspect(model, task)
             && shows_newer_member(model, task)
     })
@@ -39,7 +39,7 @@ pub(crate) fn awaits_tasks(model: &Model) -> bool {
     let is_unknown = |member: &MemberSeen| {
         !member.name.is_empty() && !has_had(state, member.member_id)
     };
-    state.uninstall.is_none()
+    state.uninstall().is_none()
         && state.known_cluster().is_some()
         && other_clusters::awaits_list(model)
         && answers::all(model).any(|(_, answer)| answer.members.iter().any(is_unknown))
@@ -48,7 +48,7 @@ pub(crate) fn awaits_tasks(model: &Model) -> bool {
 /// Whether the scheduler should ask this task's etcd for its member list.
 #[must_use]
 pub fn is_unknown_member_task(state: &PersistedState, task: &LabelledTask) -> bool {
-    let mut launches = state.slots.values().filter_map(|slot| slot.launch());
+    let mut launches = state.slots().values().filter_map(|slot| slot.launch());
     state.known_cluster() == Some(task.cluster_id)
         && !launches.any(|launch| launch.task_id == task.task_id)
 }
@@ -57,8 +57,8 @@ fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
     let state = &model.state;
     let began_before = |time| task.started_ms < model.to_calendar(time).0;
     // An adoption does not learn who the former members were, whose tasks may return with their hosts.
-    let precedes_adoption = state.adopted.is_some_and(began_before);
-    let was_left_behind = state.abandoned.iter().any(|former| {
+    let precedes_adoption = state.adopted().is_some_and(began_before);
+    let was_left_behind = state.abandoned().iter().any(|former| {
         former.placement.reservation_id == task.reservation_id
             && began_before(former.since)
     });
@@ -96,9 +96,9 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
 
 /// Whether the state names this member, as a current one or as a former one.
 fn has_had(state: &PersistedState, member: MemberId) -> bool {
-    let mut current = state.slots.values();
-    let in_slots = state.slots.values().map(|slot| slot.superseded());
-    let on_volumes = state.abandoned.iter().map(|former| &former.superseded);
+    let mut current = state.slots().values();
+    let in_slots = state.slots().values().map(|slot| slot.superseded());
+    let on_volumes = state.abandoned().iter().map(|former| &former.superseded);
     let mut former = in_slots.chain(on_volumes).flatten();
     current.any(|slot| slot.membership().member_id() == Some(member))
         || former.any(|former| former.member_id == member)

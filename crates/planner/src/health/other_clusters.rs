@@ -18,7 +18,7 @@ use super::{newer_members, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::TaskId;
-use crate::model::state::{PersistedState, RestoreSource, RestoreStage};
+use crate::model::state::PersistedState;
 use crate::model::task_list::LabelledTask;
 use crate::model::time::Timestamp;
 
@@ -61,7 +61,8 @@ pub(crate) fn awaits_list(model: &Model) -> bool {
 
 /// A recorded cluster that serves is the current one, and an uninstall gives up all of them.
 fn is_state_in_doubt(model: &Assessment<'_>) -> bool {
-    model.state.uninstall.is_none() && !model.pods().any(|pod| model.is_seen_serving(pod))
+    model.state.uninstall().is_none()
+        && !model.pods().any(|pod| model.is_seen_serving(pod))
 }
 
 /// The tasks that are not killed for now, because the state has never known their clusters.
@@ -73,7 +74,7 @@ pub(crate) fn spared<'m>(
 
 /// Whether a task that is no pod's has to keep running. Until the master has listed it, it may be a newer voter's.
 pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
-    awaits_list(model) && model.state.uninstall.is_none()
+    awaits_list(model) && model.state.uninstall().is_none()
         || spared(model).any(|task| task.task_id == *task_id)
 }
 
@@ -88,12 +89,12 @@ pub(crate) fn hold(model: &Assessment<'_>) -> Option<Hold> {
 fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     let state = &model.state;
     model.inventory.labels.tasks().iter().filter(|task| {
-        let mut former = state.abandoned.iter();
+        let mut former = state.abandoned().iter();
         let is_on_former_volume =
             former.any(|former| former.placement.reservation_id == task.reservation_id);
         // An adoption has ranked such a task. Otherwise its volume was given up knowingly, unless it has started since.
         let is_accounted_for = is_on_former_volume
-            && (state.cluster.is_unknown()
+            && (state.cluster().is_unknown()
                 || !task.is_reachable
                 || !may_be_later(model, task));
         !is_accounted_for && !knows(state, task.cluster_id)
@@ -103,8 +104,8 @@ fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
 /// Whether the state names this cluster, as its current one or as one that it has replaced.
 fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
     let names_it = |member: &SupersededIdentity| member.cluster_id == cluster;
-    let is_current = state.cluster.id() == Some(cluster);
-    let is_in_slot = state.slots.values().any(|slot| {
+    let is_current = state.cluster().id() == Some(cluster);
+    let is_in_slot = state.slots().values().any(|slot| {
         slot.superseded().iter().any(names_it)
             || slot
                 .notes()
@@ -112,7 +113,7 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
                 .is_some_and(|holds| holds.cluster_id == cluster)
     });
     let is_on_former_volume = state
-        .abandoned
+        .abandoned()
         .iter()
         .any(|former| former.superseded.iter().any(names_it));
     let is_in_restore = state.restore().is_some_and(|restore| {
@@ -121,7 +122,10 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
             .iter()
             .any(|source| names_it(&source.identity))
     });
-    let is_in_ledger = state.replaced.iter().any(|data| data.cluster_id == cluster);
+    let is_in_ledger = state
+        .replaced()
+        .iter()
+        .any(|data| data.cluster_id == cluster);
     is_current || is_in_slot || is_on_former_volume || is_in_restore || is_in_ledger
 }
 
@@ -135,8 +139,8 @@ fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
 ///
 /// The IDs of a cluster that has not formed say nothing, since an outdated state would choose new ones now.
 fn chosen_at(state: &PersistedState) -> Option<Timestamp> {
-    if state.cluster.is_formed() {
-        return state.cluster.since();
+    if state.cluster().is_formed() {
+        return state.cluster().since();
     }
     Some(state.restore()?.since)
 }

@@ -35,7 +35,7 @@ const MASTER_FOUND_WITHIN: Duration = Duration::from_secs(2);
 /// and its etcd exits.
 #[must_use]
 pub fn is_being_removed(model: &Model, pod: SlotName) -> bool {
-    let slots = &model.state.slots;
+    let slots = model.state.slots();
     let Some(slot) = slots.get(pod) else {
         return false;
     };
@@ -74,7 +74,7 @@ pub(crate) fn is_subscribing(model: &Model) -> bool {
 
 /// Whether the cluster has just been bootstrapped or restored. Its members were down from its beginning.
 pub(super) fn is_new_cluster(model: &Model) -> bool {
-    let since = model.state.cluster.since();
+    let since = model.state.cluster().since();
     since.is_some_and(|since| is_recent(model, since, STARTS_WITHIN))
 }
 
@@ -90,7 +90,7 @@ pub(super) fn is_new_launch(model: &Model, pod: SlotName) -> bool {
 /// The work that explains why this member does not serve.
 pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Operation> {
     let state = &model.state;
-    if !state.cluster.is_formed() {
+    if !state.cluster().is_formed() {
         return Some(Operation::Bootstrap);
     }
     if model.is_unreachable(pod) || state.volume_fault(pod).is_some() {
@@ -166,7 +166,7 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     {
         return false;
     }
-    let is_learner = model.state.slots[pod].membership().is_learner();
+    let is_learner = model.state.slots()[pod].membership().is_learner();
     let received = seen
         .learner
         .filter(|_| is_learner)

@@ -34,7 +34,7 @@ pub(crate) fn is_confirmed(model: &Model) -> bool {
 /// The pods whose members are voters.
 pub fn voters(state: &PersistedState) -> Vec<SlotName> {
     state
-        .slots
+        .slots()
         .iter()
         .filter(|(_, slot)| slot.membership().has_vote())
         .map(|(index, _)| index)
@@ -101,7 +101,7 @@ impl Draft<'_> {
 
 /// Whether a pod's member was told to stop, or an operator has paused it.
 pub(crate) fn is_going_down(state: &PersistedState, index: SlotName) -> bool {
-    let slot = state.slots.get(index);
+    let slot = state.slots().get(index);
     slot.is_some_and(|slot| slot.paused().is_some() || slot.is_told_to_stop())
 }
 
@@ -119,7 +119,7 @@ pub fn may_stop(
 
 /// Whether a pod's member leads.
 pub(crate) fn leads(model: &Model, state: &PersistedState, index: SlotName) -> bool {
-    let slot = state.slots.get(index);
+    let slot = state.slots().get(index);
     let member_id = slot.and_then(|slot| slot.membership().member_id());
     member_id.is_some() && leader(model) == member_id
 }
@@ -141,7 +141,7 @@ pub(crate) fn possible_quorum(
     fenced: &[SlotName],
 ) -> Vec<SlotName> {
     // A lost member may have been a learner.
-    let voting = model.state.slots.values().filter(|slot| slot.votes());
+    let voting = model.state.slots().values().filter(|slot| slot.votes());
     let mut voters = voters(&model.state);
     voters.retain(|pod| !fenced.contains(pod) && !model.finding(*pod).is_ruled_out());
     if voters.len() < majority(voting.count())

@@ -102,13 +102,13 @@ pub(crate) fn unplanned_outage(
     };
     let mut voters = model
         .state
-        .slots
+        .slots()
         .iter()
         .filter(|(_, slot)| slot.membership().has_vote());
     let has_cause = matches!(outage, Outage::Rejected(_))
         || is_deadlocked(model)
         || model.state.unmanaged_voters().next().is_some()
-        || model.state.slots.values().any(Slot::has_moved)
+        || model.state.slots().values().any(Slot::has_moved)
         || links::failed(model).next().is_some();
     (has_cause || !voters.all(is_planned)).then_some(outage)
 }
@@ -116,9 +116,12 @@ pub(crate) fn unplanned_outage(
 /// No host has to be brought back if no member has data there.
 pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
     let state = &model.state;
-    let has_lost_all = state.slots.values().any(|slot| slot.membership().is_lost())
-        && !state.slots.values().any(Slot::votes);
-    (has_lost_all && !state.is_restoring() && state.cluster.is_formed()).then(|| {
+    let has_lost_all = state
+        .slots()
+        .values()
+        .any(|slot| slot.membership().is_lost())
+        && !state.slots().values().any(Slot::votes);
+    (has_lost_all && !state.is_restoring() && state.cluster().is_formed()).then(|| {
         no_quorum(
             "the data of all members is lost".to_owned(),
             recovery(model),
@@ -132,7 +135,8 @@ pub(crate) fn total_loss(model: &Assessment<'_>, recovery: Recovery) -> Option<O
 pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outage> {
     let state = &model.state;
     let has = |reason| move |pod| model.finding(pod).reason == reason;
-    if !state.cluster.is_formed() || state.slots.names().any(has(Reason::ServesScheduler))
+    if !state.cluster().is_formed()
+        || state.slots().names().any(has(Reason::ServesScheduler))
     {
         return None;
     }
@@ -334,7 +338,7 @@ fn listed<'b>(
 
 /// A restore that has not replaced this cluster yet is the remedy already.
 fn is_being_restored(model: &Assessment<'_>) -> bool {
-    let since = model.state.cluster.since();
+    let since = model.state.cluster().since();
     model.state.restore().is_some_and(|restore| {
         restore.is_under_way() && since.is_some_and(|since| since < restore.since)
     })
@@ -342,7 +346,7 @@ fn is_being_restored(model: &Assessment<'_>) -> bool {
 
 /// The fault of a pod's volume, for operators. The state has a missing volume only later, since the member may then be given up.
 pub(crate) fn volume_fault(model: &Model, pod: SlotName) -> Option<VolumeFault> {
-    let slot = model.state.slots.get(pod)?;
+    let slot = model.state.slots().get(pod)?;
     let is_missed = !slot.runs()
         && slot.votes()
         && is_not_offered(model, pod, VOLUME_IS_MISSED_AFTER);
@@ -403,7 +407,7 @@ fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
             .is_some_and(|member| member.started);
         !slot.notes().host_gone && (slot.votes() || has_started)
     };
-    let slot = model.state.slots.get(pod).filter(may_vote);
+    let slot = model.state.slots().get(pod).filter(may_vote);
     slot?.placement()
 }
 
@@ -469,8 +473,8 @@ fn do_not_meet(model: &Assessment<'_>, voters: &[SlotName]) -> bool {
     let running: Vec<&SlotName> = voters.iter().filter(runs).collect();
     if let ([only], [_]) = (voters, running.as_slice()) {
         // Its learner may have become a voter unseen.
-        let mut slots = model.state.slots.values();
-        return model.state.slots[*only].has_moved()
+        let mut slots = model.state.slots().values();
+        return model.state.slots()[*only].has_moved()
             && slots.any(|slot| slot.membership().is_learner() && slot.has_moved())
             && model
                 .status(*only)
@@ -539,7 +543,7 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
 /// An operator pauses the whole plan before switching hosts off, so their absence is no reason to give them up.
 pub(crate) fn is_recovery_paused(model: &Model) -> bool {
     let recovery = PlanPart::plan(PlanName::Recovery);
-    model.state.overrides.interruption(&recovery).is_some()
+    model.state.overrides().interruption(&recovery).is_some()
 }
 
 /// The advice for a host that may never return.
@@ -558,7 +562,7 @@ pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
 /// voters than the scheduler knows: the last change of the members came just before the quorum was lost.
 pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
     let is_long_ago = |since: Timestamp| model.clock.since(since) >= DEADLOCKED_AFTER;
-    let cluster = model.state.cluster.incarnation();
+    let cluster = model.state.cluster().incarnation();
     let since = model.observed.without_quorum_since;
     let Some(since) = since.filter(|since| {
         is_long_ago(*since) && cluster.is_none_or(|cluster| is_long_ago(cluster.since))
@@ -588,6 +592,8 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
 /// Whether so many of these voters have moved that they may elect no leader. Two members talk only if one
 /// of them is where it was, and those may have the oldest logs.
 pub(crate) fn are_scattered(state: &PersistedState, running: &[&SlotName]) -> bool {
-    let found = running.iter().filter(|it| !state.slots[***it].has_moved());
+    let found = running
+        .iter()
+        .filter(|it| !state.slots()[***it].has_moved());
     found.count() + 1 < quorum::majority(quorum::voters(state).len())
 }

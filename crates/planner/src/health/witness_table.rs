@@ -257,7 +257,7 @@ fn served_without_gap(
 
 /// Only peers that serve are asked. The age is that of the oldest report that the answer rests on.
 fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
-    let Some(member_id) = model.state.slots.get(pod)?.membership().member_id() else {
+    let Some(member_id) = model.state.slots().get(pod)?.membership().member_id() else {
         return Some(said_at(model, model.clock, PeersAnswer::MissIt));
     };
     let serving = || answers::all(model).filter(|(_, answer)| answer.linearizable);
@@ -284,7 +284,7 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
         }
     }
     let has_current_executor = |peer: SlotName| {
-        let launch_config = model.state.slots[peer].launched_config();
+        let launch_config = model.state.slots()[peer].launched_config();
         launch_config.is_some_and(|launch_config| {
             launch_config.program.executor == model.target.program.executor
         })
@@ -331,7 +331,7 @@ fn agent_unregistered(model: &Model, pod: SlotName) -> Option<Duration> {
 }
 
 fn stop_reason(model: &Model, pod: SlotName) -> Option<StopReason> {
-    match (model.state.slots.get(pod), model.running(pod)) {
+    match (model.state.slots().get(pod), model.running(pod)) {
         (None, _) => Some(StopReason::NoSlot),
         (Some(slot), _) if slot.membership().is_lost() => Some(StopReason::DataLost),
         (Some(slot), _) if slot.notes().host_gone => Some(StopReason::HostGone),

@@ -45,7 +45,7 @@ pub(crate) fn take_note(draft: &mut Draft<'_>, index: SlotName, members: &[Membe
 
 /// Records the members of etcd's list that belong to no pod.
 pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
-    let (model, slots) = (draft.model, &draft.state.slots);
+    let (model, slots) = (draft.model, draft.state.slots());
     // Adding a voter can cost the quorum at once, so an unconfirmed list counts unless it is outdated.
     let answers = model.all_readings();
     let applied = answers.map(|(_, answer)| answer.applied_index()).max();
@@ -68,13 +68,14 @@ pub(crate) fn note_unmanaged(draft: &mut Draft<'_>) {
     let unmanaged = members
         .iter()
         .filter(|member| !slots.values().any(|slot| is_of(slot, member)));
-    draft.state.unmanaged = unmanaged
+    let unmanaged = unmanaged
         .map(|member| UnmanagedMember {
             member_id: member.member_id,
             peer_urls: member.peer_urls.clone(),
             is_voter: !member.is_learner,
         })
         .collect();
+    draft.state.set_unmanaged(unmanaged);
 }
 
 /// Stops tasks whose member is no longer in the cluster. No quorum can need them.

@@ -7,8 +7,8 @@ use etcd_launch::SlotName;
 use crate::floor::stopping;
 use crate::model::offer::AgentId;
 use crate::model::state::{
-    AbandonedPlacement, AvoidedAgent, Cluster, Fate, Membership, PlacementStage,
-    ReplaceCause, VolumeFault, back_off,
+    AbandonedPlacement, AvoidedAgent, Fate, Membership, PlacementStage, ReplaceCause,
+    VolumeFault, back_off,
 };
 use crate::places::placing::AVOIDED_IS_FORGOTTEN_AFTER;
 use crate::places::release_guard;
@@ -46,7 +46,7 @@ pub(crate) fn is_data_needed(draft: &Draft<'_>, index: SlotName) -> bool {
             .enrolled()
             .is_some_and(|learner| learner.started);
     let others = draft.count_without(index);
-    draft.state.cluster.is_formed() && may_vote && !others.is_majority()
+    draft.state.cluster().is_formed() && may_vote && !others.is_majority()
 }
 
 /// Prefers other agents for a while, longer with every failure.
@@ -55,11 +55,11 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
     // Old entries are removed, so that the state stays small.
     draft
         .state
-        .avoided
+        .avoided_mut()
         .retain(|_, avoided| now.since(avoided.until) < AVOIDED_IS_FORGOTTEN_AFTER);
     let failures = draft
         .state
-        .avoided
+        .avoided()
         .get(&agent_id)
         .map_or(0, |avoided| avoided.failures);
     let avoided = AvoidedAgent {
@@ -67,7 +67,7 @@ pub(crate) fn avoid(draft: &mut Draft<'_>, agent_id: AgentId, why: &str) {
         until: now.plus(back_off(failures.saturating_add(AVOID_FROM_STEP))),
         why: why.to_owned(),
     };
-    draft.state.avoided.insert(agent_id, avoided);
+    draft.state.avoided_mut().insert(agent_id, avoided);
 }
 
 /// Takes a pod's place away and keeps it as an old place. Nothing on it is changed, since
@@ -96,12 +96,12 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
     let is_drained = slot.replacement().cause() == Some(ReplaceCause::Drain);
     if let Some(mut placement) = slot.vacate() {
         // Without a cluster, a recovery would wait for this volume.
-        if !draft.state.cluster.is_formed() {
+        if !draft.state.cluster().is_formed() {
             placement.keep_host_gone();
         }
         let is_avoided = draft
             .state
-            .avoided
+            .avoided()
             .get(&placement.agent_id)
             .is_some_and(|avoided| avoided.until > now);
         if is_drained || (has_failed || is_hung) && !is_avoided {
@@ -112,9 +112,9 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
                 why: why.to_owned(),
             };
             let agent_id = placement.agent_id.clone();
-            draft.state.avoided.insert(agent_id, drained);
+            draft.state.avoided_mut().insert(agent_id, drained);
         }
-        draft.state.abandoned.push(AbandonedPlacement {
+        draft.state.abandoned_mut().push(AbandonedPlacement {
             superseded,
             ..AbandonedPlacement::new(index.pod(), placement, now, why, fate)
         });
@@ -128,7 +128,7 @@ pub(crate) fn lose_member(
     index: SlotName,
     why: impl Into<LossCause>,
 ) {
-    match draft.state.cluster.phase() {
+    match draft.state.cluster().phase() {
         // No pod has a member id, or all ids are being cleared.
         ClusterPhase::Absent | ClusterPhase::Stopping => {}
         // The pod stays an initial member without a place. `bootstrap::review_attempt` decides

@@ -26,7 +26,7 @@ const OFFERED_WITHIN: Duration = Duration::from_secs(10);
 /// Does the next step of the present membership change, or the first step of the next
 /// one.
 pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
-    if !draft.state.cluster.is_formed() {
+    if !draft.state.cluster().is_formed() {
         return;
     }
     let Some(list) = member_list::member_list(draft.model) else {
@@ -40,7 +40,7 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
             by_hand::take_note(draft, index, members);
         }
     }
-    let pods = draft.state.slots.names();
+    let pods = draft.state.slots().names();
     let surplus = pods.filter(|pod| !draft.model.target.wants(*pod));
     due.extend(surplus.map(|pod| (pod, removal::DECOMMISSIONED.to_owned())));
     // An only voter gets its new URL first, since the members that it waits for have to call it.
@@ -124,7 +124,7 @@ enum MembershipChange {
 fn pods_to_change(draft: &Draft<'_>, due: &DueRemovals) -> Vec<SlotName> {
     let mut changes: Vec<(MembershipChange, SlotName)> = draft
         .state
-        .slots
+        .slots()
         .names()
         .filter(|pod| !is_held(draft, *pod))
         .filter_map(|pod| Some((needed_change(draft, pod, due)?, pod)))
@@ -195,7 +195,7 @@ fn is_held(draft: &Draft<'_>, index: SlotName) -> bool {
         // The old member stays, so the pod needs no new one.
         Membership::Absent
             if state
-                .slots
+                .slots()
                 .get(index.leaving())
                 .is_some_and(|old| old.replacement().is_cancelled()) =>
         {
@@ -236,7 +236,7 @@ fn take_note_of_member_list(
             let removed = list.is_repeated
                 && members.iter().all(|member| member.member_id != member_id);
             let identity = draft.state.ids_of(index);
-            let is_adopted = draft.state.adopted.is_some();
+            let is_adopted = draft.state.adopted().is_some();
             if let Some(identity) = identity.filter(|_| removed) {
                 // Offers of its agent were declined while the member was being removed,
                 // so they are requested again.
@@ -323,9 +323,9 @@ fn missing_third(draft: &Draft<'_>, index: SlotName) -> Option<SlotName> {
     let state = &draft.state;
     // The third may need the agent of an old volume, which is released only after the growth.
     let grows = !draft.slot(index).is_deployed()
-        && state.abandoned.iter().all(|old| old.fate != Fate::Keep)
+        && state.abandoned().iter().all(|old| old.fate != Fate::Keep)
         && quorum::voter_count(state) == 1
-        && !state.slots.names().any(SlotName::is_leaving);
+        && !state.slots().names().any(SlotName::is_leaving);
     let mut others = draft
         .wanted_pods()
         .filter(|pod| grows && *pod != index && !draft.slot(*pod).votes());
@@ -336,7 +336,7 @@ fn missing_third(draft: &Draft<'_>, index: SlotName) -> Option<SlotName> {
             && placing::impossible(draft.model).is_none();
         draft.slot(pod).placement().is_some()
             || is_later
-            || state.overrides.is_forced(PlanName::Deploy, pod)
+            || state.overrides().is_forced(PlanName::Deploy, pod)
     };
     (!is_coming(third) && !others.any(is_coming)).then_some(third)
 }

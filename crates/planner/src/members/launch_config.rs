@@ -89,7 +89,7 @@ fn of_same_size(draft: &Draft<'_>, index: SlotName) -> Option<LaunchConfig> {
     let needs = draft.slot(index).placement()?.needs;
     let mut voters = draft
         .state
-        .slots
+        .slots()
         .values()
         .filter(|slot| slot.votes() && needs != draft.model.target.needs);
     let voter =
@@ -104,7 +104,7 @@ fn of_same_size(draft: &Draft<'_>, index: SlotName) -> Option<LaunchConfig> {
 /// The launch configuration for a new member while the update is stopped: the one that the failed member has returned to.
 fn before_failed_update(draft: &Draft<'_>, pod: SlotName) -> Option<LaunchConfig> {
     let (failed_pod, _) = failed(draft.model, &draft.state)?;
-    if draft.slot(pod).updating().is_some() || !draft.state.cluster.is_formed() {
+    if draft.slot(pod).updating().is_some() || !draft.state.cluster().is_formed() {
         return None;
     }
     let tls = tls_of_new_members(draft.model, &draft.state);
@@ -119,14 +119,14 @@ fn before_failed_update(draft: &Draft<'_>, pod: SlotName) -> Option<LaunchConfig
 /// member, it is not tried on new ones.
 pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: SlotName) {
     let wanted = of_same_size(draft, index)
-        .filter(|_| draft.state.cluster.is_formed())
+        .filter(|_| draft.state.cluster().is_formed())
         .unwrap_or_else(|| launch_config_of_new_members(draft.model, &draft.state));
     let target_fails = failed(draft.model, &draft.state).is_some();
     let slot = draft.slot(index);
     let has_run = slot.membership().enrolled().is_some_and(|it| it.started);
     // Members that restore the same backup must not differ.
     let restores = !has_run && draft.state.restore_source().is_some();
-    let slots = || draft.state.slots.values();
+    let slots = || draft.state.slots().values();
     let first = slots()
         .find_map(proven)
         .or_else(|| slots().find_map(|slot| slot.launch_config()))
@@ -157,11 +157,11 @@ pub(crate) fn failed<'r>(
     model: &Model,
     state: &'r PersistedState,
 ) -> Option<(SlotName, &'r str)> {
-    let slots = state.slots.iter();
+    let slots = state.slots().iter();
     slots
         .filter(|(_, slot)| {
             !state
-                .overrides
+                .overrides()
                 .is_forced(PlanName::Update, slot.pod().slot())
         })
         .find_map(|(index, slot)| {
@@ -185,7 +185,7 @@ pub(crate) fn has_begun(state: &PersistedState, etcd: &Programs) -> bool {
 pub(crate) fn with_launch_configs(
     state: &PersistedState,
 ) -> impl Iterator<Item = (SlotName, &LaunchConfig)> {
-    let voters = state.slots.iter().filter(|(_, slot)| slot.votes());
+    let voters = state.slots().iter().filter(|(_, slot)| slot.votes());
     voters.filter_map(|(index, slot)| Some((index, slot.launch_config()?)))
 }
 
@@ -207,7 +207,7 @@ pub(crate) fn not_older_than_others(
         .map(|(_, launch_config)| launch_config)
         .filter(|launch_config| minor(launch_config).is_some())
         .min_by_key(|launch_config| launch_config.program.version);
-    let is_formed = state.cluster.is_formed();
+    let is_formed = state.cluster().is_formed();
     match oldest {
         Some(oldest) if is_formed && minor(&launch_config) < minor(oldest) => {
             oldest.clone()
@@ -235,7 +235,7 @@ pub(crate) fn launch_config_of_new_members(
     state: &PersistedState,
 ) -> LaunchConfig {
     let wanted = model.target.launch_config(tls_of_new_members(model, state));
-    let is_born = state.cluster.is_formed();
+    let is_born = state.cluster().is_formed();
     let others = with_launch_configs(state).map(|(_, launch_config)| launch_config);
     match others.min_by_key(|launch_config| launch_config.program.version) {
         Some(others) if is_born && !has_begun(state, &wanted.program) => others.clone(),

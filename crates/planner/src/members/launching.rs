@@ -14,7 +14,7 @@ use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::retries::OperationKind;
 use crate::model::state::{
-    Cluster, EndKind, Launch, Membership, Placement, Restore, RestoreSource, SwitchStep,
+    EndKind, Launch, Membership, Placement, Restore, RestoreSource, SwitchStep,
 };
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
@@ -106,7 +106,7 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
 pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let born = matches!(
-        draft.state.cluster.phase(),
+        draft.state.cluster().phase(),
         ClusterPhase::Forming | ClusterPhase::Formed
     );
     // The source of a later restore is not that of the other initial members.
@@ -285,7 +285,7 @@ fn launch_spec(
 ) -> Option<LaunchSpec> {
     let slot = draft.slot(index);
     let launch_config = slot.launch_config().cloned()?;
-    let start = match draft.state.cluster.phase() {
+    let start = match draft.state.cluster().phase() {
         ClusterPhase::Forming => ClusterStart::New,
         // Once the cluster has formed, `new` would start another cluster.
         _ => ClusterStart::Existing,
@@ -312,7 +312,7 @@ fn launch_spec(
     };
     let deletes_old = deletes_old && restored_bytes > 0;
     let is_restored = restore_from.is_some() || reseed_from.is_some();
-    let cluster = draft.state.cluster.incarnation().filter(|_| is_restored);
+    let cluster = draft.state.cluster().incarnation().filter(|_| is_restored);
     let first_raft_index = cluster.and_then(|it| it.first_raft_index);
     Some(LaunchSpec {
         format: FORMAT,
@@ -369,7 +369,7 @@ fn peers(draft: &Draft<'_>, index: SlotName) -> Option<Vec<InitialMember>> {
         return Some(
             draft
                 .state
-                .slots
+                .slots()
                 .iter()
                 .filter_map(|(other, slot)| {
                     let peer_url = slot.membership().enrolled()?.peer_url.clone();
@@ -384,7 +384,7 @@ fn peers(draft: &Draft<'_>, index: SlotName) -> Option<Vec<InitialMember>> {
     for member in member_list::members_now(draft.model)? {
         let recorded = draft
             .state
-            .slots
+            .slots()
             .iter()
             .find(|(_, slot)| slot.membership().member_id() == Some(member.member_id))
             .map(|(other, _)| name_among_peers(other, index));

@@ -102,7 +102,7 @@ fn why_place_is_gone(draft: &Draft<'_>, index: SlotName) -> Option<String> {
 
 /// Whether places of pods without a member have no data that a restore may need.
 fn may_be_left(state: &PersistedState) -> bool {
-    state.cluster.is_formed() || state.restore().is_none()
+    state.cluster().is_formed() || state.restore().is_none()
 }
 
 /// Whether the pod is to begin with a backup, which it can do on any agent.
@@ -128,7 +128,7 @@ fn look_for_volume(draft: &mut Draft<'_>, offer: &Offer, index: SlotName) {
     if present {
         let agent_id = placement.agent_id.clone();
         placement.stage = PlacementStage::Confirmed;
-        draft.state.avoided.remove(&agent_id);
+        draft.state.avoided_mut().remove(&agent_id);
     } else if in_use {
         return;
     }

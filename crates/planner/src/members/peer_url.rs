@@ -45,7 +45,7 @@ fn outdated<'d>(draft: &'d Draft<'_>, index: SlotName) -> Option<(&'d Enrolled, 
     let enrolled = slot.membership().enrolled()?;
     let wanted = draft.peer_url(index)?;
     let differs = wanted != enrolled.peer_url && (slot.votes() || slot.has_moved());
-    let is_formed = draft.state.cluster.is_formed();
+    let is_formed = draft.state.cluster().is_formed();
     (is_formed && differs).then_some((enrolled, wanted))
 }
 

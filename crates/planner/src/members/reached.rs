@@ -85,7 +85,7 @@ pub(crate) fn note_answer(
     let mut newest = known.unwrap_or(reached);
     newest.position = newest.position.or_later(position);
     model.see(index, |seen| seen.reached = Some(newest));
-    let recorded = model.state.slots.get(index);
+    let recorded = model.state.slots().get(index);
     let due = match recorded.and_then(|slot| Some((slot.reached()?, slot.reached_at()?)))
     {
         None => true,
@@ -103,7 +103,7 @@ pub(crate) fn note_answer(
 /// Records the newest positions of all members, in one change of the state.
 pub(crate) fn write_down(model: &mut Model, now: Timestamp) {
     for (index, reached) in model.seen_of_all(|seen| seen.reached) {
-        if let Some(slot) = model.state.slots.get_mut(index)
+        if let Some(slot) = model.state.slots_mut().get_mut(index)
             && slot.membership().member_id() == Some(reached.member_id)
         {
             slot.raise_reached(reached.position, now);

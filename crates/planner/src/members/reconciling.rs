@@ -55,7 +55,7 @@ pub(crate) fn is_out_of_sight(draft: &Draft<'_>, index: SlotName) -> bool {
 fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {
     draft
         .state
-        .slots
+        .slots()
         .iter()
         .filter(|(index, _)| !draft.accept_in_flight(*index))
         .filter_map(|(index, slot)| match slot.running() {

@@ -26,7 +26,7 @@ pub(super) fn remove(
     members: &[MemberSeen],
 ) {
     let is_lost = draft.slot(pod).membership().is_lost();
-    let overrides = &draft.state.overrides;
+    let overrides = draft.state.overrides();
     let pause = overrides.interruption_over(PlanName::Decommission, pod);
     if let Some(pause) = pause.filter(|_| !is_lost && !draft.model.target.wants(pod)) {
         return draft.wait(pod, pause.into());

@@ -96,19 +96,23 @@ impl Programs {
 impl PersistedState {
     /// The launch configurations of all members.
     pub fn launch_configs_in_use(&self) -> impl Iterator<Item = &LaunchConfig> {
-        self.slots.values().filter_map(|slot| slot.launch_config())
+        self.slots()
+            .values()
+            .filter_map(|slot| slot.launch_config())
     }
 
     /// The launch configurations of all members, and those that a failed update would return to.
     pub fn launch_configs(&self) -> impl Iterator<Item = &LaunchConfig> {
-        let updating = self.slots.values().filter_map(|slot| slot.updating());
+        let updating = self.slots().values().filter_map(|slot| slot.updating());
         let before = updating.filter_map(|updating| updating.previous_config.as_ref());
         self.launch_configs_in_use().chain(before)
     }
 
     /// The same, mutable.
     pub fn launch_configs_mut(&mut self) -> impl Iterator<Item = &mut LaunchConfig> {
-        self.slots.values_mut().flat_map(Slot::launch_configs_mut)
+        self.slots_mut()
+            .values_mut()
+            .flat_map(Slot::launch_configs_mut)
     }
 }
 

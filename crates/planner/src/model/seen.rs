@@ -79,7 +79,7 @@ impl Model {
         &self,
         of: impl Fn(&Seen) -> Option<T>,
     ) -> BTreeMap<SlotName, T> {
-        let names = self.state.slots.names();
+        let names = self.state.slots().names();
         names
             .filter_map(|name| Some((name, of(self.seen(name))?)))
             .collect()

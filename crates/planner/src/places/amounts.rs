@@ -22,7 +22,7 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// gets at its next launch. The volume's kind of disk and the peer port stay as they are.
 pub(crate) fn wanted(model: &Model, slot: &Slot) -> Option<Needs> {
     let is_leaving = slot.replacement().has_successor();
-    let is_formed = model.state.cluster.is_formed();
+    let is_formed = model.state.cluster().is_formed();
     if !is_formed || is_leaving || !slot.votes() {
         return None;
     }

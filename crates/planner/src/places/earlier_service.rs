@@ -11,7 +11,7 @@ use crate::model::state::PersistedState;
 /// Which agents have reservations of this service that its state does not know, if
 /// nothing was ever begun under this state.
 pub(crate) fn found(model: &Model, state: &PersistedState) -> Option<Condition> {
-    let slots = state.slots.values();
+    let slots = state.slots().values();
     if state.has_begun() || model.target.new_cluster {
         return None;
     }

@@ -14,13 +14,13 @@ pub(crate) fn excluding_constraint<'m>(
     state: &PersistedState,
     pod: SlotName,
 ) -> Option<&'m Constraint> {
-    let placement = state.slots.get(pod)?.placement()?;
+    let placement = state.slots().get(pod)?.placement()?;
     let agent = model.observed.agents.as_ref()?.get(&placement.agent_id)?;
     // While another pod has no agent, an even spread would look uneven. Only rules about the agent itself count then.
     let others: Option<Vec<Spot<'_>>> = (0..model.target.members)
         .map(SlotName::of)
         .filter(|other| *other != pod.current())
-        .map(|other| state.slots.get(other)?.placement().map(Spot::from))
+        .map(|other| state.slots().get(other)?.placement().map(Spot::from))
         .collect();
     let others = others.unwrap_or_default();
     let mut rules = model.target.placement.constraints().iter();

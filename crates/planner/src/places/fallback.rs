@@ -19,17 +19,18 @@ pub(super) fn candidates<'m>(
     state: &PersistedState,
     pod: SlotName,
 ) -> Vec<Cow<'m, Target>> {
-    let slot = &state.slots[pod];
+    let slot = &state.slots()[pod];
     let target = Cow::Borrowed(&model.target);
     let is_moving = slot.is_moved_by_update();
     let is_halted = slot
         .update_failure()
         .is_some_and(|failure| !failure.is_rolled_back());
-    if !state.cluster.is_formed() || is_moving || is_halted {
+    if !state.cluster().is_formed() || is_moving || is_halted {
         return vec![target];
     }
     let failure = failure(model, state);
-    let is_lost = slot.is_deployed() && !slot.votes() && !state.slots.has(pod.leaving());
+    let is_lost =
+        slot.is_deployed() && !slot.votes() && !state.slots().has(pod.leaving());
     if failure.is_none() && !is_lost {
         return vec![target];
     }
@@ -64,11 +65,11 @@ pub(crate) fn accepts(
 
 fn failure<'r>(model: &Model, state: &'r PersistedState) -> Option<&'r UpdateFailure> {
     state
-        .slots
+        .slots()
         .values()
         .filter(|slot| {
             !state
-                .overrides
+                .overrides()
                 .is_forced(PlanName::Update, slot.pod().slot())
         })
         .filter_map(|slot| slot.update_failure())
@@ -81,7 +82,7 @@ fn previous_placement<'r>(
     state: &'r PersistedState,
     pod: SlotName,
 ) -> Option<&'r Placement> {
-    let slot = &state.slots[pod];
+    let slot = &state.slots()[pod];
     let mut placements: Vec<&Placement> = Vec::new();
     if slot.update_failure().is_some() {
         placements.extend(
@@ -90,14 +91,14 @@ fn previous_placement<'r>(
                 .filter(|own| own.notes.was_used),
         );
         let former = state
-            .abandoned
+            .abandoned()
             .iter()
             .rfind(|old| old.pod.slot() == pod && !old.fate.is_due());
         if !slot.votes() {
             placements.extend(former.map(|old| &old.placement));
         }
     }
-    let voters = state.slots.values().filter(|other| other.votes());
+    let voters = state.slots().values().filter(|other| other.votes());
     placements.extend(voters.filter_map(|voter| voter.placement()));
     placements.into_iter().find(|placement| {
         placement.needs != model.target.needs || !model.suits_place(placement)

@@ -45,7 +45,7 @@ const REFUSE_FOR: Duration = Duration::from_secs(60);
 pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     draft.state.forget_released_volumes();
     let is_undecided = |place: &AbandonedPlacement| place.fate == Fate::Keep;
-    if draft.state.abandoned.iter().any(is_undecided) {
+    if draft.state.abandoned().iter().any(is_undecided) {
         let voters_have_all = voters_have_all(draft);
         // While a place was kept, its offers were declined, so they are requested again.
         draft.wants_declined_offers |= release_guard::mark_unneeded(
@@ -55,7 +55,7 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         );
     }
     let has_quorum = has_proved_quorum(draft);
-    let abandoned = std::mem::take(&mut draft.state.abandoned);
+    let abandoned = std::mem::take(draft.state.abandoned_mut());
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
         let reservation_id = &place.placement.reservation_id;
@@ -120,13 +120,13 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         }
         kept.push(place);
     }
-    draft.state.abandoned = kept;
+    *draft.state.abandoned_mut() = kept;
 }
 
 /// Forgets a place after its agent has unreserved everything. If a disk provider is
 /// involved, only offers show that both are done.
 pub(crate) fn forget_what_was_given_back(state: &mut PersistedState, done: &OperationId) {
-    state.abandoned.retain(|place| {
+    state.abandoned_mut().retain(|place| {
         let disk = place.placement.disk.as_ref();
         let has_provider = disk.is_some_and(|disk| disk.source.provider_id.is_some());
         let is_done = place.placement.unreserve_operation() == *done;
@@ -141,7 +141,7 @@ pub(crate) fn forget_what_was_given_back(state: &mut PersistedState, done: &Oper
 pub(crate) fn are_looked_for(draft: &Draft<'_>) -> bool {
     draft
         .state
-        .abandoned
+        .abandoned()
         .iter()
         .any(|place| place.fate.is_due())
 }
@@ -154,10 +154,10 @@ pub(crate) fn look_again_after(draft: &Draft<'_>) -> Duration {
         place.fate == Fate::Superseded
             && !release_guard::is_covered(&draft.state, place, has_quorum)
     };
-    if draft.state.abandoned.iter().any(awaits_voters) {
+    if draft.state.abandoned().iter().any(awaits_voters) {
         return PROVED_AFTER;
     }
-    let mut places = draft.state.abandoned.iter();
+    let mut places = draft.state.abandoned().iter();
     match places.any(|place| place.partial_since.is_some()) {
         true => REST_AFTER,
         false => REFUSE_FOR,
@@ -194,10 +194,10 @@ fn voters_have_all(draft: &Draft<'_>) -> bool {
     // another pod.
     let nobody_is_joining = draft
         .state
-        .slots
+        .slots()
         .values()
         .all(|slot| slot.votes() || *slot.membership() == Membership::Absent);
-    draft.state.cluster.is_formed() && nobody_is_joining && unproved(draft).is_none()
+    draft.state.cluster().is_formed() && nobody_is_joining && unproved(draft).is_none()
 }
 
 fn is_being_given_back(draft: &Draft<'_>, reservation_id: &ReservationId) -> bool {
@@ -280,14 +280,14 @@ mod tests {
     fn what_the_agent_has_taken_back_is_forgotten() {
         let check = |done: &str, expected: &[&str]| {
             let mut state = PersistedState::new(TargetId("t".into()));
-            state.abandoned = vec![
+            *state.edit_abandoned() = vec![
                 place("given-back", Fate::GiveBack, None),
                 place("kept", Fate::Keep, None),
                 place("in-part", Fate::GiveBack, Some("provider")),
             ];
             forget_what_was_given_back(&mut state, &OperationId(done.into()));
             let left: Vec<&str> = state
-                .abandoned
+                .abandoned()
                 .iter()
                 .map(|place| place.placement.reservation_id.0.as_str())
                 .collect();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId, PortRange, ReservationId, ReservedFor};
 use crate::model::refusal::{self, OfferRefusal};
-use crate::model::state::{Cluster, PersistedState};
+use crate::model::state::PersistedState;
 use crate::turn::draft::Draft;
 use crate::words::{OffersRefused, PortCause};
 
@@ -21,7 +21,7 @@ pub(crate) fn explained(
     let mut others = BTreeMap::new();
     for (agent_id, refusal) in refusals {
         let agent = known.and_then(|agents| agents.get(agent_id));
-        let avoided = draft.state.avoided.get(agent_id);
+        let avoided = draft.state.avoided().get(agent_id);
         match (refusal, agent, avoided) {
             (OfferRefusal::Port { port }, Some(agent), _)
                 if let Some(cause) = port_cause(&draft.state, agent, *port) =>
@@ -43,7 +43,7 @@ pub(crate) fn explained(
     explained.needed = [needs.client_port, needs.peer_port];
     explained.refusals = refusal::count(&others);
     // Later, other ports mean another member for each pod.
-    if draft.state.cluster.phase() == ClusterPhase::Absent {
+    if draft.state.cluster().phase() == ClusterPhase::Absent {
         explained.instead = offered_by_all(&without_port);
     }
     explained
@@ -90,7 +90,7 @@ fn port_cause(
 }
 
 fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
-    let mut slots = state.slots.iter();
+    let mut slots = state.slots().iter();
     let member = slots.find(|(_, slot)| {
         let placement = slot.placement();
         placement.is_some_and(|placement| placement.reservation_id == *id)
@@ -98,7 +98,7 @@ fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
     if let Some((slot, _)) = member {
         return Some(PortCause::OfPod(slot));
     }
-    let mut abandoned = state.abandoned.iter();
+    let mut abandoned = state.abandoned().iter();
     let old = abandoned.find(|old| old.placement.reservation_id == *id)?;
     Some(PortCause::Kept {
         pod: old.pod.slot(),

@@ -25,7 +25,7 @@ use crate::model::effect::Operation;
 use crate::model::offer::{AgentFacts, Disk, Offer, ReservationId, VolumeId};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
-use crate::model::state::{Cluster, Membership, NewPlace, Placement, PlacementStage};
+use crate::model::state::{Membership, NewPlace, Placement, PlacementStage};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::model::{Model, refusal};
@@ -111,7 +111,7 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
 
 /// A pod that is being repaired, and needs another agent for that.
 pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<SlotName> {
-    if !draft.state.cluster.is_formed() {
+    if !draft.state.cluster().is_formed() {
         return None;
     }
     draft.wanted_pods().find(|pod| {
@@ -132,7 +132,7 @@ pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<SlotName> {
 /// are fixed.
 pub(crate) fn wants_place(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
-    let stage_allows = match draft.state.cluster.phase() {
+    let stage_allows = match draft.state.cluster().phase() {
         ClusterPhase::Absent => true,
         ClusterPhase::Forming | ClusterPhase::Stopping => false,
         ClusterPhase::Formed => *slot.membership() == Membership::Absent,
@@ -242,7 +242,7 @@ fn place(draft: &mut Draft<'_>, index: SlotName) {
 fn places_of_others(draft: &Draft<'_>, index: SlotName) -> BTreeMap<SlotName, Placement> {
     draft
         .state
-        .slots
+        .slots()
         .iter()
         .filter(|(other, _)| *other != index)
         .filter_map(|(other, slot)| Some((other, slot.placement().cloned()?)))
@@ -343,7 +343,7 @@ fn describe_room(target: &Target, room: usize, agents: usize) -> String {
 
 fn next_agent_to_be_tried(draft: &Draft<'_>) -> Option<Timestamp> {
     let now = draft.now();
-    let avoided = draft.state.avoided.values();
+    let avoided = draft.state.avoided().values();
     avoided
         .map(|avoided| avoided.until)
         .filter(|until| *until > now)

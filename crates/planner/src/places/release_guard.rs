@@ -66,12 +66,15 @@ pub(super) fn mark_unneeded(
     let mut kept_for = BTreeSet::new();
     let mut changes = Vec::new();
     // The newest volume of a pod is last.
-    for (position, former) in state.abandoned.iter().enumerate().rev() {
+    for (position, former) in state.abandoned().iter().enumerate().rev() {
         let protection = state.protection(&former.placement.reservation_id);
         if former.fate != Fate::Keep || protection == Some(Protection::Unsaved) {
             continue;
         }
-        let is_unneeded = state.slots.get(former.pod.slot()).is_some_and(Slot::votes)
+        let is_unneeded = state
+            .slots()
+            .get(former.pod.slot())
+            .is_some_and(Slot::votes)
             || !target.wants(former.pod.slot())
             || kept_for.contains(&former.pod);
         if state.lifecycle() == Lifecycle::Absent {
@@ -84,7 +87,7 @@ pub(super) fn mark_unneeded(
         }
     }
     for &(position, fate) in &changes {
-        state.abandoned[position].fate = fate;
+        state.abandoned_mut()[position].fate = fate;
     }
     !changes.is_empty()
 }
@@ -109,7 +112,7 @@ pub(crate) fn release_for_operator(
     fate: Fate,
 ) {
     state.clear_unread(volume, Clearance::Released);
-    for former in &mut state.abandoned {
+    for former in state.abandoned_mut() {
         if former.placement.reservation_id == *volume {
             former.fate = fate;
         }
@@ -118,11 +121,11 @@ pub(crate) fn release_for_operator(
 
 /// Protects a volume whose save has failed. A release that was approved in the meantime counted on the backup.
 pub(crate) fn withdraw_approval(state: &mut PersistedState, volume: &ReservationId) {
-    if state.uninstall.is_some() {
+    if state.uninstall().is_some() {
         return;
     }
     state.mark_unread(volume);
-    for former in &mut state.abandoned {
+    for former in state.abandoned_mut() {
         if former.placement.reservation_id == *volume && former.fate.is_due() {
             former.fate = Fate::KeepForOperator;
         }
@@ -132,8 +135,8 @@ pub(crate) fn withdraw_approval(state: &mut PersistedState, volume: &Reservation
 /// Approves the release of all former volumes of a service that is being uninstalled. Returns whether one was kept.
 pub(crate) fn release_for_uninstall(state: &mut PersistedState) -> bool {
     let mut was_kept = false;
-    if state.uninstall.is_some() {
-        for former in &mut state.abandoned {
+    if state.uninstall().is_some() {
+        for former in state.abandoned_mut() {
             was_kept |= former.fate != Fate::GiveBack;
             former.fate = Fate::GiveBack;
         }
@@ -190,7 +193,7 @@ pub(super) fn request_permit<'a>(
             ReleaseGround::Superseded
         }
         Fate::Superseded => return Err(Retention::Needed),
-        Fate::GiveBack if state.uninstall.is_some() => ReleaseGround::Uninstall,
+        Fate::GiveBack if state.uninstall().is_some() => ReleaseGround::Uninstall,
         Fate::GiveBack if former.superseded.is_empty() => ReleaseGround::NeverUsed,
         Fate::GiveBack => ReleaseGround::Superseded,
     };
@@ -202,7 +205,7 @@ pub(super) fn is_needed(state: &PersistedState, former: &AbandonedPlacement) -> 
     // The cluster counts on a lost member until it is removed. It may even become a voter at this moment.
     let is_still_member = [former.pod.slot(), SlotName::Leaving(former.pod)]
         .into_iter()
-        .filter_map(|pod| state.slots.get(pod))
+        .filter_map(|pod| state.slots().get(pod))
         .any(|slot| slot.membership().is_lost());
     !former.fate.is_due()
         || is_still_member
@@ -216,7 +219,7 @@ pub fn release_ground(
     id: &ReservationId,
 ) -> Option<ReleaseGround> {
     let former = state
-        .abandoned
+        .abandoned()
         .iter()
         .find(|former| former.placement.reservation_id == *id)?;
     Some(request_permit(state, former, true, true).ok()?.ground)

@@ -91,19 +91,19 @@ impl<'m> Draft<'m> {
 
     /// The names of all slots, in order.
     pub(crate) fn slot_names(&self) -> Vec<SlotName> {
-        self.state.slots.names().collect()
+        self.state.slots().names().collect()
     }
 
     pub(crate) fn slot(&self, index: SlotName) -> &Slot {
-        &self.state.slots[index]
+        &self.state.slots()[index]
     }
 
     /// The slot, mutable. A pod without one gets one.
     pub(crate) fn slot_mut(&mut self, index: SlotName) -> &mut Slot {
-        if !self.state.slots.has(index) && !index.is_leaving() {
-            self.state.slots.insert(index.pod(), Slot::default());
+        if !self.state.slots().has(index) && !index.is_leaving() {
+            self.state.slots_mut().insert(index.pod(), Slot::default());
         }
-        let slot = self.state.slots.get_mut(index);
+        let slot = self.state.slots_mut().get_mut(index);
         slot.unwrap_or_else(|| panic!("no member slot is called {index}"))
     }
 
@@ -251,20 +251,20 @@ impl<'m> Draft<'m> {
             "members change one at a time"
         );
         debug_assert!(
-            self.state.cluster.is_formed()
-                || !self.model.state.cluster.is_formed()
+            self.state.cluster().is_formed()
+                || !self.model.state.cluster().is_formed()
                 || self.state.restore().is_some(),
             "a formed cluster is given up only for other data"
         );
         debug_assert!(
             self.state
-                .slots
+                .slots()
                 .names()
                 .is_sorted_by(|one, next| one < next),
             "a pod has one seat, and at most one more that hands over"
         );
         let is_in_use = |placement: &Placement| {
-            let slots = self.state.slots.values();
+            let slots = self.state.slots().values();
             let mut places = slots.filter_map(|slot| slot.placement());
             places.any(|place| place.volume_id == placement.volume_id)
         };
@@ -285,7 +285,7 @@ impl<'m> Draft<'m> {
                 pod,
                 generation: self
                     .state
-                    .slots
+                    .slots()
                     .get(pod)
                     .map_or(PodGeneration::default(), |slot| slot.generation()),
                 offer_id: accept.offer_id,

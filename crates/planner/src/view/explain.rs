@@ -203,7 +203,7 @@ fn reason_of_task(
 
 /// What a started member of a new cluster waits for, if so many others have failed that they cannot elect a leader.
 fn wait_for_initial_members(draft: &Draft<'_>) -> Option<String> {
-    let slots = draft.state.slots.values();
+    let slots = draft.state.slots().values();
     let initial_members: Vec<&Slot> = slots
         .filter(|slot| matches!(slot.membership(), Membership::InitialMember(_)))
         .collect();

@@ -78,7 +78,7 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
         }
         None => {
             let release = Action::plan(PlanCommand::Resume, PlanName::Decommission);
-            let who = if persisted.slots.has(pod.slot()) {
+            let who = if persisted.slots().has(pod.slot()) {
                 "its former member "
             } else {
                 ""

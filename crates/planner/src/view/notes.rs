@@ -20,7 +20,7 @@ pub fn notes(model: &Model) -> Vec<String> {
 
 pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
     let mut notes: Vec<Condition> = notices::notes(model).collect();
-    notes.extend(model.state.unmanaged.iter().map(|member| {
+    notes.extend(model.state.unmanaged().iter().map(|member| {
         let cause =
             format!("The cluster has {member}, which the scheduler does not manage");
         Condition::new(
@@ -29,7 +29,7 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
             cause,
         )
     }));
-    for (name, slot) in model.state.slots.iter() {
+    for (name, slot) in model.state.slots().iter() {
         notes.extend(lost_zone(model, slot));
         let Some(placement) = slot.placement() else {
             continue;
@@ -58,7 +58,7 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
 /// A pod that is down with its whole zone, and what keeps it from going elsewhere.
 fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
     let (name, state, target) = (slot.name(), &model.state, &model.target);
-    let last = state.abandoned.iter().rfind(|old| old.pod.slot() == name);
+    let last = state.abandoned().iter().rfind(|old| old.pod.slot() == name);
     let domain = slot
         .placement()
         .or(last.map(|old| &old.placement))?

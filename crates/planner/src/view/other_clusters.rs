@@ -86,7 +86,7 @@ fn tasks_of<'m>(model: &'m Assessment<'_>, cluster: ClusterId) -> Vec<&'m Labell
 }
 
 fn recorded(model: &Model) -> String {
-    match model.state.cluster.incarnation() {
+    match model.state.cluster().incarnation() {
         Some(cluster) => {
             format!("cluster {}", cluster.cluster_id)
         }

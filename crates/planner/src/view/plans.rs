@@ -17,7 +17,6 @@ use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::state::RestoreStage;
 use crate::words::WaitingReason;
 
 pub(crate) mod left_undone;
@@ -180,7 +179,7 @@ pub fn plans(
     waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> Vec<PlanView> {
     let model = &assess(model);
-    if let Some(uninstall) = &model.state.uninstall {
+    if let Some(uninstall) = model.state.uninstall() {
         return vec![uninstalling::plan(model, uninstall, waiting)];
     }
     PlanName::ALL
@@ -250,7 +249,7 @@ fn has_failed_restore(model: &Model) -> bool {
 
 /// Why this part waits for an operator. Wider or narrower parts do not count.
 fn interruption(model: &Model, part: &PlanPart) -> Option<WaitingReason> {
-    let found = model.state.overrides.interruption(part)?;
+    let found = model.state.overrides().interruption(part)?;
     Some(found.into())
 }
 
@@ -277,12 +276,12 @@ fn recovering(
     waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> Vec<PhaseView> {
     // A leaving member belongs to the step of its successor.
-    let slots = model.state.slots.names();
+    let slots = model.state.slots().names();
     slots
         .filter(|index| !index.is_leaving() && needs_recovery(model, *index))
         .map(|index| {
             let mut step = step(model, waiting, PlanName::Recovery, index);
-            if model.state.overrides.is_forced(PlanName::Recovery, index) {
+            if model.state.overrides().is_forced(PlanName::Recovery, index) {
                 step.status = Status::Complete;
             }
             let name = PhaseName::of(PlanName::Recovery, index);
@@ -302,7 +301,8 @@ fn deploy_step(
 ) -> StepView {
     let step = step(model, waiting, PlanName::Deploy, index);
     // A cluster that was adopted from its volumes has yet to serve.
-    if plan_order::is_deployed(&model.state, index) && !model.state.cluster.is_unknown() {
+    if plan_order::is_deployed(&model.state, index) && !model.state.cluster().is_unknown()
+    {
         StepView {
             status: Status::Complete,
             waiting: None,
@@ -367,7 +367,7 @@ fn step(
 
 /// How close a pod is to a healthy voter.
 fn step_status(model: &Assessment<'_>, index: SlotName) -> Status {
-    let Some(slot) = model.state.slots.get(index) else {
+    let Some(slot) = model.state.slots().get(index) else {
         return Status::Pending;
     };
     // A cancellation does not undo the stop.
@@ -377,7 +377,7 @@ fn step_status(model: &Assessment<'_>, index: SlotName) -> Status {
     }
     if model.status(index).is_serving() {
         // A replacement is complete once the old member has left.
-        return match model.state.slots.has(index.leaving()) {
+        return match model.state.slots().has(index.leaving()) {
             true => Status::Started,
             false => Status::Complete,
         };

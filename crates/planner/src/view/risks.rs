@@ -8,24 +8,22 @@ use crate::changes::replacement;
 use crate::health::{links, quorum, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::state::{
-    Cluster, NewPlace, ReplaceCause, ReplaceOptions, UnmanagedMember,
-};
+use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions, UnmanagedMember};
 
 /// All that hold, the most urgent first.
 pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let state = &model.state;
     if !matches!(
-        state.cluster.phase(),
+        state.cluster().phase(),
         ClusterPhase::Forming | ClusterPhase::Formed
     ) {
         return Vec::new();
     }
-    let unmanaged = state.unmanaged.iter().filter(|member| {
+    let unmanaged = state.unmanaged().iter().filter(|member| {
         !tolerance::is_linked(model, member) && !is_for_paused_pod(model, member)
     });
     let deleted = state
-        .slots
+        .slots()
         .names()
         .filter(|pod| links::is_data_deleted(model, *pod));
     unmanaged
@@ -39,7 +37,7 @@ pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 fn is_for_paused_pod(model: &Model, member: &UnmanagedMember) -> bool {
     let paused = model
         .state
-        .slots
+        .slots()
         .values()
         .filter(|slot| slot.paused().is_some());
     let mut places = paused.filter_map(|slot| slot.placement());
@@ -75,7 +73,7 @@ fn deleted_data(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let condition = Condition::new(Code::DataDeleted, pod, cause);
     // The data has gone with a process that has ended.
     let answers = model.responds(pod);
-    if !answers || pod.is_leaving() || model.state.slots[pod].is_to_be_replaced() {
+    if !answers || pod.is_leaving() || model.state.slots()[pod].is_to_be_replaced() {
         return condition;
     }
     let validate = |place| {

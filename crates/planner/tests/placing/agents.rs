@@ -207,7 +207,7 @@ pub(crate) fn decide(model: &Model, now: Timestamp) -> Decision {
 /// Where pods are placed, and why others are not: `0@a 1@b 2: no offer ...`.
 pub(crate) fn places(decision: &Decision) -> String {
     let mut words = Vec::new();
-    for (index, pod) in decision.state.slots.iter() {
+    for (index, pod) in decision.state.slots().iter() {
         match pod.placement() {
             Some(placement) => {
                 words.push(format!("{}@{}", index.pod().0, placement.agent_id))

@@ -154,7 +154,7 @@ fn agents_that_failed_are_named() {
     let mut model = placed_on_a(2);
     let known = ["a", "b"].map(|line| facts(&offer(line)));
     model.apply(Event::Agents(known.into()), T0);
-    let placement = model.state.slots[SlotName::of(0)]
+    let placement = model.state.slots()[SlotName::of(0)]
         .placement()
         .cloned()
         .unwrap();

@@ -191,7 +191,7 @@ proptest! {
         }
         let placed: Vec<&Placement> = decision
             .state
-            .slots
+            .slots()
             .values()
             .filter_map(|pod| pod.placement())
             .collect();
@@ -205,7 +205,7 @@ proptest! {
                 }
             }
         }
-        for (index, pod) in decision.state.slots.iter() {
+        for (index, pod) in decision.state.slots().iter() {
             let explained = pod.placement().is_some() || decision.waiting.contains_key(&index);
             prop_assert!(explained, "{index} waits in silence");
         }

@@ -97,7 +97,7 @@ fn check(change: impl FnOnce(&mut Found), expected: &str) {
 
 fn in_words(state: &PersistedState) -> String {
     let mut text = String::new();
-    for (index, pod) in state.slots.iter() {
+    for (index, pod) in state.slots().iter() {
         let what = match pod.membership() {
             Membership::Voter(_) => "voter",
             Membership::Learner(_) => "learner",
@@ -114,7 +114,7 @@ fn in_words(state: &PersistedState) -> String {
         };
         writeln!(text, "{index}: {what} {id} at {place} {runs}").unwrap();
     }
-    for old in &state.abandoned {
+    for old in state.abandoned() {
         let (pod, address) = (old.pod, &old.placement.address);
         writeln!(text, "{pod} has left {address}").unwrap();
     }
@@ -228,12 +228,12 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
 #[test]
 fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let mut model = model_that_compares();
-    let two = model.state.slots.get_mut(SlotName::of(2)).unwrap();
+    let two = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
     two.edit_launch().as_mut().unwrap().paused = true;
     let kill = "kill etcd-2";
     let decision = plan(&model, &turn_at(NOW));
     assert!(!decision.to_string().contains(kill), "{decision}");
-    let own = model.state.slots[SlotName::of(2)]
+    let own = model.state.slots()[SlotName::of(2)]
         .launch_config()
         .cloned()
         .unwrap();
@@ -246,7 +246,7 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     model.apply(Event::TargetChanged { id, target }, NOW);
     let decision = plan(&model, &turn_at(NOW));
     assert!(decision.to_string().contains(kill), "{decision}");
-    let launch_config = decision.state.slots[SlotName::of(2)]
+    let launch_config = decision.state.slots()[SlotName::of(2)]
         .launch_config()
         .unwrap();
     assert_eq!(
@@ -280,11 +280,11 @@ fn compare(volumes: &[Volume]) -> Vec<u16> {
     let hosts = Hosts::adopted(&volumes.iter().map(host).collect::<Vec<_>>());
     let state = &hosts.run.model.state;
     let in_slots = state
-        .slots
+        .slots()
         .values()
         .filter(|slot| slot.placement().is_some());
     assert_eq!(
-        in_slots.count() + state.abandoned.len(),
+        in_slots.count() + state.abandoned().len(),
         volumes.iter().filter(|volume| **volume != SILENT).count(),
         "no volume is forgotten"
     );
@@ -385,7 +385,7 @@ fn what_is_not_taken_over() {
 #[test]
 fn a_service_that_was_taken_over_goes_on() {
     let mut model = service(Parallel, 3);
-    let mut before = model.state.slots.clone();
+    let mut before = model.state.slots().clone();
     before
         .values_mut()
         .for_each(|slot| slot.edit_notes().was_used = true);
@@ -393,7 +393,7 @@ fn a_service_that_was_taken_over_goes_on() {
     let state = adopted(&found(), &model.target).unwrap();
     model.apply(Event::Adopted(Box::new(state)), NOW);
     for (index, pod) in before.iter() {
-        let now = &model.state.slots[index];
+        let now = &model.state.slots()[index];
         assert_eq!(now.placement(), pod.placement());
         assert_eq!(now.membership(), pod.membership());
     }
@@ -419,7 +419,7 @@ fn a_service_that_was_taken_over_goes_on() {
 #[test]
 fn members_start_again_on_their_volumes() {
     let mut model = service(Parallel, 3);
-    let mut before = model.state.slots.clone();
+    let mut before = model.state.slots().clone();
     before
         .values_mut()
         .for_each(|slot| slot.edit_notes().was_used = true);
@@ -429,7 +429,7 @@ fn members_start_again_on_their_volumes() {
     let answer = found.answers.remove(0);
     found.answers.clear();
     model.state = adopted(&found, &model.target).unwrap();
-    for pod in model.state.slots.values_mut() {
+    for pod in model.state.edit_slots().values_mut() {
         let index = pod.name();
         assert_eq!(pod.membership().member_id().unwrap().0, 0);
         *pod.edit_launch() = before[index].launch().cloned();
@@ -437,14 +437,14 @@ fn members_start_again_on_their_volumes() {
     let pod = SlotName::of(0);
     model.observe_at(Observation::Probe(pod, Ok(answer)), NOW);
     for (index, pod) in before.iter() {
-        let now = &model.state.slots[index];
+        let now = &model.state.slots()[index];
         assert_eq!(now.membership(), pod.membership());
         assert_eq!(now.placement(), pod.placement());
         let launch = now.launch().unwrap();
         assert_eq!(launch.task_id, pod.launch().unwrap().task_id);
         assert_eq!(launch.member_id, pod.membership().member_id());
     }
-    let cluster = model.state.cluster.incarnation().unwrap();
+    let cluster = model.state.cluster().incarnation().unwrap();
     assert_eq!(cluster.cluster_id.0, 1);
     let decision = plan(&model, &turn_at(NOW)).to_string();
     assert!(!decision.contains("kill"), "{decision}");
@@ -453,11 +453,11 @@ fn members_start_again_on_their_volumes() {
 /// Mesos tells nothing of the volume as long as it does not reach the agent.
 fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     let place = |model: &mut Model| {
-        let pod = model.state.slots.get_mut(SlotName::of(2)).unwrap();
+        let pod = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
         pod.placement().cloned().unwrap()
     };
     let known = place(&mut model);
-    let pod = model.state.slots.get_mut(SlotName::of(2)).unwrap();
+    let pod = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
     pod.edit_placement().as_mut().unwrap().volume_id.0.clear();
     let shown = ReservedBundle {
         pod: Some(SlotName::of(2)),
@@ -501,5 +501,5 @@ fn what_is_left_is_listed_before_it_is_told() {
     model.apply(why(), NOW);
     assert!(model.observed.not_adopted.is_some());
     let left = pod(0).placement().cloned().unwrap().reservation_id;
-    assert_eq!(model.state.shown_as_left, BTreeSet::from([left]));
+    assert_eq!(model.state.shown_as_left(), &BTreeSet::from([left]));
 }

@@ -24,7 +24,7 @@ fn etcd(version: &str) -> Programs {
 fn wanting(version: &str, running: [&str; 3]) -> Model {
     let mut model = service(Parallel, 3);
     for (index, version) in (0..).map(SlotName::of).zip(running) {
-        let pod = model.state.slots.get_mut(index).unwrap();
+        let pod = model.state.edit_slots().get_mut(index).unwrap();
         pod.edit_launch_config().as_mut().unwrap().program = etcd(version);
         says(&mut model, index, |answer| answer.version = version.into());
     }
@@ -127,7 +127,7 @@ fn a_snapshot_comes_first() {
     snapshot_at(&mut model, Timestamp(NOW.0 - 600_000));
     check_turn(&model, BEGUN);
     // One that was taken before another change.
-    model.state.snapshot.as_mut().unwrap().target = TargetId("t1".into());
+    model.state.edit_snapshot().as_mut().unwrap().target = TargetId("t1".into());
     check_turn(&model, wanted);
 }
 
@@ -247,7 +247,7 @@ fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
 fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
     let mut model = wanting("3.5.36", ["3.5.36", "3.4.23", "3.4.23"]);
     crash_again_and_again(&mut model, &[1, 2]);
-    let first = model.state.slots.get_mut(SlotName::of(0)).unwrap();
+    let first = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
     *first.edit_update() = Update::Restarting(UpdateAttempt {
         since: NOW,
         generation: PodGeneration::default(),
@@ -323,7 +323,7 @@ fn a_member_that_is_not_well_is_not_kept_from_the_rest() {
     model.target.tuning.heartbeat_interval_ms = 150;
     let turn = turn_at(NOW);
     let state = plan(&model, &turn).state;
-    let launch_config = state.slots[SlotName::of(2)]
+    let launch_config = state.slots()[SlotName::of(2)]
         .launch_config()
         .cloned()
         .unwrap();
@@ -344,7 +344,7 @@ fn going_back_takes_a_program() {
         // This scheduler has only just started to measure.
         model.target.update_timeout_ms = 0;
         let launch_config = Some(model.target.launch_config(model.target.tls));
-        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+        let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         let from = std::mem::replace(pod.edit_launch_config(), launch_config);
         *pod.edit_generation() = pod.generation().next();
         pod.edit_launch().as_mut().unwrap().generation = pod.generation();
@@ -358,7 +358,7 @@ fn going_back_takes_a_program() {
         let turn = turn_at(NOW);
         says(&mut model, SlotName::of(1), |answer| answer.leader = None);
         let state = plan(&model, &turn).state;
-        let pod = &state.slots[SlotName::of(1)];
+        let pod = &state.slots()[SlotName::of(1)];
         let version = pod.launch_config().unwrap().program.version.unwrap();
         let is_rolled_back = pod.update_failure().unwrap().is_rolled_back();
         (version.to_string(), is_rolled_back)
@@ -392,8 +392,8 @@ fn going_back() -> Model {
 fn etcd_makes_its_data_ready_before_members_go_back() {
     let before = "before the upgrade:";
     let mut model = going_back();
-    // The copy of all data comes before any change of it.
-    model.state.snapshot = None;
+    // The copy of all data comes before any change of *it.
+    *model.state.edit_snapshot() = None;
     check_turn(
         &model,
         &format!("take a snapshot\netcd-1: {before} taking a snapshot of all data"),

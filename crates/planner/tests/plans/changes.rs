@@ -21,7 +21,7 @@ pub(super) fn changed(model: Model, update_strategy: DeployStrategy) -> Model {
 
 /// What is wanted was tried beside every member, whose etcds would take it.
 pub(super) fn taken_by_all(model: &mut Model) {
-    for index in model.state.slots.clone().names() {
+    for index in model.state.slots().clone().names() {
         let trial = Trial {
             id: "t2/0".into(),
             first_asked: NOW,
@@ -52,10 +52,10 @@ pub(super) fn drained(model: &mut Model, pod: SlotName) {
 /// All have answered for a minute.
 pub(super) fn settle(model: &mut Model) {
     let since = Timestamp(NOW.0 - 60_000);
-    for index in model.state.slots.clone().names() {
+    for index in model.state.slots().clone().names() {
         model.see(index, |it| it.set_answering_since(Some(since)));
         model.see(index, |it| it.set_healthy_since(Some(since)));
-        let pod = &model.state.slots[index];
+        let pod = &model.state.slots()[index];
         let launch = pod.launch().unwrap();
         let seen = TaskSeen {
             task_id: launch.task_id.clone(),
@@ -187,7 +187,7 @@ fn the_canary_of_an_update() {
         let launch_config = Some(model.target.launch_config(model.target.tls));
         *model
             .state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(1))
             .unwrap()
             .edit_launch_config() = launch_config;
@@ -222,7 +222,7 @@ fn an_update_that_fails() {
         let target = model.target_id.clone();
         *model
             .state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(1))
             .unwrap()
             .edit_update_failure() = Some(UpdateFailure {
@@ -268,11 +268,11 @@ fn hand_over(model: &mut Model) {
         how: ReplaceOptions::default(),
         cause: ReplaceCause::Operator,
     };
-    let old = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let old = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
     *old.edit_replacement() = Replacement::HandingOver(asked, NOW);
     model
         .state
-        .slots
+        .edit_slots()
         .insert(etcd_launch::PodIndex(1), Slot::default());
 }
 
@@ -283,7 +283,7 @@ fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
     hand_over(&mut model);
     let old = model
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(1).leaving())
         .unwrap();
     *old.edit_update_failure() = Some(UpdateFailure {
@@ -317,7 +317,9 @@ fn a_paused_step_of_an_update_also_holds_the_member_that_leaves() {
     hand_over(&mut model);
     let is_updated = |model: &Model| {
         let state = plan(model, &turn_at(NOW)).state;
-        state.slots[SlotName::of(1).leaving()].updating().is_some()
+        state.slots()[SlotName::of(1).leaving()]
+            .updating()
+            .is_some()
     };
     assert!(is_updated(&model));
     let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());

@@ -73,7 +73,7 @@ fn the_skew_check_and_stored_times_follow_the_calendar() {
     assert!(service.faults().contains(&Code::ClockSkew));
     let model = &service.model;
     let stored = model.in_calendar_time(&model.state);
-    let (slot, stored) = (&model.state.slots[ONE], &stored.slots[ONE]);
+    let (slot, stored) = (&model.state.slots()[ONE], &stored.slots()[ONE]);
     assert_eq!(
         stored.down_since(),
         slot.down_since().map(|since| since.plus(DAY))
@@ -95,16 +95,20 @@ fn times_from_the_future_are_clamped_at_load_and_keep_their_order() {
         until: ahead,
         why: "its learner did not start".into(),
     };
-    service.model.state.avoided.insert(agent.clone(), avoided);
+    service
+        .model
+        .state
+        .edit_avoided()
+        .insert(agent.clone(), avoided);
     service.slot(ONE).edit_launch().as_mut().unwrap().issued = ahead;
-    service.model.state.rolling_restart = Some(RollingRestart {
+    *service.model.state.edit_rolling_restart() = Some(RollingRestart {
         since: ahead.plus(DAY),
         by: "alice".into(),
         is_complete: false,
     });
     restart(&mut service, now);
     let state = &service.model.state;
-    assert!(state.avoided[&agent].until <= now.plus(Duration::from_secs(300)));
-    let asked = state.rolling_restart.as_ref().unwrap().since;
-    assert!(state.slots[ONE].launch().unwrap().issued < asked && asked < now);
+    assert!(state.avoided()[&agent].until <= now.plus(Duration::from_secs(300)));
+    let asked = state.rolling_restart().unwrap().since;
+    assert!(state.slots()[ONE].launch().unwrap().issued < asked && asked < now);
 }

@@ -65,7 +65,7 @@ fn a_former_volume_needs_an_operator() {
     let mut run = Run::new(|_| {});
     let placement = pod(7).placement().cloned().unwrap();
     let id = placement.reservation_id.clone();
-    run.model.state.abandoned.push(AbandonedPlacement {
+    run.model.state.edit_abandoned().push(AbandonedPlacement {
         pod: etcd_launch::PodIndex(1),
         placement,
         since: run.now,
@@ -75,11 +75,11 @@ fn a_former_volume_needs_an_operator() {
         partial_since: None,
         absent_since: None,
     });
-    run.model.state.unread_volumes.insert(id.clone());
+    run.model.state.edit_unread_volumes().insert(id.clone());
     assert_holds(&mut run, Code::VolumeUnread);
     run.model
         .state
-        .volume_faults
+        .edit_volume_faults()
         .insert(id, VolumeFault::Unwritable);
     assert_holds(&mut run, Code::VolumeUnwritable);
 }
@@ -89,19 +89,24 @@ fn no_advice_releases_an_unwritable_volume_before_its_repair() {
     let (mut run, former) = (Run::new(|target| target.members = 5), SlotName::of(3));
     for agent in [3, 4] {
         let placement = pod(agent).placement().cloned().unwrap();
-        run.model.state.abandoned.push(AbandonedPlacement::new(
-            former.pod(),
-            placement,
-            NOW,
-            "replaced",
-            Fate::KeepForOperator,
-        ));
+        run.model
+            .state
+            .edit_abandoned()
+            .push(AbandonedPlacement::new(
+                former.pod(),
+                placement,
+                NOW,
+                "replaced",
+                Fate::KeepForOperator,
+            ));
     }
     let state = &mut run.model.state;
     state
-        .volume_faults
+        .edit_volume_faults()
         .insert(ReservationId("r-3".into()), VolumeFault::Unwritable);
-    state.unread_volumes.insert(ReservationId("r-4".into()));
+    state
+        .edit_unread_volumes()
+        .insert(ReservationId("r-4".into()));
     let agents = (0..5).map(facts).map(|agent| (agent.id.clone(), agent));
     run.model.observed.agents = Some(agents.collect());
     let mut offer = offer_of(4, NOW);
@@ -185,7 +190,7 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
         seen.newest = seen.since.plus(Duration::from_secs(seconds));
         run.model
             .state
-            .volume_faults
+            .edit_volume_faults()
             .insert(id, VolumeFault::Missing);
         let said = format!("{:?}", conditions(&mut run));
         assert_eq!(said.contains("no longer knows"), seconds == 10, "{said}");
@@ -196,7 +201,7 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
 fn no_disk_is_to_be_mounted_during_a_restore() {
     let mut run = Run::new(|_| {});
     run.ends(1);
-    let faults = &mut run.model.state.volume_faults;
+    let faults = run.model.state.edit_volume_faults();
     faults.insert(ReservationId("r-1".into()), VolumeFault::Missing);
     let said = format!("{:?}", conditions(&mut run));
     assert!(said.to_lowercase().contains("mount"), "{said}");
@@ -211,7 +216,7 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
     let mut run = Run::new(|_| {});
     for index in 0..3 {
         run.ends(index);
-        let faults = &mut run.model.state.volume_faults;
+        let faults = run.model.state.edit_volume_faults();
         faults.insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
     }
     let newest = StoredBackups::Unreadable("timeout".into());
@@ -222,7 +227,7 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
 }
 
 fn report_phase(run: &mut Run, pod: SlotName, phase: Phase) {
-    let launch = run.model.state.slots[pod].launch().unwrap();
+    let launch = run.model.state.slots()[pod].launch().unwrap();
     let status = TaskStatus {
         task_id: launch.task_id.clone(),
         agent_id: None,
@@ -237,12 +242,12 @@ fn report_phase(run: &mut Run, pod: SlotName, phase: Phase) {
 #[test]
 fn a_slow_bootstrap_is_no_fault() {
     let mut run = Run::new(|_| {});
-    let mut incarnation = run.model.state.cluster.incarnation().unwrap().clone();
+    let mut incarnation = run.model.state.cluster().incarnation().unwrap().clone();
     incarnation.since = run.now;
     let cluster_id = incarnation.cluster_id;
-    run.model.state.cluster = Cluster::bootstrapping(incarnation);
+    *run.model.state.edit_cluster() = Cluster::bootstrapping(incarnation);
     for pod in (0..3).map(SlotName::of) {
-        let slot = run.model.state.slots.get_mut(pod).unwrap();
+        let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_deployed() = false;
         slot.edit_launch().as_mut().unwrap().issued = run.now;
         report_phase(&mut run, pod, Phase::EtcdStarted);

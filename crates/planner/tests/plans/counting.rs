@@ -53,12 +53,12 @@ fn a_voter_that_has_been_silent_for_ten_seconds_does_not_count() {
 #[test]
 fn a_cluster_with_a_quorum_is_not_given_up_for_a_lost_initial_member() {
     let mut model = healthy();
-    let born = model.state.cluster.incarnation().unwrap().clone();
-    model.state.cluster = Cluster::bootstrapping(born.clone());
-    let lost = model.state.slots.get_mut(ONE).unwrap();
+    let born = model.state.cluster().incarnation().unwrap().clone();
+    *model.state.edit_cluster() = Cluster::bootstrapping(born.clone());
+    let lost = model.state.edit_slots().get_mut(ONE).unwrap();
     lost.edit_placement().as_mut().unwrap().stage = PlacementStage::GivenUp;
     effects(&mut model, NOW);
-    assert_eq!(model.state.cluster, Cluster::formed(born));
+    assert_eq!(model.state.cluster(), &Cluster::formed(born));
 }
 
 #[test]
@@ -66,10 +66,10 @@ fn a_learner_votes_once_it_is_in_sync() {
     let check = |members: u16, behind: u64, stops: bool, expected: bool| {
         let mut model = service(Parallel, members);
         settle(&mut model);
-        let first = model.state.slots.get_mut(SlotName::of(0)).unwrap();
+        let first = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
         let launch = first.edit_launch().as_mut().unwrap();
         launch.stop_asked = stops.then_some(StopCause::Pause);
-        let pod = model.state.slots.get_mut(ONE).unwrap();
+        let pod = model.state.edit_slots().get_mut(ONE).unwrap();
         let Membership::Voter(enrolled) = pod.membership().clone() else {
             unreachable!()
         };
@@ -99,15 +99,19 @@ fn a_learner_votes_once_it_is_in_sync() {
 #[test]
 fn the_old_of_two_members_with_one_name_is_removed() {
     let mut model = healthy();
-    *model.state.slots.get_mut(ONE).unwrap().edit_replacement() =
-        Replacement::handing_over(NOW);
+    *model
+        .state
+        .edit_slots()
+        .get_mut(ONE)
+        .unwrap()
+        .edit_replacement() = Replacement::handing_over(NOW);
     let mut new = pod(3);
     *new.edit_superseded() = [SupersededIdentity {
         cluster_id: ClusterId(1),
         member_id: member_id(9),
     }]
     .into();
-    model.state.slots.insert(ONE.pod(), new);
+    model.state.edit_slots().insert(ONE.pod(), new);
     let mut members: Vec<MemberSeen> = (0..4).map(member_seen).collect();
     members[3].name = members[1].name.clone();
     for index in [0, 2, 3] {
@@ -139,7 +143,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
 fn failures_are_forgotten_after_a_minute_of_health() {
     let check = |healthy_for_s: u64, expected: u32| {
         let mut model = healthy();
-        let pod = model.state.slots.get_mut(ONE).unwrap();
+        let pod = model.state.edit_slots().get_mut(ONE).unwrap();
         pod.edit_failures().in_a_row = 3;
         let since = Timestamp(NOW.0 - healthy_for_s * 1_000);
         model.see(ONE, |it| it.set_answering_since(Some(since)));
@@ -152,7 +156,7 @@ fn failures_are_forgotten_after_a_minute_of_health() {
             report: None,
         };
         model.apply(Event::TaskStatus(status), NOW);
-        let failures = model.state.slots[ONE].failures().in_a_row;
+        let failures = model.state.slots()[ONE].failures().in_a_row;
         assert_eq!(failures, expected, "{healthy_for_s} s");
     };
     check(59, 4);

@@ -8,7 +8,7 @@ use super::*;
 /// What an executor tells of the disk under a pod's member: so many MB are free.
 fn told(cared: &mut Cared, pod: u16, free_mib: u64) {
     let pod = SlotName::of(pod);
-    let generation = cared.model.state.slots[pod].generation();
+    let generation = cared.model.state.slots()[pod].generation();
     told_by(cared, pod, generation, free_mib);
 }
 
@@ -98,7 +98,7 @@ fn what_is_not_known_holds_nobody_back() {
     cared.check(ETCD_1_BEGINS);
 
     let mut cared = Cared::asked();
-    let generation = cared.model.state.slots[SlotName::of(1)].generation();
+    let generation = cared.model.state.slots()[SlotName::of(1)].generation();
     told_by(&mut cared, SlotName::of(1), generation.next(), 0);
     told_by(&mut cared, SlotName::of(7), generation, 0);
     cared.check(ETCD_1_BEGINS);

@@ -68,7 +68,7 @@ fn one_host_is_drained_after_the_other() {
     assert!(judge_drain(&run.model, &host(0)).is_ok());
     // The new member votes, and the old data is still needed.
     let mut run = on_six_agents();
-    run.model.state.abandoned.push(old_place(3, ZERO));
+    run.model.state.edit_abandoned().push(old_place(3, ZERO));
     let second = judge_drain(&run.model, &host(1));
     assert_eq!(
         second,
@@ -137,7 +137,7 @@ fn whether_a_host_may_be_deleted() {
     let stays = |run: &mut Run| {
         *run.model
             .state
-            .slots
+            .edit_slots()
             .get_mut(ZERO)
             .unwrap()
             .edit_replacement() = Replacement::GivenUp(why());
@@ -149,7 +149,7 @@ fn whether_a_host_may_be_deleted() {
         move |run: &mut Run| {
             let mut old = old_place(4, ONE);
             old.fate = fate;
-            run.model.state.abandoned.push(old);
+            run.model.state.edit_abandoned().push(old);
         }
     };
     check(4, keep(Fate::Keep), Err(HostNeeded::HasOldVolume(ONE)));
@@ -202,10 +202,10 @@ fn silence_does_not_prove_that_a_host_is_empty() {
 fn with_new_voter() -> Run {
     let mut run = on_six_agents();
     let model = &mut run.model;
-    let mut old = model.state.slots.remove(TWO).unwrap();
+    let mut old = model.state.edit_slots().remove(TWO).unwrap();
     *old.edit_replacement() = Replacement::handing_over(NOW);
-    model.state.slots.insert(TWO.pod(), old);
-    model.state.slots.insert(TWO.pod(), pod(3));
+    model.state.edit_slots().insert(TWO.pod(), old);
+    model.state.edit_slots().insert(TWO.pod(), pod(3));
     settle(model);
     for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
         answers(&mut run, pod, member, true);
@@ -275,7 +275,7 @@ fn a_new_member_proves_itself_before_the_old_one_leaves() {
 fn an_old_member_that_stays_down_makes_way() {
     let has_left = |down_for: u64| {
         let mut run = with_new_voter();
-        let slots = &mut run.model.state.slots;
+        let slots = run.model.state.edit_slots();
         let new = slots.get_mut(TWO).unwrap();
         let peer_url = new.membership().enrolled().unwrap().peer_url.clone();
         (*new.edit_membership(), *new.edit_launch()) =
@@ -292,11 +292,11 @@ fn an_old_member_that_stays_down_makes_way() {
         }
         let state = plan(&run.model, &turn_at(run.now)).state;
         assert!(matches!(
-            state.slots[TWO].membership(),
+            state.slots()[TWO].membership(),
             Membership::Adding { .. }
         ));
         matches!(
-            state.slots[TWO.leaving()].membership(),
+            state.slots()[TWO.leaving()].membership(),
             Membership::Lost { .. }
         )
     };
@@ -333,11 +333,11 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
 fn old_data_is_kept_until_the_new_member_has_proved_itself() {
     for (healthy_for_ms, expected) in [(9_999, false), (10_000, true)] {
         let mut run = on_six_agents();
-        run.model.state.abandoned.push(old_place(3, TWO));
+        run.model.state.edit_abandoned().push(old_place(3, TWO));
         let since = Timestamp(run.now.0 - healthy_for_ms);
         run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
         take_turn(&mut run);
-        let old = &run.model.state.abandoned[0];
+        let old = &run.model.state.abandoned()[0];
         assert_eq!(
             old.fate == Fate::Superseded,
             expected,
@@ -351,12 +351,12 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
 fn another_agent_is_preferred_to_one_that_was_drained() {
     let mut run = on_six_agents();
     drain(&mut run, 0);
-    let pod = run.model.state.slots.get_mut(ZERO).unwrap();
+    let pod = run.model.state.edit_slots().get_mut(ZERO).unwrap();
     pod.choose_method(ReplaceMethod::LeaveFirst);
     fail(&mut run.model, 0);
     take_turn(&mut run);
     let agent = AgentId("agent-0".into());
-    assert!(run.model.state.avoided.contains_key(&agent));
+    assert!(run.model.state.avoided().contains_key(&agent));
 }
 
 /// The offers of the others come a moment later. A host that was emptied is taken only if no other is left.
@@ -371,7 +371,7 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
                 why: "an operator drains its agent".into(),
             };
             let agent = AgentId(format!("agent-{agent}"));
-            run.model.state.avoided.insert(agent, left);
+            run.model.state.edit_avoided().insert(agent, left);
         }
         drain(&mut run, 1);
         run.wait(seconds);
@@ -384,7 +384,7 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
         };
         run.model.apply(Event::Offers(vec![offer]), run.now);
         let decision = plan(&run.model, &turn_at(run.now));
-        decision.state.slots[ONE].replacement().method().is_some()
+        decision.state.slots()[ONE].replacement().method().is_some()
     };
     assert!(is_taken_after(1, &[]));
     assert!(!is_taken_after(1, &[3]));
@@ -399,7 +399,7 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
     let mut warned = Vec::new();
     for step in 0..6 {
         let pod = SlotName::of(step % 3);
-        let place = model.state.slots[pod].placement().cloned().unwrap();
+        let place = model.state.slots()[pod].placement().cloned().unwrap();
         let drain = Command::DrainAgent {
             host: place.hostname,
             dry_run: false,
@@ -409,7 +409,7 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
         assert!(said.contains(&format!("{}:2379", place.address)), "{said}");
         warned.push(said.contains("WARNING"));
         model.apply(event, NOW);
-        let slot = model.state.slots.get_mut(pod).unwrap();
+        let slot = model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_replacement() = Default::default();
         slot.edit_placement().as_mut().unwrap().address = format!("10.1.0.{step}");
     }

@@ -16,14 +16,17 @@ fn only_one_member_restores_a_snapshot_from_a_url() {
     let initial_members = |restore_from: Option<&str>, restore: Option<Restore>| {
         let mut model = service(DeployStrategy::Parallel, 0);
         if let Some(restore) = restore {
-            model.state.cluster = Cluster::switching(restore, None);
+            *model.state.edit_cluster() = Cluster::switching(restore, None);
         }
         model.target.restore_from = restore_from.map(str::to_owned);
         for index in 0..3 {
             let mut pod = pod(index);
             *pod.edit_membership() = Membership::Absent;
             *pod.edit_launch() = None;
-            model.state.slots.insert(etcd_launch::PodIndex(index), pod);
+            model
+                .state
+                .edit_slots()
+                .insert(etcd_launch::PodIndex(index), pod);
         }
         let turn = Turn {
             now: NOW,
@@ -33,7 +36,7 @@ fn only_one_member_restores_a_snapshot_from_a_url() {
                 Ok((ClusterId(1), ids.collect()))
             },
         };
-        let pods = plan(&model, &turn).state.slots;
+        let pods = plan(&model, &turn).state.slots().clone();
         pods.values()
             .filter(|pod| matches!(pod.membership(), Membership::InitialMember(_)))
             .count()
@@ -52,15 +55,15 @@ fn initial_members_begin_with_the_same_data() {
         let mut run = Run::new(|it| it.restore_from = Some("/backups/etcd.db".into()));
         let state = &mut run.model.state;
 
-        let incarnation = state.cluster.incarnation().unwrap().clone();
-        state.cluster = match restore {
+        let incarnation = state.cluster().incarnation().unwrap().clone();
+        *state.edit_cluster() = match restore {
             Some(restore) => Cluster::switching(restore, Some(incarnation)),
             None => Cluster::bootstrapping(incarnation),
         };
         for index in initial_members..9 {
-            state.slots.remove(SlotName::of(index));
+            state.edit_slots().remove(SlotName::of(index));
         }
-        for pod in state.slots.values_mut() {
+        for pod in state.edit_slots().values_mut() {
             let mut enrolled = pod.membership().enrolled().unwrap().clone();
             (enrolled.launched, enrolled.started) = (false, false);
             *pod.edit_membership() = Membership::InitialMember(enrolled);

@@ -84,7 +84,12 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
 fn a_learner_is_promoted_by_its_own_index() {
     for (behind, is_promoted) in [(1_000_000, false), (10, true)] {
         let mut run = Run::new(|_| {});
-        let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
+        let slot = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(2))
+            .unwrap();
         *slot.edit_membership() =
             Membership::Learner(slot.membership().enrolled().unwrap().clone());
         for probe in run.model.observed.probes_mut() {
@@ -107,7 +112,7 @@ fn an_update_waits_until_a_new_voter_is_healthy() {
     let mut run = Run::new(|_| {});
     *run.model
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(2))
         .unwrap()
         .edit_deployed() = false;
@@ -127,7 +132,7 @@ fn an_uninstall_leaves_an_unwritable_volume() {
     run.ends(1);
     run.model
         .state
-        .volume_faults
+        .edit_volume_faults()
         .insert(ReservationId("r-1".into()), VolumeFault::Unwritable);
     run.model.apply(
         Event::UninstallAsked {
@@ -136,7 +141,7 @@ fn an_uninstall_leaves_an_unwritable_volume() {
         },
         run.now,
     );
-    let left = run.decides().state.uninstall.unwrap().left_behind;
+    let left = run.decides().state.uninstall().unwrap().left_behind.clone();
     assert_eq!(Vec::from_iter(left), [Hostname("10.0.0.1".into())]);
 }
 

@@ -26,7 +26,7 @@ fn beside_volume(fate: Option<Fate>, index: u64) -> Hosts {
             member_id: member_id(OLD_AGENT),
         };
         let placement = pod(OLD_AGENT).placement().cloned().unwrap();
-        run.model.state.abandoned.push(AbandonedPlacement {
+        run.model.state.edit_abandoned().push(AbandonedPlacement {
             superseded: [member].into(),
             ..AbandonedPlacement::new(POD.pod(), placement, NOW, "replaced", fate)
         });
@@ -50,7 +50,7 @@ fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
             let volume = model.state.reservation_of(pod).unwrap().clone();
             model
                 .state
-                .volume_faults
+                .edit_volume_faults()
                 .insert(volume, VolumeFault::Missing);
             Err("connection refused".into())
         } else {
@@ -89,7 +89,7 @@ fn release(hosts: &mut Hosts, phase: &[&str]) {
 #[test]
 fn a_former_voters_volume_is_destroyed_beside_a_quorum() {
     let mut hosts = beside_volume(Some(Fate::Keep), 7);
-    assert_eq!(hosts.run.model.state.abandoned[0].fate, Fate::Superseded);
+    assert_eq!(hosts.run.model.state.abandoned()[0].fate, Fate::Superseded);
     hosts.power_on(OLD_AGENT);
     assert_eq!(hosts.destroyed, [OLD_AGENT].into());
     assert!(hosts.exported.is_empty());
@@ -128,7 +128,7 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
     let mut hosts = beside_volume(Some(Fate::Keep), 7);
     let state = &mut hosts.run.model.state;
 
-    for slot in state.slots.values_mut() {
+    for slot in state.edit_slots().values_mut() {
         (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
     }
     let from = RestoreSource::Backup {
@@ -141,9 +141,9 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
         stage: RestoreStage::Restoring(from),
         ..super::founding::restore()
     };
-    state.cluster = Cluster::switching(restore, None);
+    *state.edit_cluster() = Cluster::switching(restore, None);
     // No pod has a reservation that fits, so the restore waits.
-    for slot in state.slots.values_mut() {
+    for slot in state.edit_slots().values_mut() {
         *slot.edit_placement() = None;
     }
     hosts.run.model.target.needs.mem = Megabytes(1 << 30);

@@ -29,7 +29,7 @@ fn received(run: &mut Run, bytes: u64) {
 /// Two voters, and a learner that has all.
 fn with_a_learner() -> Run {
     let mut run = Run::new(|_| {});
-    let pod = run.model.state.slots.get_mut(TWO).unwrap();
+    let pod = run.model.state.edit_slots().get_mut(TWO).unwrap();
     let Membership::Voter(enrolled) = pod.membership().clone() else {
         unreachable!()
     };
@@ -47,7 +47,7 @@ fn with_a_learner() -> Run {
 fn a_learner_that_is_told_to_stop_is_not_promoted() {
     for stop in [None, Some(StopCause::Restart), Some(StopCause::Roll)] {
         let mut run = with_a_learner();
-        let pod = run.model.state.slots.get_mut(TWO).unwrap();
+        let pod = run.model.state.edit_slots().get_mut(TWO).unwrap();
         pod.edit_launch().as_mut().unwrap().stop_asked = stop;
         let effects = plan(&run.model, &turn_at(run.now)).effects;
         let promotes = effects
@@ -62,14 +62,14 @@ fn a_learner_that_is_told_to_stop_is_not_promoted() {
 fn only_a_voter_that_has_left_may_return() {
     for (mut run, is_voter) in [(Run::new(|_| {}), true), (with_a_learner(), false)] {
         fail(&mut run.model, 2);
-        let pod = run.model.state.slots.get_mut(TWO).unwrap();
+        let pod = run.model.state.edit_slots().get_mut(TWO).unwrap();
         pod.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Replace);
         *pod.edit_replacement() = Replacement::Leaving(
             ReplaceMethod::InPlace,
             Replacement::handing_over(NOW).request(),
         );
         take_turn(&mut run);
-        let membership = run.model.state.slots[TWO].membership();
+        let membership = run.model.state.slots()[TWO].membership();
         let Membership::Lost { may_return, .. } = membership else {
             panic!("it has not left: {membership:?}");
         };
@@ -92,7 +92,10 @@ fn only_a_learner_that_receives_nothing_is_replaced() {
         received(&mut run, bytes);
         run.model.apply(Event::Tick, run.now);
         take_turn(&mut run);
-        run.model.state.slots[TWO].replacement().method().is_some()
+        run.model.state.slots()[TWO]
+            .replacement()
+            .method()
+            .is_some()
     };
     for gigabytes in 1..=8 {
         assert!(!is_replaced(gigabytes << 30), "{gigabytes} GB have arrived");
@@ -117,7 +120,7 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
             // etcd exits when its member is removed.
             run.model.see(SlotName::of(1), |seen| seen.set_probe(None));
         }
-        let launch = run.model.state.slots[TWO].launch().cloned().unwrap();
+        let launch = run.model.state.slots()[TWO].launch().cloned().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id,
             agent_id: None,
@@ -138,7 +141,7 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
         take_turn(&mut run);
         take_turn(&mut run);
         let is_replaced = matches!(
-            run.model.state.slots[TWO].replacement(),
+            run.model.state.slots()[TWO].replacement(),
             Replacement::Leaving(ReplaceMethod::InPlace, _)
         );
         assert_eq!(is_replaced, has_changed);
@@ -150,7 +153,7 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
 fn no_learner_is_added_on_an_agent_that_is_away() {
     for (agents, is_added) in [(3, true), (2, false)] {
         let mut run = Run::new(|_| {});
-        let slot = run.model.state.slots.get_mut(TWO).unwrap();
+        let slot = run.model.state.edit_slots().get_mut(TWO).unwrap();
         (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
         run.model.see(TWO, |seen| seen.set_probe(None));
         for probe in run.model.observed.probes_mut() {

@@ -99,6 +99,6 @@ fn the_command_helps_all_killed_members_at_once() {
     run.wait(2);
     run.offers(1, bundle(0), whole(&needs()).with(&bundle(512)), true);
     let state = plan(&run.model, &turn_at(run.now)).state;
-    let launch = state.slots[SlotName::of(1)].running().unwrap();
+    let launch = state.slots()[SlotName::of(1)].running().unwrap();
     assert_eq!(launch.lent_mem, Megabytes(512));
 }

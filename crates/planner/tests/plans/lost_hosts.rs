@@ -25,14 +25,14 @@ const TWO: SlotName = SlotName::of(2);
 
 /// Gives etcd-2 a second slot, as in a replacement that joins first.
 fn with_successor(run: &mut Run, new: Slot) {
-    let slots = &mut run.model.state.slots;
+    let slots = run.model.state.edit_slots();
     *slots.get_mut(TWO).unwrap().edit_replacement() =
         Replacement::handing_over(Timestamp(1));
     slots.insert(TWO.pod(), new);
 }
 
 pub(super) fn lose_agent_of(run: &mut Run, pod: SlotName) {
-    let launch = run.model.state.slots[pod].launch().unwrap();
+    let launch = run.model.state.slots()[pod].launch().unwrap();
     let seen = TaskSeen {
         task_id: launch.task_id.clone(),
         epoch: 1,
@@ -123,7 +123,7 @@ fn an_agent_returns_with_another_id() {
         if was_told {
             lose_agent_of(&mut run, TWO);
         }
-        let before = run.model.state.slots[TWO].clone();
+        let before = run.model.state.slots()[TWO].clone();
         let agent_id = AgentId("another".into());
         let offer = Offer {
             agent_id: agent_id.clone(),
@@ -131,12 +131,12 @@ fn an_agent_returns_with_another_id() {
         };
         run.model.apply(Event::Offers(vec![offer]), run.now);
         take_turn(&mut run);
-        let pod = &run.model.state.slots[TWO];
+        let pod = &run.model.state.slots()[TWO];
         assert_eq!(pod.membership(), before.membership());
         let launch = pod.launch().unwrap();
         assert_eq!((&launch.agent_id, &launch.end), (&agent_id, &None));
         assert_eq!(pod.placement().unwrap().agent_id, agent_id);
-        assert_eq!(run.model.state.abandoned, []);
+        assert_eq!(run.model.state.abandoned(), []);
     }
 }
 
@@ -144,18 +144,18 @@ fn an_agent_returns_with_another_id() {
 #[test]
 fn the_agent_of_the_old_member_is_lost_in_the_end() {
     let mut run = Run::new(|_| {});
-    let new = run.model.state.slots[TWO].clone();
+    let new = run.model.state.slots()[TWO].clone();
     with_successor(&mut run, new);
-    let old = run.model.state.slots.get_mut(TWO.leaving()).unwrap();
+    let old = run.model.state.edit_slots().get_mut(TWO.leaving()).unwrap();
     *old.edit_membership() = Membership::Absent;
     *old.edit_placement() = pod(3).placement().cloned();
     take_turn(&mut run);
-    assert!(run.model.state.slots.has(TWO.leaving()));
+    assert!(run.model.state.slots().has(TWO.leaving()));
     lose_agent_of(&mut run, TWO.leaving());
     take_turn(&mut run);
-    assert!(!run.model.state.slots.has(TWO.leaving()));
+    assert!(!run.model.state.slots().has(TWO.leaving()));
     // Its volume is known, and is given back if the agent returns.
-    assert_eq!(run.model.state.abandoned.len(), 1);
+    assert_eq!(run.model.state.abandoned().len(), 1);
     assert!(
         replacement::validate(
             &assess(&run.model),
@@ -190,10 +190,10 @@ fn the_agent_of_the_new_member_is_lost_before_it_votes() {
     run.model.apply(Event::Tick, run.now);
     run.wait(59);
     take_turn(&mut run);
-    assert!(run.model.state.slots[TWO].placement().is_some());
+    assert!(run.model.state.slots()[TWO].placement().is_some());
     run.wait(1);
     take_turn(&mut run);
-    let pods = &run.model.state.slots;
+    let pods = run.model.state.slots();
     assert!(matches!(pods[TWO].membership(), Membership::Lost { .. }));
     assert_eq!(pods[TWO].placement(), None);
     let old = &pods[TWO.leaving()];
@@ -218,7 +218,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
         partial_since: None,
         absent_since: None,
     };
-    run.model.state.abandoned = [3, 4].map(kept).into();
+    *run.model.state.edit_abandoned() = [3, 4].map(kept).into();
     run.model
         .apply(Event::Agents((0..5).map(facts).collect()), NOW);
     let told = |run: &mut Run| {
@@ -249,7 +249,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
     );
     healthy.wait(60);
     told(&mut healthy);
-    let two = &healthy.model.state.slots[TWO];
+    let two = &healthy.model.state.slots()[TWO];
     let why = two.replacement().given_up().cloned().unwrap();
     assert!(
         two.replacement().request().is_none() && why.contains(remedy),
@@ -261,7 +261,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
         ..SlotFields::default()
     }
     .into_slot();
-    run.model.state.slots.insert(TWO.pod(), two);
+    run.model.state.edit_slots().insert(TWO.pod(), two);
     let why = told(&mut run);
     assert!(
         why.starts_with("no offer is suitable") && why.contains(remedy),
@@ -293,11 +293,11 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     let gone = Event::AgentGone { host: host(TWO) };
     run.model.apply(gone, run.now);
     take_turn(&mut run);
-    assert!(run.model.state.slots[TWO].placement().is_some());
+    assert!(run.model.state.slots()[TWO].placement().is_some());
     lose_agent_of(&mut run, TWO);
     run.model.apply(Event::Tick, run.now);
     take_turn(&mut run);
-    let two = &run.model.state.slots[TWO];
+    let two = &run.model.state.slots()[TWO];
     assert!(
         matches!(two.membership(), Membership::Lost { .. }),
         "{two:?}"
@@ -316,7 +316,7 @@ fn a_place_is_given_up_once_mesos_has_lost_its_agent() {
         let gone = Event::AgentGone { host: host(TWO) };
         run.model.apply(gone, run.now);
         take_turn(&mut run);
-        let place = run.model.state.slots[TWO].placement();
+        let place = run.model.state.slots()[TWO].placement();
         assert_eq!(place.is_some(), is_kept);
     }
 }
@@ -348,7 +348,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     assert!(why.contains("`reseed etcd-0`"), "{why}");
     run.model.absorb(decision, run.now);
     let ended = |run: &Run| {
-        let pods = run.model.state.slots.values();
+        let pods = run.model.state.slots().values();
         let launches = pods.filter_map(|pod| pod.launch());
         launches.filter(|launch| launch.end.is_some()).count()
     };
@@ -374,7 +374,7 @@ fn an_agent_is_emptied() {
         let (host, by) = (host(TWO), "alice".into());
         run.model.apply(Event::AgentDrained { host, by }, run.now);
         take_turn(&mut run);
-        let is_paused = |run: &Run| run.model.state.slots[TWO].paused().is_some();
+        let is_paused = |run: &Run| run.model.state.slots()[TWO].paused().is_some();
         let at_once = is_paused(&run);
         run.wait(60);
         take_turn(&mut run);
@@ -388,14 +388,14 @@ fn an_agent_is_emptied() {
 #[test]
 fn a_forced_step_ends_with_its_pod() {
     let mut run = Run::new(|_| {});
-    let forced = &mut run.model.state.overrides.forced;
+    let forced = &mut run.model.state.edit_overrides().forced;
     for pod in [TWO, SlotName::of(4)] {
         let plan = PlanName::Recovery;
         forced.insert(ForcedStep { plan, pod });
     }
     run.model.see(TWO, |it| it.set_probe(None));
     take_turn(&mut run);
-    let forced = &run.model.state.overrides.forced;
+    let forced = &run.model.state.overrides().forced;
     let pods: Vec<SlotName> = forced.iter().map(|step| step.pod).collect();
     assert_eq!(pods, [TWO]);
 }
@@ -408,7 +408,7 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
     {
         let mut model = service(Parallel, 3);
         if is_adopting {
-            model.state.cluster = Cluster::adopting(NOW);
+            *model.state.edit_cluster() = Cluster::adopting(NOW);
         }
         let (place, fate) = (pod(7).placement().cloned().unwrap(), Fate::KeepForOperator);
         let place = AbandonedPlacement::new(
@@ -418,7 +418,7 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
             "left over",
             fate,
         );
-        model.state.abandoned.push(place);
+        model.state.edit_abandoned().push(place);
         let host = Hostname("10.0.0.7".into());
         let advice = agents::judge_deletion(&model, &host)
             .unwrap_err()
@@ -432,6 +432,6 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         assert_eq!(advice.contains("`plan resume"), is_taken, "{advice}");
         assert_eq!(is_taken, expected == Fate::Superseded);
         model.apply(Event::PlanCommand(command), NOW);
-        assert_eq!(model.state.abandoned[0].fate, expected);
+        assert_eq!(model.state.abandoned()[0].fate, expected);
     }
 }

@@ -20,7 +20,12 @@ fn a_task_that_has_ended_keeps_its_reservation() {
     run.turn(1, "");
 
     let mut run = Run::new(|_| {});
-    let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let pod = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(1))
+        .unwrap();
     let placement = pod.edit_placement().as_mut().unwrap();
     placement.network = Some(Network::Virtual(VirtualNetwork {
         name: "dcos".into(),

@@ -186,7 +186,7 @@ fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
     ]);
     assert_eq!(started(&hosts), [1, 2]);
     assert_eq!(
-        hosts.run.model.state.abandoned[0].pod,
+        hosts.run.model.state.abandoned()[0].pod,
         etcd_launch::PodIndex(0)
     );
 }

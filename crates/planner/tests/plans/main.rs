@@ -156,14 +156,14 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
     let id = TargetId("t".into());
     let mut state = PersistedState::new(id.clone());
     if up > 0 {
-        state.cluster = Cluster::formed(Incarnation {
+        *state.edit_cluster() = Cluster::formed(Incarnation {
             first_raft_index: None,
             token: ClusterToken("dcos-1".into()),
             cluster_id: ClusterId(1),
             since: Timestamp(1),
         });
     }
-    state.slots = (0..up)
+    *state.edit_slots() = (0..up)
         .map(|index| (SlotName::of(index), pod(index)))
         .collect();
     let mut model = Model::new(id, target(strategy), state);
@@ -278,7 +278,7 @@ fn fail(model: &mut Model, index: u16) {
     model.see(index, |it| it.set_probe(None));
     let launch = model
         .state
-        .slots
+        .edit_slots()
         .get_mut(index)
         .unwrap()
         .edit_launch()
@@ -729,7 +729,7 @@ fn restarts() {
 fn to_stop_a_complete_plan_stops_no_member() {
     let mut model = service(Parallel, 3);
     changes::settle(&mut model);
-    let before = model.state.slots.clone();
+    let before = model.state.slots().clone();
     for plan in PlanName::ALL {
         let command = PlanCommand {
             verb: PlanVerb::Stop,
@@ -739,6 +739,6 @@ fn to_stop_a_complete_plan_stops_no_member() {
         if plan_commands::judge(&model, &command).is_ok() {
             model.apply(Event::PlanCommand(command), NOW);
         }
-        assert_eq!(model.state.slots, before, "{plan}");
+        assert_eq!(model.state.slots(), &before, "{plan}");
     }
 }

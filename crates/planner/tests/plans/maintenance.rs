@@ -272,7 +272,7 @@ fn what_comes_first() {
     );
     check(
         |cared| {
-            let asked = cared.model.state.slots.get_mut(pod).unwrap();
+            let asked = cared.model.state.edit_slots().get_mut(pod).unwrap();
             asked.choose_method(ReplaceMethod::InPlace);
         },
         others,
@@ -281,7 +281,7 @@ fn what_comes_first() {
         |cared| {
             let by = Initiator::Operator("bob".into());
             let since = NOW;
-            let paused = cared.model.state.slots.get_mut(pod).unwrap();
+            let paused = cared.model.state.edit_slots().get_mut(pod).unwrap();
             *paused.edit_paused() = Some(Paused { by, since });
         },
         others,
@@ -479,7 +479,7 @@ fn on_a_schedule() {
     cared.wait(1);
     let said = cared.turn();
     assert!(said.starts_with("defragment etcd-1"), "{said}");
-    let round = cared.model.state.maintenance.round.clone().unwrap();
+    let round = cared.model.state.maintenance().round.clone().unwrap();
     assert_eq!(
         (round.by.as_str(), round.steps.len()),
         ("etcd.defragment_every", 3)
@@ -493,10 +493,10 @@ fn on_a_schedule() {
     cared.all_say(|answer| answer.db_size_in_use_bytes = 150 * MIB);
     cared.wait(60);
     cared.check("");
-    assert_eq!(cared.model.state.maintenance.looked, Some(cared.now));
+    assert_eq!(cared.model.state.maintenance().looked, Some(cared.now));
     cared.model.target.defragment = None;
     cared.check("");
-    assert_eq!(cared.model.state.maintenance.looked, None);
+    assert_eq!(cared.model.state.maintenance().looked, None);
 }
 
 #[test]
@@ -513,7 +513,7 @@ fn on_a_cron_schedule_unless_its_time_is_long_past() {
         cared.wait(DAY - cared.now.0 / 1000 % DAY + 2 * 3600 + seconds_after_two);
         cared.turn();
         assert_eq!(
-            cared.model.state.maintenance.round.is_some(),
+            cared.model.state.maintenance().round.is_some(),
             starts,
             "{seconds_after_two}"
         );

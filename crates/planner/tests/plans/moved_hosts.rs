@@ -30,7 +30,7 @@ fn stays(agent: u16) -> AgentFacts {
 }
 
 fn address(model: &Model, pod: u16) -> String {
-    let placement = model.state.slots[SlotName::of(pod)].placement();
+    let placement = model.state.slots()[SlotName::of(pod)].placement();
     placement.unwrap().address.clone()
 }
 
@@ -64,7 +64,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         ..moved(1)
     };
     let agent_of = |model: &Model| {
-        let placement = model.state.slots[SlotName::of(1)].placement();
+        let placement = model.state.slots()[SlotName::of(1)].placement();
         placement.unwrap().agent_id.0.clone()
     };
     let both = vec![stays(0), stays(1), stays(2), returned.clone()];
@@ -86,7 +86,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
     model.see(SlotName::of(1), |it| it.task = Some(seen));
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(agent_of(&model), "agent-new");
-    assert!(!model.state.slots[SlotName::of(1)].runs());
+    assert!(!model.state.slots()[SlotName::of(1)].runs());
 }
 
 /// For ten minutes it waits for the agents that it knows, and tells nothing of their tasks.
@@ -197,9 +197,9 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
 fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
     let is_given_up = |launched: u16| {
         let mut model = service(Parallel, 3);
-        let incarnation = model.state.cluster.incarnation().unwrap().clone();
-        model.state.cluster = Cluster::bootstrapping(incarnation);
-        for slot in model.state.slots.values_mut() {
+        let incarnation = model.state.cluster().incarnation().unwrap().clone();
+        *model.state.edit_cluster() = Cluster::bootstrapping(incarnation);
+        for slot in model.state.edit_slots().values_mut() {
             let mut enrolled = slot.membership().enrolled().unwrap().clone();
             enrolled.launched = slot.pod().0 < launched;
             *slot.edit_membership() = Membership::InitialMember(enrolled);
@@ -210,7 +210,7 @@ fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
             .values_mut()
             .for_each(|it| it.set_probe(None));
         model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
-        let cluster = plan(&model, &turn_at(NOW)).state.cluster;
+        let cluster = plan(&model, &turn_at(NOW)).state.cluster().clone();
         cluster.phase() == ClusterPhase::Stopping
     };
     assert_eq!([0, 1, 2, 3].map(is_given_up), [true, true, false, false]);
@@ -227,7 +227,7 @@ fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
     let said = |rule: &str, zones: &[u16]| {
         let mut model = service(Parallel, 3);
         model.target.placement = rule.parse().unwrap();
-        for slot in model.state.slots.values_mut() {
+        for slot in model.state.edit_slots().values_mut() {
             slot.edit_placement().as_mut().unwrap().domain = zone(slot.pod().0);
         }
         fail(&mut model, 2);

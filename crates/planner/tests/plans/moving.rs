@@ -55,7 +55,7 @@ fn room(run: &Run, mem: u64) -> Bundle {
 }
 
 fn has_begun(run: &Run) -> bool {
-    run.model.state.slots.has(SlotName::of(1).leaving())
+    run.model.state.slots().has(SlotName::of(1).leaving())
 }
 
 fn flow(run: &Run) -> bool {
@@ -128,7 +128,7 @@ fn a_place_that_only_the_member_itself_stands_against() {
             more_memory_anywhere(target);
             target.placement = r#"[["rack", "UNIQUE"]]"#.parse().unwrap();
         });
-        for pod in run.model.state.slots.values_mut() {
+        for pod in run.model.state.edit_slots().values_mut() {
             let index = pod.name();
             let placement = pod.edit_placement().as_mut().unwrap();
             let rack = format!("rack-{}", index.pod().0);
@@ -202,7 +202,7 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     run.model.apply(Event::Agents(agents), run.now);
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     slot.edit_placement().as_mut().unwrap().resize = Some(Resize {
         to: run.model.target.needs,
         stage: ResizeStage::Reserved,
@@ -213,7 +213,7 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     let free = Bundle { disk, ..bundle(0) };
     run.offers(1, free, bundle(512), false);
     let decision = plan(&run.model, &turn_at(run.now));
-    let way = decision.state.slots[pod].replacement().method();
+    let way = decision.state.slots()[pod].replacement().method();
     assert_eq!(
         way,
         Some(ReplaceMethod::LeaveFirst),
@@ -227,12 +227,17 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
 fn a_move_keeps_the_way_back() {
     let mut run = Run::new(|target| target.user = "etcd".into());
     fail(&mut run.model, 1);
-    let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let pod = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(1))
+        .unwrap();
     let healthy = pod.launch_config().cloned();
     pod.edit_launch_config().as_mut().unwrap().stop_grace_ms += 1;
     *pod.edit_update() = Update::Restarting(updating(healthy.clone()));
     let state = plan(&run.model, &turn_at(run.now)).state;
-    let pod = &state.slots[SlotName::of(1)];
+    let pod = &state.slots()[SlotName::of(1)];
     assert!(pod.replacement().request().is_some(), "it is to move");
     assert_eq!(pod.updating().unwrap().previous_config, healthy);
 }
@@ -243,16 +248,21 @@ fn a_member_that_fails_does_not_wait_for_a_move() {
     let mut run = Run::new(|target| target.stop_grace_ms += 1);
     let (pod, how) = (SlotName::of(0), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let moves = run.model.state.slots.get_mut(pod).unwrap();
+    let moves = run.model.state.edit_slots().get_mut(pod).unwrap();
     *moves.edit_update() = Update::Restarting(updating(moves.launch_config().cloned()));
     fail(&mut run.model, 1);
-    let fails = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let fails = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(1))
+        .unwrap();
     fails.edit_failures().in_a_row = 3;
     let state = plan(&run.model, &turn_at(run.now)).state;
     assert!(
         run.model
             .target
-            .is_launch_config_of(&state.slots[SlotName::of(1)])
+            .is_launch_config_of(&state.slots()[SlotName::of(1)])
     );
 }
 
@@ -262,7 +272,7 @@ fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
     let mut run = Run::new(|_| {});
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     let mut earlier = slot.launch_config().cloned();
     earlier.as_mut().unwrap().stop_grace_ms += 1;
     *slot.edit_update() = Update::Moving(UpdateAttempt {
@@ -270,7 +280,7 @@ fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
     });
     run.model.apply(Event::ReplaceCanceled { pod }, run.now);
     let state = plan(&run.model, &turn_at(run.now)).state;
-    let slot = &state.slots[pod];
+    let slot = &state.slots()[pod];
     assert_eq!(slot.updating(), None);
     assert!(run.model.target.is_launch_config_of(slot));
 }
@@ -280,7 +290,7 @@ fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
 fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
     let mut run = Run::new(|_| {});
     let pod = SlotName::of(1);
-    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     *slot.edit_update() = Update::Restarting(updating(slot.launch_config().cloned()));
     *slot.edit_generation() = slot.generation().next();
     slot.edit_launch().as_mut().unwrap().generation = slot.generation();
@@ -297,7 +307,7 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
             probe.answer.as_mut().unwrap().members[1].is_learner = is_learner;
         }
         run.model.state = plan(&run.model, &turn_at(run.now)).state;
-        let slot = &run.model.state.slots[pod];
+        let slot = &run.model.state.slots()[pod];
         assert_eq!(
             matches!(slot.membership(), Membership::Voter(_)),
             !is_learner
@@ -315,10 +325,10 @@ fn a_restart_is_not_forgotten_when_a_successor_comes() {
     let mut run = Run::new(|_| {});
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
-    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     slot.choose_method(ReplaceMethod::JoinFirst);
     run.model.apply(Event::RestartAsked { pod }, run.now);
-    assert!(run.model.state.slots[pod.leaving()].restart().is_some());
+    assert!(run.model.state.slots()[pod.leaving()].restart().is_some());
 }
 
 fn updating(from: Option<LaunchConfig>) -> UpdateAttempt {
@@ -337,7 +347,7 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
         zone: format!("z{number}"),
     };
     let mut run = Run::new(|_| {});
-    for slot in run.model.state.slots.values_mut() {
+    for slot in run.model.state.edit_slots().values_mut() {
         slot.edit_placement().as_mut().unwrap().domain = Some(zone(slot.pod().0));
     }
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
@@ -370,17 +380,25 @@ fn a_move_without_an_agent_fails_until_one_fits() {
     for _ in 0..30 {
         pass(&mut run, 10);
     }
-    let failure = run.model.state.slots[pod]
+    let failure = run.model.state.slots()[pod]
         .update_failure()
         .cloned()
         .unwrap();
     assert!(failure.why.contains("etcd.peer_port"), "{failure:?}");
-    assert!(flow(&run) && !run.model.state.slots.values().any(Slot::is_to_be_replaced));
+    assert!(
+        flow(&run)
+            && !run
+                .model
+                .state
+                .slots()
+                .values()
+                .any(Slot::is_to_be_replaced)
+    );
 
     let free = room(&run, 4096);
     offers_elsewhere(&mut run, 9, "a", free);
     pass(&mut run, 1);
-    assert!(run.model.state.slots[pod].is_to_be_replaced());
+    assert!(run.model.state.slots()[pod].is_to_be_replaced());
 }
 
 #[test]
@@ -400,13 +418,13 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
     let (dead, how) = (SlotName::of(1), ReplaceOptions::default());
     *run.model
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(2))
         .unwrap()
         .edit_replacement() = Replacement::handing_over(NOW);
     run.model
         .state
-        .slots
+        .edit_slots()
         .insert(etcd_launch::PodIndex(2), Slot::default());
     fail(&mut run.model, 1);
     run.model.apply(
@@ -417,7 +435,7 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
         .apply(Event::ReplaceAsked { pod: dead, how }, run.now);
     let state = plan(&run.model, &turn_at(run.now)).state;
     assert!(matches!(
-        state.slots[dead].membership(),
+        state.slots()[dead].membership(),
         Membership::Lost { .. }
     ));
 }
@@ -427,10 +445,10 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
 fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() {
     let mut run = Run::new(|_| {});
     let pod = SlotName::of(1);
-    for slot in run.model.state.slots.values_mut().take(2) {
+    for slot in run.model.state.edit_slots().values_mut().take(2) {
         slot.edit_placement().as_mut().unwrap().user = Some("etcd".into());
     }
-    let slot = run.model.state.slots.get_mut(pod).unwrap();
+    let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     *slot.edit_membership() =
         Membership::Learner(slot.membership().enrolled().unwrap().clone());
     *slot.edit_update_failure() = Some(UpdateFailure {
@@ -446,11 +464,11 @@ fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() 
     run.model.state = plan(&run.model, &turn_at(run.now)).state;
     assert!(
         matches!(
-            run.model.state.slots[pod].membership(),
+            run.model.state.slots()[pod].membership(),
             Membership::Lost { .. }
         ),
         "{:?}",
-        run.model.state.slots[pod]
+        run.model.state.slots()[pod]
     );
     let plans = plans(&run.model, &BTreeMap::new());
     let update = plans.iter().find(|plan| plan.name == "update").unwrap();

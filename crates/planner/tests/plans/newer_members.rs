@@ -141,7 +141,7 @@ fn a_reader_or_a_task_from_before_an_adoption_proves_nothing() {
     assert_eq!(verdict(&run), Killed);
 
     let mut run = with_stray(Silent);
-    run.model.state.adopted = Some(NOW.plus(Duration::from_secs(1)));
+    *run.model.state.edit_adopted() = Some(NOW.plus(Duration::from_secs(1)));
     list(&mut run, task(NEWER, NEWER, Lists(false, 4)));
     assert_eq!(verdict(&run), Killed);
 }

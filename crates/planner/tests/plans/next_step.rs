@@ -25,7 +25,7 @@ fn files(name: &str) -> [String; 2] {
 fn pre_issued() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.tuning.certificate = Some(files("old"));
-    for slot in service.model.state.slots.values_mut() {
+    for slot in service.model.state.edit_slots().values_mut() {
         *slot.edit_launch_config() = Some(service.model.target.launch_config_for(slot));
     }
     service
@@ -56,7 +56,16 @@ fn a_wrong_key_is_no_lost_quorum() {
     let may_serve = |pod: &SlotName| {
         !matches!(serving::of_member(&service.model, *pod), Serving::Absent(_))
     };
-    assert!(service.model.state.slots.names().filter(may_serve).count() >= 2);
+    assert!(
+        service
+            .model
+            .state
+            .slots()
+            .names()
+            .filter(may_serve)
+            .count()
+            >= 2
+    );
 }
 
 #[test]
@@ -152,7 +161,7 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
     let survivor = SlotName::of(0);
     for pod in [ONE, SlotName::of(2)] {
         let reservation = service.model.state.reservation_of(pod).unwrap().clone();
-        let faults = &mut service.model.state.volume_faults;
+        let faults = service.model.state.edit_volume_faults();
         faults.insert(reservation, VolumeFault::Missing);
         let slot = service.slot(pod);
         slot.edit_failures().in_a_row = 1;
@@ -288,8 +297,9 @@ fn a_failed_update_quotes_the_fatal_line_of_etcd() {
 fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
     let mut service = Service::healthy(3);
     let state = &mut service.model.state;
-    state.cluster = Cluster::bootstrapping(state.cluster.incarnation().unwrap().clone());
-    for slot in state.slots.values_mut() {
+    *state.edit_cluster() =
+        Cluster::bootstrapping(state.cluster().incarnation().unwrap().clone());
+    for slot in state.edit_slots().values_mut() {
         *slot.edit_membership() =
             Membership::InitialMember(slot.membership().enrolled().unwrap().clone());
     }

@@ -42,7 +42,7 @@ fn report_stray(run: &mut Run, verdict: TaskVerdict) {
 /// The recorded cluster was founded at [`NOW`]. A task that no pod knows runs, and the master has not been asked about it.
 fn with_stray(do_members_run: bool) -> Run {
     let mut run = Run::new(|_| {});
-    let cluster = run.model.state.cluster.edit_incarnation();
+    let cluster = run.model.state.edit_cluster().edit_incarnation();
     cluster.since = NOW;
     if !do_members_run {
         (0..3).for_each(|pod| run.ends(pod));
@@ -96,7 +96,7 @@ fn only_a_task_that_may_be_later_holds_back_the_members() {
     let own = with_stray(false)
         .model
         .state
-        .cluster
+        .cluster()
         .incarnation()
         .unwrap()
         .cluster_id;
@@ -140,7 +140,7 @@ fn retain_volume_of_stray(run: &mut Run) {
         "fenced",
         Fate::KeepForOperator,
     );
-    run.model.state.abandoned.push(former);
+    run.model.state.edit_abandoned().push(former);
 }
 
 /// Its member was fenced when the state knew no cluster, and a restore may need its volume.

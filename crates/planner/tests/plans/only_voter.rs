@@ -10,7 +10,7 @@ use super::*;
 fn asked(how: ReplaceMethod) -> Model {
     let mut model = service(Parallel, 1);
     model.target.members = 1;
-    let pod = model.state.slots.get_mut(SlotName::of(0)).unwrap();
+    let pod = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
     *pod.edit_replacement() = Replacement::Leaving(
         how,
         Replacement::handing_over(NOW)
@@ -25,10 +25,10 @@ fn asked(how: ReplaceMethod) -> Model {
 fn check_kept(model: &Model, index: SlotName, code: &str) {
     let turn = turn_at(NOW);
     let decision = plan(model, &turn);
-    let kept = &decision.state.slots[index];
-    assert_eq!(kept.placement(), model.state.slots[index].placement());
-    assert_eq!(kept.membership(), model.state.slots[index].membership());
-    assert!(decision.state.abandoned.is_empty());
+    let kept = &decision.state.slots()[index];
+    assert_eq!(kept.placement(), model.state.slots()[index].placement());
+    assert_eq!(kept.membership(), model.state.slots()[index].membership());
+    assert!(decision.state.abandoned().is_empty());
     let harm = decision.effects.iter().find(|effect| {
         matches!(effect, Effect::Kill { .. } | Effect::RemoveMember { .. })
     });
@@ -66,11 +66,11 @@ fn it_goes_down_while_it_leaves() {
     });
     model.apply(Event::Tick, NOW);
     let leaving = SlotName::of(0).leaving();
-    assert!(model.state.slots.has(leaving), "it leaves");
+    assert!(model.state.slots().has(leaving), "it leaves");
     model.see(leaving, |it| it.set_probe(None));
     let launch = model
         .state
-        .slots
+        .edit_slots()
         .get_mut(leaving)
         .unwrap()
         .edit_launch()
@@ -89,7 +89,7 @@ fn it_goes_down_while_it_leaves() {
 fn a_successor_that_is_left_alone_serves_on() {
     let decision = plan(&asked(ReplaceMethod::LeaveFirst), &turn_at(NOW));
     assert_eq!(
-        *decision.state.slots[SlotName::of(0)].replacement(),
+        *decision.state.slots()[SlotName::of(0)].replacement(),
         Replacement::Idle
     );
 }

@@ -26,7 +26,7 @@ fn leaves_in_time(run: &Run) -> bool {
 }
 
 fn paused(run: &Run) -> Vec<u16> {
-    let pods = run.model.state.slots.iter();
+    let pods = run.model.state.slots().iter();
     let paused = pods.filter(|(_, pod)| pod.paused().is_some());
     paused.map(|(index, _)| index.pod().0).collect()
 }
@@ -84,7 +84,10 @@ fn a_member_moves_before_the_window() {
     let mut run = Run::new(|_| {});
     let from = run.now.plus(std::time::Duration::from_secs(300));
     schedule(&mut run, 4, 1, Some(from));
-    let replace = run.model.state.slots[TWO].replacement().request().unwrap();
+    let replace = run.model.state.slots()[TWO]
+        .replacement()
+        .request()
+        .unwrap();
     assert_eq!(replace.cause, ReplaceCause::Maintenance);
     // No offer of the other agent suits, so the member stops when it is time.
     for _ in 0..5 {

@@ -24,7 +24,10 @@ impl NewService {
             let mut slot = pod(index);
             *slot.edit_membership() = Membership::Absent;
             *slot.edit_launch() = None;
-            model.state.slots.insert(etcd_launch::PodIndex(index), slot);
+            model
+                .state
+                .edit_slots()
+                .insert(etcd_launch::PodIndex(index), slot);
         }
         NewService {
             model,
@@ -70,7 +73,7 @@ impl NewService {
     }
 
     fn initial_members(&self) -> usize {
-        let slots = self.model.state.slots.values();
+        let slots = self.model.state.slots().values();
         slots
             .filter(|slot| matches!(slot.membership(), Membership::InitialMember(_)))
             .count()

@@ -15,11 +15,11 @@ use crate::observing::ObserveAt;
 fn attempts_slow_down_and_the_first_reason_is_shown() {
     for refuses_destroy in [true, false] {
         let mut run = Run::new(|_| {});
-        let slot = &run.model.state.slots[SlotName::of(2)];
+        let slot = &run.model.state.slots()[SlotName::of(2)];
         let mut former = slot.placement().cloned().unwrap();
         former.reservation_id = ReservationId("former".into());
         former.volume_id = VolumeId("former".into());
-        run.model.state.abandoned.push(AbandonedPlacement {
+        run.model.state.edit_abandoned().push(AbandonedPlacement {
             pod: etcd_launch::PodIndex(2),
             placement: former.clone(),
             since: NOW,
@@ -79,7 +79,7 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
 #[test]
 fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
     let (mut run, pod) = (Run::new(|_| {}), SlotName::of(2));
-    let mut elsewhere = run.model.state.slots[pod].placement().cloned().unwrap();
+    let mut elsewhere = run.model.state.slots()[pod].placement().cloned().unwrap();
     elsewhere.reservation_id = ReservationId("never granted".into());
     let mut reserve = Some(Effect::Accept {
         pod,
@@ -95,7 +95,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
             fail(&mut run.model, 2);
             run.model
                 .state
-                .slots
+                .edit_slots()
                 .get_mut(pod)
                 .unwrap()
                 .edit_failures()
@@ -116,7 +116,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
         let report = etcd_launch::health::HealthReport {
             format: etcd_launch::FORMAT,
             pod,
-            generation: run.model.state.slots[pod].generation(),
+            generation: run.model.state.slots()[pod].generation(),
             links: Default::default(),
             is_data_deleted: false,
             diagnostics: Default::default(),
@@ -137,7 +137,12 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
 /// The agent of etcd-2 offers this former reservation.
 fn offer(run: &mut Run, former: &Placement, has_volume: bool) {
     let swap = |run: &mut Run, placement| {
-        let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
+        let slot = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(2))
+            .unwrap();
         slot.edit_placement().replace(placement).unwrap()
     };
     let current = swap(run, former.clone());

@@ -92,7 +92,7 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
     ] {
         let mut service = shrinking(3);
         for pod in ALL.iter().filter(|pod| !listed.contains(pod)) {
-            service.model.state.slots.remove(SlotName::of(*pod));
+            service.model.state.edit_slots().remove(SlotName::of(*pod));
         }
         service.pass(10, cluster(listed, &[]));
         assert_eq!(first_removed(&service), removed, "{listed:?}");
@@ -108,7 +108,7 @@ fn a_shrink_keeps_as_many_voters_as_are_wanted() {
 fn the_last_voter_stays() {
     let mut service = shrinking(1);
     for pod in [0, 2, 3, 4] {
-        service.model.state.slots.remove(SlotName::of(pod));
+        service.model.state.edit_slots().remove(SlotName::of(pod));
     }
     service.pass(20, cluster(&[1], &[]));
     assert_eq!(first_removed(&service), None);
@@ -145,7 +145,7 @@ fn a_surplus_member_that_is_down_leaves_before_another_joins() {
         ..SlotFields::default()
     }
     .into_slot();
-    service.model.state.slots.insert(ONE.pod(), absent);
+    service.model.state.edit_slots().insert(ONE.pod(), absent);
     service.pass(20, cluster(&[0, 2, 3, 4], &[4]));
     assert_eq!(first_removed(&service), Some(4));
 }

@@ -48,8 +48,8 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             by(
                 |service| {
                     let state = &mut service.model.state;
-                    state.cluster = Cluster::bootstrapping(
-                        state.cluster.incarnation().unwrap().clone(),
+                    *state.edit_cluster() = Cluster::bootstrapping(
+                        state.cluster().incarnation().unwrap().clone(),
                     );
                 },
                 0,
@@ -96,7 +96,13 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             by(
                 |service| {
                     service.apply(maintenance(Some(ONE), None));
-                    let round = service.model.state.maintenance.round.as_mut().unwrap();
+                    let round = service
+                        .model
+                        .state
+                        .edit_maintenance()
+                        .round
+                        .as_mut()
+                        .unwrap();
                     round.steps.get_mut(&ONE).unwrap().stage =
                         etcd_planner::model::state::Stage::Begun {
                             at: service.now,
@@ -453,7 +459,7 @@ fn a_failing_member_that_does_not_stop_is_removed() {
         service.apply(Event::ReplaceAsked { pod: ONE, how });
         service.pass(15, hangs());
         assert!(service.count("remove-member") > 0, "{place:?}");
-        let kept = service.model.state.abandoned.first().map(|old| old.fate);
+        let kept = service.model.state.abandoned().first().map(|old| old.fate);
         assert_eq!(kept, moves.then_some(Fate::KeepForOperator));
 
         // In place, the successor waits for the end of the old task.
@@ -574,7 +580,7 @@ fn a_broken_volume_on_an_unreachable_agent_does_not_hide_the_last_resort() {
         service
             .model
             .state
-            .volume_faults
+            .edit_volume_faults()
             .insert(id, VolumeFault::Unusable);
         service.model.see(pod, |seen| {
             seen.task.as_mut().unwrap().state = TaskState::Unreachable

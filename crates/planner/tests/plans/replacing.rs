@@ -126,7 +126,7 @@ fn elsewhere_or_not_at_all() {
     replace(&mut model, TWO, ELSEWHERE);
     turn(&mut model, TWO, 0);
     turn(&mut model, TWO, 60);
-    let pod = &model.state.slots[TWO];
+    let pod = &model.state.slots()[TWO];
     assert_eq!(
         (pod.replacement().request(), pod.replacement().method()),
         (None, None)
@@ -228,7 +228,7 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let canceled = |model: &mut Model| {
         replacement::validate_cancel(&assess(model), TWO).unwrap();
         model.apply(Event::ReplaceCanceled { pod: TWO }, at(1));
-        let pod = &model.state.slots[TWO];
+        let pod = &model.state.slots()[TWO];
         assert_eq!(
             (pod.replacement().request(), pod.replacement().method()),
             (None, None)
@@ -258,7 +258,7 @@ fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let mut model = healthy(3, 3);
     replace(&mut model, TWO, ANY);
     turn(&mut model, TWO, 0);
-    let pod = model.state.slots.get_mut(TWO).unwrap();
+    let pod = model.state.edit_slots().get_mut(TWO).unwrap();
     *pod.edit_membership() = Membership::lost(member_id(2), String::new());
     *pod.edit_replacement() = Replacement::Idle;
     let refusal = replacement::validate_cancel(&assess(&model), TWO);
@@ -275,7 +275,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
         fail(&mut model, 2);
         turn(&mut model, TWO, 1);
         assert!(matches!(
-            model.state.slots[TWO].membership(),
+            model.state.slots()[TWO].membership(),
             Membership::Lost { .. }
         ));
         fail(&mut model, 0);
@@ -289,7 +289,7 @@ fn a_member_that_has_left_returns_if_the_others_lose_their_quorum() {
             left.members.retain(|it| it.member_id != member_id(2));
         }
         turn(&mut model, TWO, 2);
-        let pod = &model.state.slots[TWO];
+        let pod = &model.state.slots()[TWO];
         let returns = matches!(pod.membership(), Membership::Voter(_));
         assert_eq!(returns, !is_removed, "{:?}", pod.membership());
         assert_eq!(pod.membership().member_id(), Some(member_id(2)));
@@ -304,10 +304,10 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
     let one = SlotName::of(1);
     let mut model = healthy(2, 2);
     model.target.members = 1;
-    let mut old = model.state.slots.remove(one).unwrap();
+    let mut old = model.state.edit_slots().remove(one).unwrap();
     *old.edit_replacement() =
         Replacement::Cancelled(Replacement::handing_over(NOW).request().unwrap());
-    model.state.slots.insert(ZERO.pod(), old);
+    model.state.edit_slots().insert(ZERO.pod(), old);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().leader = Some(member_id(1));
     }
@@ -329,21 +329,21 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
 #[test]
 fn a_wedged_replacement_goes_on_in_place() {
     let mut model = healthy(3, 3);
-    let mut old = model.state.slots.remove(TWO).unwrap();
+    let mut old = model.state.edit_slots().remove(TWO).unwrap();
     *old.edit_replacement() = Replacement::handing_over(Timestamp(1));
-    model.state.slots.insert(TWO.pod(), old);
+    model.state.edit_slots().insert(TWO.pod(), old);
     let new = SlotFields {
         deployed: true,
         ..SlotFields::default()
     }
     .into_slot();
-    model.state.slots.insert(TWO.pod(), new);
+    model.state.edit_slots().insert(TWO.pod(), new);
     model.apply(Event::Tick, NOW);
-    assert!(!model.state.slots.has(TWO.leaving()));
-    let pod = &model.state.slots[TWO];
+    assert!(!model.state.slots().has(TWO.leaving()));
+    let pod = &model.state.slots()[TWO];
     assert_eq!(pod.membership().member_id(), Some(member_id(2)));
     turn(&mut model, TWO, 1);
-    let way = model.state.slots[TWO].replacement().method();
+    let way = model.state.slots()[TWO].replacement().method();
     assert_eq!(way, Some(ReplaceMethod::InPlace));
 }
 
@@ -396,7 +396,7 @@ fn a_serving_member_is_not_rebuilt_on_an_excluded_host() {
     turn(&mut model, TWO, 0);
     let (effects, _) = turn(&mut model, TWO, 60);
     assert!(!effects.contains(&"kill etcd-2".to_owned()), "{effects:?}");
-    let why = model.state.slots[TWO].replacement().given_up().unwrap();
+    let why = model.state.slots()[TWO].replacement().given_up().unwrap();
     assert!(
         why.contains("UNLIKE") && why.contains("--in-place"),
         "{why}"
@@ -438,9 +438,9 @@ fn the_preview_says_that_the_agent_of_a_leaving_member_is_taken() {
 fn a_leaving_member_is_not_called_stopping_before_its_removal() {
     let mut model = healthy(4, 4);
     model.target.members = 3;
-    let mut old = model.state.slots.remove(SlotName::of(3)).unwrap();
+    let mut old = model.state.edit_slots().remove(SlotName::of(3)).unwrap();
     *old.edit_replacement() = Replacement::handing_over(NOW);
-    model.state.slots.insert(TWO.pod(), old);
+    model.state.edit_slots().insert(TWO.pod(), old);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().linearizable = false;
     }
@@ -459,7 +459,7 @@ fn a_member_that_can_only_move_by_force_is_told_so() {
     {
         agent.attributes = rack(index);
     }
-    for slot in model.state.slots.values_mut() {
+    for slot in model.state.edit_slots().values_mut() {
         slot.edit_placement().as_mut().unwrap().attributes = rack(slot.pod().0);
     }
     let refusal = dry_run(&model, TWO, ANY).unwrap_err();

@@ -100,7 +100,7 @@ impl Run {
         has_volume: bool,
     ) {
         self.offers += 1;
-        let pod = &self.model.state.slots[SlotName::of(index)];
+        let pod = &self.model.state.slots()[SlotName::of(index)];
         let placement = pod.placement().unwrap();
         let volume = (placement.volume_id.clone(), placement.needs.volume);
         let ours = ReservedBundle {
@@ -135,7 +135,7 @@ impl Run {
 
     /// The pod's task ends as it was told.
     pub(super) fn ends(&mut self, index: u16) {
-        let pod = &self.model.state.slots[SlotName::of(index)];
+        let pod = &self.model.state.slots()[SlotName::of(index)];
         let task_id = pod.launch().unwrap().task_id.clone();
         let status = TaskStatus {
             task_id,
@@ -150,7 +150,7 @@ impl Run {
     /// The pod's task runs, its etcd answers, and has for a minute.
     pub(super) fn runs(&mut self, index: u16) {
         let pod = SlotName::of(index);
-        let launch = self.model.state.slots[pod].launch().unwrap();
+        let launch = self.model.state.slots()[pod].launch().unwrap();
         let status = TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: None,
@@ -203,7 +203,7 @@ impl Run {
     }
 
     pub(super) fn placement(&self, index: u16) -> &Placement {
-        let pod = &self.model.state.slots[SlotName::of(index)];
+        let pod = &self.model.state.slots()[SlotName::of(index)];
         pod.placement().unwrap()
     }
 }
@@ -270,7 +270,7 @@ fn growth_with_room() {
         run.turn(1, "");
         assert_eq!(run.placement(1).resize, None);
         assert_eq!(run.placement(1).over_since, None);
-        assert_eq!(run.model.state.slots[SlotName::of(1)].updating(), None);
+        assert_eq!(run.model.state.slots()[SlotName::of(1)].updating(), None);
     }
 }
 
@@ -571,7 +571,12 @@ fn a_member_that_fails_with_less() {
         "accept agent-1 for etcd-1: launch as existing\n\
          etcd-1: starting: the offer is being accepted",
     );
-    let pod = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let pod = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(1))
+        .unwrap();
     pod.edit_failures().in_a_row = 3;
     pod.edit_failures().last = Some("out of memory".into());
     let launch = pod.edit_launch().as_mut().unwrap();
@@ -603,9 +608,14 @@ fn a_member_that_fails_with_less() {
 #[test]
 fn a_resized_place_is_given_back() {
     let mut run = Run::new(|_| {});
-    let pod = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
+    let pod = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(2))
+        .unwrap();
     let placement = pod.placement().cloned().unwrap();
-    run.model.state.abandoned.push(AbandonedPlacement {
+    run.model.state.edit_abandoned().push(AbandonedPlacement {
         pod: etcd_launch::PodIndex(2),
         placement: Placement {
             agent_id: AgentId("old".into()),
@@ -624,7 +634,7 @@ fn a_resized_place_is_given_back() {
     let mut shown = whole(&needs());
     shown.mem = Megabytes(4096);
     let offer = |run: &mut Run, resources: Bundle, has_volume: bool| {
-        let place = run.model.state.abandoned[0].placement.clone();
+        let place = run.model.state.abandoned()[0].placement.clone();
         let volume = (place.volume_id.clone(), place.needs.volume);
         run.offers += 1;
         let ours = ReservedBundle {
@@ -683,7 +693,7 @@ fn a_resized_place_is_given_back() {
         words: "OPERATION_FINISHED".into(),
     };
     run.model.apply(Event::OperationStatus(status), run.now);
-    assert_eq!(run.model.state.abandoned.len(), 1);
+    assert_eq!(run.model.state.abandoned().len(), 1);
 }
 
 /// A disk beside the ROOT disk, of which volumes take parts.
@@ -709,7 +719,7 @@ fn a_volume_grows_in_place() {
     for (is_resized, on_path) in [(true, false), (false, false), (true, true)] {
         let mut run = Run::new(|_| {});
         if on_path {
-            for pod in run.model.state.slots.values_mut() {
+            for pod in run.model.state.edit_slots().values_mut() {
                 pod.edit_placement().as_mut().unwrap().disk = Some(shared_disk());
             }
         }
@@ -746,7 +756,12 @@ fn a_volume_grows_in_place() {
         let launches = "accept agent-1 for etcd-1: launch as existing\n\
                         etcd-1: starting: the offer is being accepted";
         if is_resized {
-            let placement = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
+            let placement = run
+                .model
+                .state
+                .edit_slots()
+                .get_mut(SlotName::of(1))
+                .unwrap();
             let placement = placement.edit_placement().as_mut().unwrap();
             placement.needs.volume = Megabytes(6000);
             run.offers(1, disk(20), whole(&needs()), true);
@@ -762,7 +777,7 @@ fn a_volume_grows_in_place() {
             run.offers(1, disk(20), reserved, true);
             run.turn(1, launches);
         }
-        let pod = &run.model.state.slots[SlotName::of(1)];
+        let pod = &run.model.state.slots()[SlotName::of(1)];
         let size = pod.placement().unwrap().needs.volume;
         let expected = if is_resized { 6000 } else { 5120 };
         assert_eq!(size, Megabytes(expected));
@@ -776,7 +791,7 @@ fn what_takes_another_place() {
     let check = |change: fn(&mut Target)| {
         let mut run = Run::new(change);
         run.turn(1, "");
-        let pod = &run.model.state.slots[SlotName::of(1)];
+        let pod = &run.model.state.slots()[SlotName::of(1)];
         assert!(
             pod.replacement().request().is_some(),
             "{:?}",
@@ -800,7 +815,7 @@ fn what_takes_another_place() {
 fn an_agent_must_know_another_user_before_its_member_leaves() {
     let mut run = Run::new(|target| target.user = "etcd".into());
     let is_replaced = |run: &Run| {
-        run.model.state.slots[SlotName::of(1)]
+        run.model.state.slots()[SlotName::of(1)]
             .replacement()
             .request()
             .is_some()
@@ -837,7 +852,7 @@ fn an_update_does_not_fail_before_the_member_was_asked() {
         run.wait(seconds);
         super::lost_hosts::take_turn(&mut run);
         assert_eq!(
-            run.model.state.slots[SlotName::of(1)]
+            run.model.state.slots()[SlotName::of(1)]
                 .update_failure()
                 .is_some(),
             has_failed

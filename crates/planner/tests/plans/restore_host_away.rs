@@ -70,21 +70,21 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     for mut run in [failed, stopped] {
         assert_eq!(run.restore_plan().errors.len(), 1);
         let state = run.decides().state;
-        assert!(state.cluster.is_formed() && state.replaced.is_empty());
+        assert!(state.cluster().is_formed() && state.replaced().is_empty());
         assert_eq!(
             state.identity_of(AWAY),
             Run::new(|_| {}).model.state.identity_of(AWAY)
         );
-        assert!(state.slots[AWAY].runs() && state.abandoned.is_empty());
+        assert!(state.slots()[AWAY].runs() && state.abandoned().is_empty());
     }
 
     let mut run = fenced_restore(1 << 40);
     let volume = run.model.state.reservation_of(AWAY).cloned().unwrap();
     (0..2).for_each(|pod| run.ends(pod));
     let state = run.decides().state;
-    assert!(state.cluster.phase() == ClusterPhase::Forming);
+    assert!(state.cluster().phase() == ClusterPhase::Forming);
     assert_eq!(state.reservation_of(AWAY), None);
-    assert_eq!(state.unread_volumes, [volume].into());
+    assert_eq!(state.unread_volumes(), &[volume].into());
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn the_request_is_refused_for_what_would_fail_it_later() {
     };
     let all = [0, 1, 2].map(SlotName::of);
     assert!(refusal(&run, &all).contains("all members that have it are fenced"));
-    for slot in run.model.state.slots.values_mut().skip(1) {
+    for slot in run.model.state.edit_slots().values_mut().skip(1) {
         *slot.edit_paused() = Some(Paused {
             since: NOW,
             by: Initiator::Operator("bob".into()),
@@ -135,7 +135,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
     let placement = pod(3).placement().cloned().unwrap();
     let volume = placement.reservation_id.clone();
     let mut run = Run::restoring(5000 * MB, |model| {
-        model.state.abandoned.push(AbandonedPlacement::new(
+        model.state.edit_abandoned().push(AbandonedPlacement::new(
             etcd_launch::PodIndex(3),
             placement,
             NOW,
@@ -145,7 +145,7 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
     });
     drop(run.decides());
     (0..3).for_each(|pod| run.ends(pod));
-    assert_eq!(run.decides().state.unread_volumes, [volume].into());
+    assert_eq!(run.decides().state.unread_volumes(), &[volume].into());
 }
 
 #[test]
@@ -154,15 +154,18 @@ fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
     let placement = pod(former.pod().0).placement().cloned().unwrap();
     run.model
         .state
-        .unread_volumes
+        .edit_unread_volumes()
         .insert(placement.reservation_id.clone());
-    run.model.state.abandoned.push(AbandonedPlacement::new(
-        former.pod(),
-        placement,
-        NOW,
-        "fenced",
-        Fate::GiveBack,
-    ));
+    run.model
+        .state
+        .edit_abandoned()
+        .push(AbandonedPlacement::new(
+            former.pod(),
+            placement,
+            NOW,
+            "fenced",
+            Fate::GiveBack,
+        ));
     let plan = PlanName::Decommission;
     let resume = Event::PlanCommand(PlanCommand {
         verb: PlanVerb::Continue,
@@ -219,8 +222,8 @@ fn the_space_check_counts_wal_files_and_the_safety_backup() {
 #[test]
 fn a_complete_restore_stays_complete_during_an_update() {
     let mut run = Run::restored();
-    run.model.state.replaced.clear();
-    let slot = run.model.state.slots.get_mut(AWAY).unwrap();
+    run.model.state.edit_replaced().clear();
+    let slot = run.model.state.edit_slots().get_mut(AWAY).unwrap();
     slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     assert_eq!(run.restore_plan().status, Status::Complete);
 }
@@ -231,7 +234,7 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
         let mut run = Run::restored();
         run.model
             .state
-            .cluster
+            .edit_cluster()
             .edit_restore()
             .before
             .truncate(answering);
@@ -264,7 +267,7 @@ fn a_rollback_does_not_repeat_a_kill_that_was_lost() {
             .any(|effect| matches!(effect, Effect::Kill { .. }))
     );
     assert!(
-        decision.state.slots.values().all(|slot| slot
+        decision.state.slots().values().all(|slot| slot
             .running()
             .unwrap()
             .stop_asked
@@ -279,8 +282,8 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
         drop(run.decides());
         (0..3).for_each(|pod| run.ends(pod));
         drop(run.decides());
-        run.model.state.cluster.edit_restore().deletes_old = true;
-        let data = &mut run.model.state.replaced[0];
+        run.model.state.edit_cluster().edit_restore().deletes_old = true;
+        let data = &mut run.model.state.edit_replaced()[0];
         data.copies[0].is_expendable = is_expendable;
         data.copies.resize(5, data.copies[0].clone());
         (data.failures.in_a_row, data.failures.last) = (3, Some("read-only".into()));
@@ -308,7 +311,7 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         run.model.apply(Event::Offers(offers.collect()), NOW);
         drop(run.decides());
         if was_silent {
-            let sources = &mut run.model.state.cluster.edit_restore().before;
+            let sources = &mut run.model.state.edit_cluster().edit_restore().before;
             sources.retain(|source| source.slot.pod().0 != newest);
         }
         for (pod, index) in (0..).zip(ends) {

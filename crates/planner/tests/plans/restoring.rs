@@ -75,7 +75,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let fenced = fenced.to_vec();
     after.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
     let running = |model: &Model| {
-        let launches = model.state.slots.values().filter_map(|it| it.launch());
+        let launches = model.state.slots().values().filter_map(|it| it.launch());
         launches.filter(|launch| launch.end.is_none()).count()
     };
     assert_eq!(running(&after), 3);
@@ -89,12 +89,12 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         "a fence waits for the stop of the others"
     );
     let decision = plan(&after, &turn_at(NOW));
-    let cluster = decision.state.cluster;
+    let cluster = decision.state.cluster();
     assert!(cluster.phase() == ClusterPhase::Stopping, "{cluster:?}");
     for index in [1, 2] {
         *model
             .state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(index))
             .unwrap()
             .edit_launch() = None;
@@ -122,7 +122,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
     for index in [1, 2] {
         *model
             .state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(index))
             .unwrap()
             .edit_launch() = None;
@@ -195,9 +195,14 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         (0..3).for_each(|pod| run.runs(pod));
         run.ends(0);
         let asked = run.now;
-        let restore = run.model.state.cluster.edit_restore();
+        let restore = run.model.state.edit_cluster().edit_restore();
         (restore.since, restore.without_saving) = (asked, true);
-        let two = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
+        let two = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(2))
+            .unwrap();
         two.edit_launch().as_mut().unwrap().issued =
             asked.plus(Duration::from_secs(launched));
         run.wait(seconds);
@@ -206,7 +211,7 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
         }
         let decision = plan(&run.model, &turn_at(run.now));
         match (
-            decision.state.cluster.phase(),
+            decision.state.cluster().phase(),
             decision.state.restore().unwrap().stage.clone(),
         ) {
             (ClusterPhase::Formed, RestoreStage::Failed(_)) => "ends",
@@ -234,21 +239,21 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
         run.wait(100);
         for pod in (0..3).map(SlotName::of) {
             let id = run.model.state.reservation_of(pod).unwrap().clone();
-            let faults = &mut run.model.state.volume_faults;
+            let faults = run.model.state.edit_volume_faults();
             faults.insert(id, VolumeFault::Missing);
             run.model.see(pod, |seen| seen.set_probe(None));
-            let slot = run.model.state.slots.get_mut(pod).unwrap();
+            let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
             slot.edit_launch().as_mut().unwrap().issued = run.now;
         }
         (0..if have_ended { 3 } else { 1 }).for_each(|pod| run.ends(pod));
         run.wait(seconds);
         let mut before_request = run.model.clone();
-        before_request.state.cluster.set_restore(None);
+        before_request.state.edit_cluster().set_restore(None);
         let is_accepted = restore::judge_unsaved(&before_request, &[]).is_ok();
         assert_eq!(is_accepted, seconds < 60);
         let decision = plan(&run.model, &turn_at(run.now));
         let stage = decision.state.restore().unwrap().stage.clone();
-        match (decision.state.cluster.phase(), stage) {
+        match (decision.state.cluster().phase(), stage) {
             (ClusterPhase::Formed, RestoreStage::Failed(_)) => "fails",
             (ClusterPhase::Formed, _) => decision.service_waiting.unwrap().code(),
             _ => "continues",
@@ -272,7 +277,7 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     let shown = plans.into_iter().find(|it| it.name == "restore").unwrap();
     let why = shown.waiting.unwrap().to_string();
     assert!(why.starts_with("checking backup latest"), "{why}");
-    assert_eq!(decision.state.cluster, run.model.state.cluster);
+    assert_eq!(decision.state.cluster(), run.model.state.cluster());
     let effects = run.model.absorb(decision, NOW);
     let (id, _) = effects.into_iter().find(|(_, it)| prepares(it)).unwrap();
     let outcome = Outcome::Failed {
@@ -280,7 +285,7 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     };
     run.model.apply(Event::EffectDone { id, outcome }, NOW);
     let decision = plan(&run.model, &turn_at(NOW));
-    assert_eq!(decision.state.cluster, run.model.state.cluster);
+    assert_eq!(decision.state.cluster(), run.model.state.cluster());
     let plans = etcd_planner::view::plans::plans(&run.model, &decision.waiting);
     let shown = plans.iter().find(|plan| plan.name == "restore").unwrap();
     assert_eq!((shown.phases.len(), shown.errors.len()), (0, 1));
@@ -297,7 +302,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
     run.model.apply(prepared(NOW), NOW);
     run.stages();
     let decision = plan(&run.model, &turn_at(NOW));
-    assert!(decision.state.cluster.phase() == ClusterPhase::Stopping);
+    assert!(decision.state.cluster().phase() == ClusterPhase::Stopping);
     let is_quick = |it: &&Effect| matches!(it, Effect::Kill { is_short: true, .. });
     assert_eq!(decision.effects.iter().filter(is_quick).count(), 3);
     run.model.absorb(decision, NOW);
@@ -325,10 +330,10 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
 #[test]
 fn to_stop_a_restore_never_stops_a_formed_cluster() {
     let model = Run::new(|_| {}).model;
-    let current = model.state.cluster.incarnation().unwrap().clone();
+    let current = model.state.cluster().incarnation().unwrap().clone();
     let identity = model.state.identity_of(SlotName::of(1)).unwrap();
     let member = MemberData {
-        slot: model.state.slots[SlotName::of(1)].id(),
+        slot: model.state.slots()[SlotName::of(1)].id(),
         identity: SupersededIdentity {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
@@ -353,13 +358,14 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
     ] {
         let mut model = model.clone();
         model.apply(asked("1"), NOW);
-        let restore = model.state.cluster.edit_restore();
+        let restore = model.state.edit_cluster().edit_restore();
         restore.stage = stage.clone();
         // Members have the data from before until the new ones vote.
         restore.before = vec![member];
         // A restore that cannot be stopped any more has replaced another cluster by this one.
         if !can_stop && restore.is_under_way() {
-            model.state.cluster = Cluster::joining(current.clone(), restore.clone());
+            *model.state.edit_cluster() =
+                Cluster::joining(current.clone(), restore.clone());
         }
         let command = PlanCommand {
             verb: PlanVerb::Stop,
@@ -374,7 +380,7 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
         let decision = plan(&model, &turn_at(NOW));
         let kills = |effect: &Effect| matches!(effect, Effect::Kill { .. });
         assert!(!decision.effects.iter().any(kills), "{stage:?}");
-        assert_eq!(decision.state.cluster, model.state.cluster, "{stage:?}");
+        assert_eq!(decision.state.cluster(), model.state.cluster(), "{stage:?}");
     }
 }
 
@@ -396,7 +402,8 @@ fn clients_can_write_again_if_the_members_do_not_stop() {
     assert!(is_disarmed(&run.model));
     run.model.apply(asked("1"), NOW);
     assert!(is_disarmed(&run.model));
-    run.model.state.cluster.edit_restore().stage = RestoreStage::Failed("full".into());
+    run.model.state.edit_cluster().edit_restore().stage =
+        RestoreStage::Failed("full".into());
     assert!(is_disarmed(&run.model));
 }
 
@@ -414,7 +421,12 @@ fn the_loss_of_all_data_names_the_way_back() {
     };
     for index in 0..3 {
         assert!(!told(&run.model).contains("restore BACKUP"), "{index}");
-        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
+        let pod = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(index))
+            .unwrap();
         let member_id = pod.membership().member_id().unwrap();
         let why = "its disk was empty".into();
         (*pod.edit_membership(), *pod.edit_launch()) = (
@@ -443,15 +455,15 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
         let decision = plan(&run.model, &turn_at(NOW));
         run.model.absorb(decision, NOW);
         let state = &mut run.model.state;
-        assert_eq!(state.cluster.phase(), ClusterPhase::Stopping);
+        assert_eq!(state.cluster().phase(), ClusterPhase::Stopping);
         let attempt = Incarnation {
             first_raft_index: None,
             cluster_id: ClusterId(99),
-            ..state.cluster.incarnation().unwrap().clone()
+            ..state.cluster().incarnation().unwrap().clone()
         };
-        state.cluster =
+        *state.edit_cluster() =
             Cluster::switching(state.restore().unwrap().clone(), Some(attempt));
-        for (number, pod) in state.slots.values_mut().enumerate() {
+        for (number, pod) in state.edit_slots().values_mut().enumerate() {
             *pod.edit_membership() = Membership::InitialMember(Enrolled {
                 member_id: pod.membership().member_id().unwrap(),
                 peer_url: format!("http://10.0.0.{number}:2380"),
@@ -488,11 +500,16 @@ fn members_begin_anew_on_their_places() {
     run.stages();
     let decision = plan(&run.model, &turn_at(run.now));
     run.model.absorb(decision, run.now);
-    assert_eq!(run.model.state.cluster.phase(), ClusterPhase::Stopping);
-    let incarnation = run.model.state.cluster.incarnation().unwrap().clone();
+    assert_eq!(run.model.state.cluster().phase(), ClusterPhase::Stopping);
+    let incarnation = run.model.state.cluster().incarnation().unwrap().clone();
     for index in 0..3 {
         run.ends(index);
-        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
+        let pod = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(index))
+            .unwrap();
         *pod.edit_launch() = None;
         *pod.edit_membership() = Membership::InitialMember(Enrolled {
             member_id: pod.membership().member_id().unwrap(),
@@ -502,11 +519,11 @@ fn members_begin_anew_on_their_places() {
         });
     }
     let restore = run.model.state.restore().unwrap().clone();
-    run.model.state.cluster = Cluster::switching(restore, Some(incarnation));
+    *run.model.state.edit_cluster() = Cluster::switching(restore, Some(incarnation));
     let placed = |run: &Run| {
         let state = plan(&run.model, &turn_at(run.now)).state;
         state
-            .slots
+            .slots()
             .values()
             .filter(|pod| pod.placement().is_some())
             .count()
@@ -531,7 +548,9 @@ fn a_volume_has_to_be_missing_for_a_minute() {
         run.wait(seconds);
         run.offers(0, Bundle::default(), Bundle::default(), false);
         let decision = plan(&run.model, &turn_at(run.now));
-        let is_kept = decision.state.slots[SlotName::of(0)].placement().is_some();
+        let is_kept = decision.state.slots()[SlotName::of(0)]
+            .placement()
+            .is_some();
         run.model.absorb(decision, run.now);
         is_kept
     };
@@ -546,7 +565,12 @@ fn a_volume_has_to_be_missing_for_a_minute() {
 fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     let mut run = Run::new(|target| target.reseed_after_ms = Some(600_000));
     for index in [1, 2] {
-        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
+        let pod = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(index))
+            .unwrap();
         *pod.edit_launch() = None;
         run.model.see(SlotName::of(index), |it| it.set_probe(None));
     }
@@ -573,7 +597,12 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
     assert_eq!(by(&mut run, 1), None);
     assert_eq!(by(&mut run, 9999), None, "their hosts may come back");
     for index in [1, 2] {
-        let pod = run.model.state.slots.get_mut(SlotName::of(index)).unwrap();
+        let pod = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(index))
+            .unwrap();
         let member_id = pod.membership().member_id().unwrap();
         let why = "its agent is gone".into();
         *pod.edit_membership() = Membership::Lost {

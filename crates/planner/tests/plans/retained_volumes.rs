@@ -26,9 +26,9 @@ fn retaining(volumes: &[Host]) -> Hosts {
         let placement = pod(agent).placement().cloned().unwrap();
         let state = &mut run.model.state;
         state
-            .unread_volumes
+            .edit_unread_volumes()
             .insert(placement.reservation_id.clone());
-        state.abandoned.push(AbandonedPlacement::new(
+        state.edit_abandoned().push(AbandonedPlacement::new(
             POD.pod(),
             placement,
             NOW,
@@ -102,14 +102,14 @@ fn the_advice_ends_with_the_backup() {
     // An operator may have marked the agent as gone before it returned.
     for stage in [PlacementStage::Confirmed, PlacementStage::GivenUp] {
         let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
-        hosts.run.model.state.abandoned[0].placement.stage = stage;
+        hosts.run.model.state.edit_abandoned()[0].placement.stage = stage;
         assert!(advises_saving(&hosts));
         retained::save(&mut hosts.run.model, POD).unwrap();
         hosts.pass(10);
         assert_eq!(hosts.exported, [(5, EARLIER)].into());
         assert!(hosts.started.is_empty() && !advises_saving(&hosts));
         assert_eq!(
-            hosts.run.model.state.abandoned[0].fate,
+            hosts.run.model.state.abandoned()[0].fate,
             Fate::KeepForOperator
         );
     }
@@ -242,7 +242,7 @@ fn a_restart_of_the_scheduler_fails_a_save_and_withdraws_the_release() {
 fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     let state = &mut hosts.run.model.state;
-    let volume = state.unread_volumes.pop_first().unwrap();
+    let volume = state.edit_unread_volumes().pop_first().unwrap();
     let end = serde_json::json!({"term": 2, "index": 40});
     let entry = serde_json::json!({
         "cluster_id": "7", "replaced_by": null, "read_quorum": 1, "is_released": true, "upload": null,
@@ -250,9 +250,11 @@ fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
         "releases": [{"Copy": {"owner": {"cluster_id": "7", "member_id": "a"}, "log_end": end}}],
         "failures": {"in_a_row": 0, "last": null, "retry_at": null},
     });
-    state.replaced.push(serde_json::from_value(entry).unwrap());
+    state
+        .edit_replaced()
+        .push(serde_json::from_value(entry).unwrap());
     hosts.pass(3);
-    assert!(advises_saving(&hosts) && hosts.run.model.state.replaced.is_empty());
+    assert!(advises_saving(&hosts) && hosts.run.model.state.replaced().is_empty());
 }
 
 #[test]
@@ -287,7 +289,7 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_discarded() 
         "{refusal}"
     );
     discard(&mut hosts);
-    assert_eq!(hosts.run.model.state.abandoned[0].fate, Fate::GiveBack);
+    assert_eq!(hosts.run.model.state.abandoned()[0].fate, Fate::GiveBack);
 
     let mut hosts = retaining(&[absent, Host::new(1, 0, 0)]);
     retained::save(&mut hosts.run.model, POD).unwrap();
@@ -335,7 +337,7 @@ fn the_save_of_a_volume_that_was_never_confirmed_has_its_condition() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.makes_offers = false;
     hosts.run.model.observed.offers.clear();
-    let former = &mut hosts.run.model.state.abandoned[0];
+    let former = &mut hosts.run.model.state.edit_abandoned()[0];
     (former.fate, former.placement.stage) =
         (Fate::GiveBack, PlacementStage::Requested(NOW));
     retained::save(&mut hosts.run.model, POD).unwrap();

@@ -78,8 +78,13 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
 #[test]
 fn a_lost_learner_is_no_missing_vote() {
     let mut run = Run::new(|_| {});
-    run.model.state.slots.remove(SlotName::of(2));
-    let learner = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    run.model.state.edit_slots().remove(SlotName::of(2));
+    let learner = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(1))
+        .unwrap();
     let member_id = learner.membership().member_id().unwrap();
     let why = "its volume is read-only".to_owned();
     *learner.edit_membership() = Membership::Lost {
@@ -106,7 +111,7 @@ fn a_member_that_serves_is_not_down() {
             }
             let decision = plan(&run.model, &turn_at(run.now));
             run.model.absorb(decision, run.now);
-            if run.model.state.slots[SlotName::of(1)]
+            if run.model.state.slots()[SlotName::of(1)]
                 .replacement()
                 .request()
                 .is_some()
@@ -191,7 +196,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         let mut run = Run::new(|_| {});
         (0..3).for_each(|pod| silence(&mut run, pod, false));
         for pod in [1, 2].map(SlotName::of) {
-            let slot = run.model.state.slots.get_mut(pod).unwrap();
+            let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
             *slot.edit_launch() = None;
             slot.edit_placement().as_mut().unwrap().notes.host_gone = true;
         }
@@ -213,7 +218,7 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     pass(&mut run, 600);
-    for slot in run.model.state.slots.values_mut() {
+    for slot in run.model.state.edit_slots().values_mut() {
         slot.edit_launch().as_mut().unwrap().issued = run.now;
     }
     for (seconds, is_deadlocked) in [(5, false), (300, true)] {
@@ -232,7 +237,7 @@ fn sole_survivor_with(backups: StoredBackups) -> Run {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     for pod in [1, 2].map(SlotName::of) {
-        let slot = run.model.state.slots.get_mut(pod).unwrap();
+        let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_launch() = None;
         slot.edit_placement().as_mut().unwrap().notes.host_gone = true;
     }
@@ -250,7 +255,7 @@ fn is_recovered_by_policy(run: &Run) -> bool {
 
 fn backup_of_current_cluster() -> StoredBackup {
     let run = Run::new(|_| {});
-    let cluster = run.model.state.cluster.incarnation().unwrap();
+    let cluster = run.model.state.cluster().incarnation().unwrap();
     StoredBackup::new(cluster.cluster_id, "b".into())
 }
 

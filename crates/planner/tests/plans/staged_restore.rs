@@ -88,7 +88,7 @@ impl Run {
         let report = etcd_launch::RoomReport {
             format: FORMAT,
             pod: SlotName::of(pod),
-            generation: self.model.state.slots[SlotName::of(pod)].generation(),
+            generation: self.model.state.slots()[SlotName::of(pod)].generation(),
             volume_free_bytes: free_bytes,
             snapshot_bytes: Some(free_bytes),
             log_end: None,
@@ -119,7 +119,7 @@ impl Run {
         let mut report = VolumeReport {
             format: FORMAT,
             pod: SlotName::of(pod),
-            generation: self.model.state.slots[SlotName::of(pod)].generation(),
+            generation: self.model.state.slots()[SlotName::of(pod)].generation(),
             snapshot_key: String::new(),
             kept: None,
             stage: None,
@@ -152,9 +152,10 @@ impl Run {
         let before = run.model.state.clone();
         let mut state = run.decides().state;
         let restore = state.restore().cloned();
-        (state.slots, state.cluster) = (before.slots, before.cluster);
-        state.cluster.set_restore(restore);
-        state.cluster.edit_restore().stage = RestoreStage::Complete;
+        *state.edit_slots() = before.slots().clone();
+        *state.edit_cluster() = before.cluster().clone();
+        state.edit_cluster().set_restore(restore);
+        state.edit_cluster().edit_restore().stage = RestoreStage::Complete;
         run.model.state = state;
         run
     }
@@ -183,7 +184,11 @@ impl Run {
     }
 
     pub(super) fn upload_ends(&mut self, result: Result<(), String>) {
-        let secret = self.model.state.replaced[0].upload.clone().unwrap().secret;
+        let secret = self.model.state.replaced()[0]
+            .upload
+            .clone()
+            .unwrap()
+            .secret;
         let cluster_id = ClusterId(1);
         self.model.apply(
             Event::ReplacedDataReceived {
@@ -220,13 +225,13 @@ fn members_stop_only_when_staging_has_ended_everywhere() {
             let id = request.stage.unwrap().id;
             run.reports(pod, |it| it.stage = Some(Job { id, state }));
         }
-        assert!(run.model.state.staging.is_some());
+        assert!(run.model.state.staging().is_some());
         let outcome = run.outcome();
         assert!(outcome.contains(expected), "{outcome}");
         if matches!(last, JobState::Failed(_)) {
             let cancels = run.requests().into_values().filter(|it| it.stage.is_none());
             assert_eq!(cancels.count(), 3);
-            assert!(run.model.state.staging.is_none());
+            assert!(run.model.state.staging().is_none());
         }
     }
 }
@@ -256,7 +261,7 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
         let from = backup(passed, MB);
         run.model
             .apply(Event::RestorePrepared { since: NOW, from }, run.now);
-        assert_eq!(run.model.state.staging.is_some(), expected == "stops");
+        assert_eq!(run.model.state.staging().is_some(), expected == "stops");
         let outcome = run.outcome();
         assert!(outcome.contains(expected), "{passed}: {outcome}");
     }
@@ -266,7 +271,7 @@ fn what_is_staged_during_the_check_counts_only_if_that_backup_passes() {
 fn what_is_staged_during_the_check_rejects_old_auth_tokens() {
     let mut run = Run::asked_to_restore(|model| {
         model.target.tuning.client_cert_auth = true;
-        for slot in model.state.slots.values_mut() {
+        for slot in model.state.edit_slots().values_mut() {
             *slot.edit_launch_config() =
                 Some(model.target.launch_config(model.target.tls));
         }
@@ -314,7 +319,7 @@ fn no_other_plan_stops_a_member_that_stages() {
 #[test]
 fn without_space_or_a_running_member_all_stop_first() {
     fn slot(model: &mut Model, pod: u16) -> &mut Slot {
-        model.state.slots.get_mut(SlotName::of(pod)).unwrap()
+        model.state.edit_slots().get_mut(SlotName::of(pod)).unwrap()
     }
     assert!(
         Run::restoring(2400 * MB, |_| {})
@@ -354,7 +359,7 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
         ([Some((2, 9)), None, Some((2, 10))], 20, None),
     ] {
         let mut run = Run::restored();
-        run.model.state.replaced[0].copies[0].reached = reached;
+        run.model.state.edit_replaced()[0].copies[0].reached = reached;
         for (pod, end) in (0..).zip(ends) {
             end.into_iter().for_each(|end| run.keeps(pod, end));
         }
@@ -365,7 +370,7 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
 #[test]
 fn a_learner_may_have_been_promoted() {
     let mut run = Run::restored();
-    let data = &mut run.model.state.replaced[0];
+    let data = &mut run.model.state.edit_replaced()[0];
     (data.read_quorum, data.copies[2].is_voter) = (1, false);
     // Of two voters, either would have every write.
     run.keeps(0, (2, 9));
@@ -405,7 +410,7 @@ fn data_is_kept_and_named_until_a_backup_has_it() {
     let released: Vec<_> = run.requests().into_values().map(|it| it.released).collect();
     assert_eq!(released, [[ClusterId(1)]; 3]);
     (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
-    assert_eq!(run.decides().state.replaced, []);
+    assert_eq!(run.decides().state.replaced(), []);
     assert!(notes(&run.model).is_empty() && run.restore_plan().errors.is_empty());
 }
 
@@ -429,49 +434,53 @@ fn kept_data_is_found_after_the_loss_of_the_state_store() {
 #[test]
 fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     let mut run = Run::restored();
-    let mut old = run.model.state.slots[SlotName::of(0)]
+    let mut old = run.model.state.slots()[SlotName::of(0)]
         .placement()
         .cloned()
         .unwrap();
     old.reservation_id = ReservationId("former".into());
-    run.model.state.replaced[0].copies[0].reservation_id = old.reservation_id.clone();
-    run.model.state.abandoned.push(AbandonedPlacement::new(
-        etcd_launch::PodIndex(0),
-        old,
-        NOW,
-        "replaced",
-        Fate::Keep,
-    ));
+    run.model.state.edit_replaced()[0].copies[0].reservation_id =
+        old.reservation_id.clone();
+    run.model
+        .state
+        .edit_abandoned()
+        .push(AbandonedPlacement::new(
+            etcd_launch::PodIndex(0),
+            old,
+            NOW,
+            "replaced",
+            Fate::Keep,
+        ));
     (0..3).for_each(|pod| {
         run.model.see(SlotName::of(pod), |it| {
             it.set_healthy_since(Some(Timestamp(1)))
         })
     });
-    assert_eq!(run.decides().state.abandoned[0].fate, Fate::Keep);
+    assert_eq!(run.decides().state.abandoned()[0].fate, Fate::Keep);
     run.model.apply(Event::KeptDataDiscarded, run.now);
-    assert_eq!(run.decides().state.abandoned[0].fate, Fate::Superseded);
+    assert_eq!(run.decides().state.abandoned()[0].fate, Fate::Superseded);
 }
 
 /// It had blocked the clients and saved their data before it persisted this state.
 #[test]
 fn a_restore_that_release_1_0_has_prepared_stops_the_members_at_once() {
     let mut run = Run::restoring(MB, |_| {});
-    run.model.state.cluster.edit_restore().is_saved = true;
+    run.model.state.edit_cluster().edit_restore().is_saved = true;
     assert_eq!(run.outcome(), "stops");
 }
 
 #[test]
 fn a_learner_with_the_last_copy_is_saved() {
     let mut run = Run::restoring(MB, |model| {
-        model.state.slots.remove(SlotName::of(2));
+        model.state.edit_slots().remove(SlotName::of(2));
         model
             .observed
             .slots
             .values_mut()
             .for_each(|seen| seen.set_probe(None));
-        let voter = model.state.slots.get_mut(SlotName::of(0)).unwrap();
+        let voter = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
         voter.edit_notes().host_gone = true;
-        let learner = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+        let learner = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         *learner.edit_membership() =
             Membership::Learner(learner.membership().enrolled().unwrap().clone());
     });
@@ -486,7 +495,7 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
     let mut run = Run::restoring(MB, |model| {
         model
             .state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(0))
             .unwrap()
             .edit_failures()
@@ -506,7 +515,7 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
 #[test]
 fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
     let mut run = Run::restored();
-    run.model.state.replaced[0].copies.truncate(1);
+    run.model.state.edit_replaced()[0].copies.truncate(1);
     run.keeps(0, (2, 20));
     assert_eq!(run.exporter(), Some(0));
     run.keeps(1, (2, 30));
@@ -522,10 +531,10 @@ fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
 fn an_upload_that_was_given_up_releases_nothing() {
     for has_next_upload_begun in [false, true] {
         let mut run = Run::restored();
-        run.model.state.replaced[0].copies.truncate(1);
+        run.model.state.edit_replaced()[0].copies.truncate(1);
         run.keeps(0, (2, 20));
         assert_eq!(run.exporter(), Some(0));
-        run.model.state.replaced[0].upload = None;
+        run.model.state.edit_replaced()[0].upload = None;
         run.keeps(1, (2, 30));
         if has_next_upload_begun {
             assert_eq!(run.exporter(), Some(1));
@@ -561,7 +570,7 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
                 seen.disk_room.as_mut().unwrap().at = Timestamp(NOW.0 - 1)
             });
         });
-        run.model.state.cluster.edit_restore().deletes_old = deletes_old;
+        run.model.state.edit_cluster().edit_restore().deletes_old = deletes_old;
         assert!(run.outcome().contains("free disk space"));
         assert!(run.requests().contains_key(&1));
         run.report_disk(1, free * MB, 1000 * MB);
@@ -575,10 +584,13 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
 fn two_of_four_voters_do_not_prove_that_all_is_saved() {
     let mut run = Run::restoring(5000 * MB, |model| {
         model.target.members = 4;
-        model.state.slots.insert(etcd_launch::PodIndex(3), pod(3));
+        model
+            .state
+            .edit_slots()
+            .insert(etcd_launch::PodIndex(3), pod(3));
         fail(model, 3);
     });
-    assert_eq!(run.decides().state.replaced[0].read_quorum, 3);
+    assert_eq!(run.decides().state.replaced()[0].read_quorum, 3);
 }
 
 /// Its disk may have been mounted since it was seen without a WAL.
@@ -593,30 +605,30 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     assert!(
         run.decides()
             .state
-            .unread_volumes
+            .unread_volumes()
             .contains(&ReservationId("r-2".into()))
     );
 }
 
 /// The cluster that the restore replaces is that of an earlier restore, and has not formed yet.
 fn set_forming(model: &mut Model) {
-    let cluster = model.state.cluster.incarnation().unwrap().clone();
+    let cluster = model.state.cluster().incarnation().unwrap().clone();
     let restore = model.state.restore().unwrap().clone();
-    model.state.cluster = Cluster::switching(restore, Some(cluster));
+    *model.state.edit_cluster() = Cluster::switching(restore, Some(cluster));
 }
 
 #[test]
 fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
     for has_later_restore in [false, true] {
         let mut run = Run::restoring(MB, |model| {
-            for slot in model.state.slots.values_mut() {
+            for slot in model.state.edit_slots().values_mut() {
                 *slot.edit_membership() = Membership::InitialMember(
                     slot.membership().enrolled().unwrap().clone(),
                 );
             }
             *model
                 .state
-                .slots
+                .edit_slots()
                 .get_mut(SlotName::of(0))
                 .unwrap()
                 .edit_launch() = None;
@@ -625,8 +637,8 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
         });
         set_forming(&mut run.model);
         if !has_later_restore {
-            let attempt = run.model.state.cluster.incarnation().unwrap().clone();
-            run.model.state.cluster = Cluster::bootstrapping(attempt);
+            let attempt = run.model.state.cluster().incarnation().unwrap().clone();
+            *run.model.state.edit_cluster() = Cluster::bootstrapping(attempt);
         }
         run.offers(0, Bundle::default(), whole(&needs()), true);
         let decision = run.decides().to_string();
@@ -644,7 +656,11 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
     let mut run = Run::restoring(MB, |model| {
         for index in 0..3 {
             fail(model, index);
-            let slot = model.state.slots.get_mut(SlotName::of(index)).unwrap();
+            let slot = model
+                .state
+                .edit_slots()
+                .get_mut(SlotName::of(index))
+                .unwrap();
             let enrolled = slot.membership().enrolled().unwrap().clone();
             *slot.edit_membership() = Membership::InitialMember(Enrolled {
                 started: false,
@@ -653,7 +669,7 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
         }
     });
     set_forming(&mut run.model);
-    assert_eq!(run.decides().state.replaced[0].copies.len(), 3);
+    assert_eq!(run.decides().state.replaced()[0].copies.len(), 3);
 }
 
 #[test]
@@ -663,9 +679,9 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
         cluster_id: ClusterId(1),
         member_id: member_id(0),
     };
-    run.model.state.cluster.edit_restore().stage =
+    run.model.state.edit_cluster().edit_restore().stage =
         RestoreStage::Restoring(RestoreSource::Reseed(MemberData {
-            slot: run.model.state.slots[SlotName::of(0)].id(),
+            slot: run.model.state.slots()[SlotName::of(0)].id(),
             identity,
         }));
     for (pod, index) in [(0, 20), (1, 19), (2, 21)] {
@@ -688,7 +704,7 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
 #[test]
 fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
     let mut run = Run::restored();
-    run.model.state.replaced.clear();
+    run.model.state.edit_replaced().clear();
     (0..3).for_each(|pod| run.keeps(pod, (2, 21)));
     assert!(run.exporter().is_some());
     run.upload_ends(Ok(()));
@@ -699,7 +715,7 @@ fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
 #[test]
 fn a_release_without_a_position_is_saved_again() {
     let mut run = Run::restored();
-    run.model.state.replaced[0].is_released = true;
+    run.model.state.edit_replaced()[0].is_released = true;
     (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
     assert!(run.exporter().is_some());
     run.upload_ends(Ok(()));
@@ -714,10 +730,10 @@ fn a_release_without_a_position_is_saved_again() {
 #[test]
 fn only_expendable_copies_are_discarded_when_saving_fails() {
     let mut run = Run::restored();
-    run.model.state.replaced[0].copies[0].is_expendable = true;
+    run.model.state.edit_replaced()[0].copies[0].is_expendable = true;
     (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
     for _ in 0..3 {
-        assert!(run.model.state.replaced[0].releases.is_empty());
+        assert!(run.model.state.replaced()[0].releases.is_empty());
         assert!(run.exporter().is_some());
         run.upload_ends(Err("the store is down".into()));
     }

@@ -10,7 +10,7 @@ fn a_restore_that_was_stopped_is_an_error() {
     let mut run = Run::restoring(1, |_| {});
     let by = || "alice".to_owned();
     run.stages();
-    assert!(!run.decides().state.cluster.is_formed());
+    assert!(!run.decides().state.cluster().is_formed());
     (0..3).for_each(|pod| run.ends(pod));
     drop(run.decides());
     let stop = || {
@@ -29,7 +29,7 @@ fn a_restore_that_was_stopped_is_an_error() {
     let expected = ["backup 1 was not restored: alice stopped the restore"];
     assert_eq!(errors(&run), expected);
     // The members have their data from before, and the plan has nothing left to do.
-    let restore = run.model.state.cluster.edit_restore();
+    let restore = run.model.state.edit_cluster().edit_restore();
     restore.stage = RestoreStage::Complete;
     assert_eq!(errors(&run), expected);
     run.model.apply(stop(), NOW);

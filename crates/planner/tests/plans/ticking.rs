@@ -74,7 +74,7 @@ impl Service {
     }
 
     pub(crate) fn report(&mut self, pod: SlotName, phase: Phase) {
-        let launch = self.model.state.slots[pod].launch().unwrap();
+        let launch = self.model.state.slots()[pod].launch().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id.clone(),
             agent_id: None,
@@ -86,7 +86,7 @@ impl Service {
 
     /// As after a planned stop.
     pub(crate) fn relaunch(&mut self, pod: SlotName) {
-        let slot = self.model.state.slots.get_mut(pod).unwrap();
+        let slot = self.model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_generation() = slot.generation().next();
         let generation = slot.generation();
         let launch = slot.edit_launch().as_mut().unwrap();
@@ -108,7 +108,7 @@ impl Service {
             } else {
                 Event::MasterHeard
             });
-            for pod in self.model.state.slots.names().collect::<Vec<_>>() {
+            for pod in self.model.state.slots().names().collect::<Vec<_>>() {
                 self.observe_member(pod, &fault);
             }
             let decision = plan(&self.model, &turn_at(self.now));
@@ -157,7 +157,7 @@ impl Service {
         for (learner, _) in self
             .model
             .state
-            .slots
+            .slots()
             .iter()
             .filter(|(_, slot)| matches!(slot.membership(), Membership::Learner(_)))
         {
@@ -176,7 +176,7 @@ impl Service {
             self.apply(Event::RoomTold(RoomReport {
                 format: FORMAT,
                 pod,
-                generation: self.model.state.slots[pod].generation(),
+                generation: self.model.state.slots()[pod].generation(),
                 volume_free_bytes: 1 << 40,
                 snapshot_bytes: None,
                 log_end: (!serves)
@@ -190,7 +190,7 @@ impl Service {
             }));
         }
         if let Some(diagnostics) = sources.executor {
-            let launch = self.model.state.slots[pod].launch();
+            let launch = self.model.state.slots()[pod].launch();
             self.apply(Event::HealthReported(HealthReport {
                 format: FORMAT,
                 pod,
@@ -204,7 +204,7 @@ impl Service {
     }
 
     pub(crate) fn slot(&mut self, pod: SlotName) -> &mut Slot {
-        self.model.state.slots.get_mut(pod).unwrap()
+        self.model.state.edit_slots().get_mut(pod).unwrap()
     }
 
     pub(crate) fn demote(&mut self, pod: SlotName) {

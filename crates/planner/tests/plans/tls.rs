@@ -18,7 +18,7 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     target.tls = goal;
     let id = TargetId("t2".into());
     model.apply(Event::TargetChanged { id, target }, NOW);
-    for (pod, stage) in model.state.slots.values_mut().zip(stages) {
+    for (pod, stage) in model.state.edit_slots().values_mut().zip(stages) {
         pod.edit_launch_config().as_mut().unwrap().tls = stage;
         let Membership::Voter(enrolled) = pod.edit_membership() else {
             unreachable!();
@@ -28,7 +28,7 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     }
     let urls: Vec<String> = model
         .state
-        .slots
+        .slots()
         .values()
         .map(|pod| pod.membership().enrolled().unwrap().peer_url.clone())
         .collect();
@@ -56,7 +56,7 @@ fn effects(model: &Model, name: &str) -> usize {
 /// The next member that is restarted, and its new stage.
 fn next(model: &Model) -> Option<(SlotName, TlsStage)> {
     let state = decide(model).state;
-    let pods = state.slots.iter();
+    let pods = state.slots().iter();
     let mut pods = pods.filter(|(_, pod)| pod.updating().is_some());
     let (index, pod) = pods.next()?;
     assert!(pods.next().is_none(), "two at a time");
@@ -98,8 +98,8 @@ fn no_member_is_two_stages_ahead_of_a_learner() {
         (Prepared, Prepared, None),
     ] {
         let mut model = members([voter, learner, Off], On);
-        model.state.slots.remove(SlotName::of(2));
-        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+        model.state.edit_slots().remove(SlotName::of(2));
+        let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         let enrolled = pod.membership().enrolled().unwrap().clone();
         *pod.edit_membership() = Membership::Learner(enrolled);
         let answer = model
@@ -118,11 +118,11 @@ fn an_only_voter_gets_its_url_before_it_is_succeeded() {
     let one = SlotName::of(1);
     let mut model = members([Prepared; 3], On);
     model.target.members = 1;
-    model.state.slots.remove(SlotName::of(2));
-    let next = model.state.slots.get_mut(SlotName::of(0)).unwrap();
+    model.state.edit_slots().remove(SlotName::of(2));
+    let next = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
     (*next.edit_membership(), *next.edit_launch()) = (Membership::Absent, None);
     model.see(SlotName::of(0), |it| it.set_probe(None));
-    let only = model.state.slots.get_mut(one).unwrap();
+    let only = model.state.edit_slots().get_mut(one).unwrap();
     only.edit_launch_config().as_mut().unwrap().tls = Peers;
     for probe in model.observed.probes_mut() {
         let answer = probe.answer.as_mut().unwrap();
@@ -142,7 +142,7 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
     let zero = SlotName::of(0);
     for (scheme, expected) in [("http", Prepared), ("https", Peers)] {
         let mut model = members([Prepared; 3], On);
-        let pod = model.state.slots.get_mut(zero).unwrap();
+        let pod = model.state.edit_slots().get_mut(zero).unwrap();
         pod.edit_launch_config().as_mut().unwrap().tls = Peers;
         fail(&mut model, 0);
         fail(&mut model, 2);
@@ -154,7 +154,7 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
         left.linearizable = false;
         left.members[0].peer_urls = vec![format!("{scheme}://10.0.0.0:2380")];
         model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
-        let pod = &decide(&model).state.slots[zero];
+        let pod = decide(&model).state.slots()[zero].clone();
         assert_eq!(pod.launch().unwrap().end, None, "it was not launched");
         assert_eq!(pod.launch_config().unwrap().tls, expected);
     }
@@ -165,13 +165,13 @@ fn without_a_quorum_a_member_starts_as_the_others_call_it() {
 fn without_a_quorum_an_old_answer_does_not_choose_the_scheme() {
     let zero = SlotName::of(0);
     let mut model = members([Prepared; 3], On);
-    let slot = model.state.slots.get_mut(zero).unwrap();
+    let slot = model.state.edit_slots().get_mut(zero).unwrap();
     slot.edit_launch_config().as_mut().unwrap().tls = Peers;
     fail(&mut model, 0);
     fail(&mut model, 2);
     model.observed.membership_asked = Some(NOW);
     model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
-    let slot = &decide(&model).state.slots[zero];
+    let slot = decide(&model).state.slots()[zero].clone();
     assert_eq!(slot.launch_config().unwrap().tls, Peers);
     assert!(!slot.runs());
 }
@@ -255,13 +255,13 @@ fn tls_is_not_switched_by_other_restarts() {
     assert!(
         updated
             .state
-            .slots
+            .slots()
             .values()
             .any(|pod| pod.updating().is_some())
     );
     assert_eq!(status_of(&mut updated, "update"), "IN_PROGRESS");
     // As after the first exchange of the authorities.
-    updated.state.authority.number = 1;
+    updated.state.edit_authority().number = 1;
     assert_eq!(status_of(&mut updated, "rotate-ca"), "COMPLETE");
     let mut switched = members([Off, Off, Off], On);
     assert_eq!(status_of(&mut switched, "switch-tls"), "IN_PROGRESS");
@@ -273,7 +273,7 @@ fn tls_is_not_switched_by_other_restarts() {
 fn an_exchange_is_complete_once_the_old_authorities_are_forgotten() {
     let mut model = members([On, On, On], On);
     assert_eq!(status_of(&mut model, "rotate-ca"), "WAITING");
-    model.state.authority.rotation = Some(Rotation {
+    model.state.edit_authority().rotation = Some(Rotation {
         by: "alice".into(),
         since: Timestamp(0),
         stage: RotationStage::Forget,
@@ -285,7 +285,7 @@ fn an_exchange_is_complete_once_the_old_authorities_are_forgotten() {
 fn users_are_switched_again_if_the_answer_got_lost() {
     let mut model = members([On, On, On], On);
     assert_eq!(effects(&model, "switch-authentication"), 0);
-    model.state.authentication_in_doubt = true;
+    *model.state.edit_authentication_in_doubt() = true;
     assert_eq!(effects(&model, "switch-authentication"), 1);
 }
 
@@ -296,7 +296,7 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
         let mut model = members([stage; 3], On);
         model.target.authentication = true;
         model.target.tuning.client_cert_auth = true;
-        for pod in model.state.slots.values_mut() {
+        for pod in model.state.edit_slots().values_mut() {
             pod.edit_launch_config()
                 .as_mut()
                 .unwrap()
@@ -308,7 +308,11 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
     let switches = |model: &Model| effects(model, "switch-authentication");
     assert_eq!(switches(&with_users(Peers)), 0);
     let mut restarting = with_users(On);
-    let slot = restarting.state.slots.get_mut(SlotName::of(2)).unwrap();
+    let slot = restarting
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(2))
+        .unwrap();
     *slot.edit_update() = Update::Restarting(UpdateAttempt {
         since: NOW,
         generation: slot.generation(),
@@ -318,11 +322,11 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
     assert_eq!(switches(&restarting), 0);
     let mut model = with_users(On);
     assert_eq!(switches(&model), 1);
-    model.state.authentication = true;
+    *model.state.edit_authentication() = true;
     assert_eq!(switches(&model), 0);
     model.target.root_password = Some("/etc/password".into());
     assert_eq!(switches(&model), 1, "there is a password now");
-    model.state.root_password = model.target.root_password.clone();
+    *model.state.edit_root_password() = model.target.root_password.clone();
     assert_eq!(switches(&model), 0);
     model.apply(Event::RootPasswordRead, NOW);
     assert_eq!(switches(&model), 1, "the file has another one");
@@ -333,7 +337,7 @@ fn users_are_switched_on_after_the_last_client_without_a_certificate() {
 fn members_run_on_while_the_scheduler_cannot_sign() {
     for (stages, goal) in [([Off, Off, Off], On), ([On, On, On], On)] {
         let mut model = members(stages, goal);
-        model.state.rolling_restart = Some(RollingRestart {
+        *model.state.edit_rolling_restart() = Some(RollingRestart {
             since: NOW,
             by: "alice".into(),
             is_complete: false,
@@ -357,7 +361,7 @@ fn members_run_on_while_the_scheduler_cannot_sign() {
 fn old_authorities_are_forgotten_when_members_and_clients_are_ready() {
     let with_certificates_of = |numbers: [u32; 3]| {
         let mut model = members([On, On, On], On);
-        model.state.authority.rotation = Some(Rotation {
+        model.state.edit_authority().rotation = Some(Rotation {
             by: "alice".into(),
             since: Timestamp(0),
             stage: RotationStage::Renew,
@@ -428,7 +432,7 @@ fn a_member_starts_as_the_others_call_it_although_the_target_has_turned_back() {
         left.members[0].peer_urls = vec!["https://10.0.0.0:2380".to_owned()];
     }
     model.apply(Event::Offers(vec![offer_of_place(zero, NOW)]), NOW);
-    let pod = &decide(&model).state.slots[zero];
+    let pod = decide(&model).state.slots()[zero].clone();
     assert_eq!(pod.launch().unwrap().end, None);
     assert_eq!(pod.launch_config().unwrap().tls, Peers);
 }

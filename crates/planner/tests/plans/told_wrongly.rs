@@ -53,7 +53,7 @@ fn the_agent_of_a_member_that_was_just_launched_is_not_unreachable() {
     assert!(reason(&model).contains("agent 10.0.0.2 is unreachable"));
     let launch = model
         .state
-        .slots
+        .edit_slots()
         .get_mut(TWO)
         .unwrap()
         .edit_launch()
@@ -68,7 +68,12 @@ fn a_launch_that_is_due_waits_for_no_time() {
     let mut model = service(Parallel, 3);
     fail(&mut model, 2);
     let mut failed_until = |until: u64| {
-        let failures = model.state.slots.get_mut(TWO).unwrap().edit_failures();
+        let failures = model
+            .state
+            .edit_slots()
+            .get_mut(TWO)
+            .unwrap()
+            .edit_failures();
         failures.in_a_row = 2;
         failures.last = Some("TASK_FAILED".into());
         failures.retry_at = Some(Timestamp(until));

@@ -111,7 +111,7 @@ fn a_move_waits_for_its_trial_also_while_the_task_is_unknown() {
     model.target.user = "nobdy".into();
     model.see(SlotName::of(1), |seen| seen.task = None);
     assert!(turn(&mut model, NOW).starts_with("try etcd-1"));
-    assert!(!model.state.slots[SlotName::of(1)].is_to_be_replaced());
+    assert!(!model.state.slots()[SlotName::of(1)].is_to_be_replaced());
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn the_approval_of_a_canary_waives_no_trial() {
     let launch_config = Some(model.target.launch_config(model.target.tls));
     *model
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(2))
         .unwrap()
         .edit_launch_config() = launch_config;

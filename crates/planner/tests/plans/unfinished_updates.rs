@@ -46,7 +46,12 @@ fn a_serving_cluster_is_restored_only_with_options_that_have_served() {
     assert!(restore(&lost).unwrap().unwrap().contains(FLAG));
 
     let launch_config = run.model.target.launch_config(run.model.target.tls);
-    let slot = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
+    let slot = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(2))
+        .unwrap();
     *slot.edit_launch_config() = Some(launch_config);
     *slot.edit_update() = etcd_planner::model::state::Update::Idle;
     assert_eq!(restore(&run.model), Ok(None));
@@ -58,7 +63,7 @@ fn an_update_after_the_request_stops_no_member() {
     run.stages();
     run.wants(add_flag);
     let state = run.decides().state;
-    assert!(state.cluster.is_formed());
+    assert!(state.cluster().is_formed());
     assert!(
         matches!(state.restore().unwrap().stage.clone(), RestoreStage::Failed(why) if why.contains(FLAG))
     );
@@ -78,7 +83,7 @@ fn a_safety_backup_is_promised_only_if_the_volumes_have_it() {
     {
         model
             .state
-            .volume_faults
+            .edit_volume_faults()
             .insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
         for without_saving in [false, true] {
             let remarks = request_restore(&model, without_saving).unwrap();
@@ -118,7 +123,12 @@ fn offer_old_size(run: &mut Run) {
 fn only_a_lost_member_is_placed_at_the_old_size() {
     for deployed in [true, false] {
         let mut run = Run::new(|target| target.needs.cpus = MilliCpus(8000));
-        let slot = run.model.state.slots.get_mut(SlotName::of(1)).unwrap();
+        let slot = run
+            .model
+            .state
+            .edit_slots()
+            .get_mut(SlotName::of(1))
+            .unwrap();
         (
             *slot.edit_membership(),
             *slot.edit_placement(),
@@ -126,7 +136,7 @@ fn only_a_lost_member_is_placed_at_the_old_size() {
             *slot.edit_deployed(),
         ) = (Membership::Absent, None, None, deployed);
         offer_old_size(&mut run);
-        let placement = run.decides().state.slots[SlotName::of(1)]
+        let placement = run.decides().state.slots()[SlotName::of(1)]
             .placement()
             .cloned();
         assert_eq!(
@@ -149,8 +159,11 @@ fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
     };
     let adds = |placed_pods: &[u16]| {
         let mut model = model.clone();
-        let first = (SlotName::of(0), model.state.slots[SlotName::of(0)].clone());
-        model.state.slots = placed_pods
+        let first = (
+            SlotName::of(0),
+            model.state.slots()[SlotName::of(0)].clone(),
+        );
+        *model.state.edit_slots() = placed_pods
             .iter()
             .map(|index| (SlotName::of(*index), placed(*index)))
             .chain([first])
@@ -167,7 +180,7 @@ fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
 fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
     let mut run = Run::restoring(1, |_| {});
     let state = &mut run.model.state;
-    state.cluster = Cluster::default();
+    *state.edit_cluster() = Cluster::default();
     let absent = |index, deployed| {
         SlotFields {
             placement: pod(index).placement().cloned(),
@@ -176,13 +189,13 @@ fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
         }
         .into_slot()
     };
-    state.slots = [
+    *state.edit_slots() = [
         (SlotName::of(0), absent(0, true)),
         (SlotName::of(1), absent(1, false)),
     ]
     .into_iter()
     .collect();
-    let slots = run.decides().state.slots;
+    let slots = run.decides().state.slots().clone();
     assert_eq!(
         [0, 1].map(|index| slots[SlotName::of(index)].membership().enrolled().is_some()),
         [true, false]

@@ -45,7 +45,7 @@ fn all_members_stop_at_once() {
 #[test]
 fn the_framework_goes_last_and_the_end_stays_the_end() {
     let mut cared = asked(false);
-    cared.model.state.slots = Slots::default();
+    *cared.model.state.edit_slots() = Slots::default();
     cared.check("remove the framework\nservice: uninstalling");
     // The answer is awaited.
     cared.check("service: uninstalling");
@@ -63,7 +63,7 @@ fn what_cannot_be_given_back_is_named() {
     let mut cared = asked(false);
     cared.model.apply(Event::FrameworkRemoved, cared.now);
     cared.check("service: uninstalled");
-    let uninstall = cared.model.state.uninstall.as_ref().unwrap();
+    let uninstall = cared.model.state.uninstall().unwrap();
     assert_eq!(uninstall.left_behind.len(), 3);
 }
 
@@ -78,7 +78,7 @@ fn lost_agents_are_waited_for_unless_an_operator_skips_them() {
         let decision = plan(&cared.model, &turn);
         let is_removed = decision.effects.contains(&Effect::TearDown);
         assert_eq!(is_removed, expected, "{decision}");
-        let uninstall = decision.state.uninstall.unwrap();
+        let uninstall = decision.state.uninstall().unwrap();
         assert_eq!(uninstall.left_behind.is_empty(), !expected);
     }
     check(false, 599, false);

@@ -119,7 +119,7 @@ fn a_failed_client_check_affects_the_verdict_and_not_the_guard() {
     assert!(
         model
             .state
-            .slots
+            .slots()
             .values()
             .all(|slot| !slot.is_to_be_replaced())
     );
@@ -310,10 +310,10 @@ fn a_crash_at_the_installation_names_the_extra_flags() {
     let mut service = Service::healthy(3);
     let flags = vec!["--unknown=true".to_owned()];
     let state = &mut service.model.state;
-    let mut incarnation = state.cluster.incarnation().unwrap().clone();
+    let mut incarnation = state.cluster().incarnation().unwrap().clone();
     incarnation.since = service.now;
-    state.cluster = Cluster::bootstrapping(incarnation);
-    for slot in state.slots.values_mut() {
+    *state.edit_cluster() = Cluster::bootstrapping(incarnation);
+    for slot in state.edit_slots().values_mut() {
         slot.edit_launch_config()
             .as_mut()
             .unwrap()
@@ -365,7 +365,7 @@ fn with_mutual_tls(service: &mut Service) {
     let target = &mut service.model.target;
     (target.tls, target.tuning.client_cert_auth) = (etcd_launch::TlsStage::On, true);
     let launch_config = target.launch_config(target.tls);
-    for slot in service.model.state.slots.values_mut() {
+    for slot in service.model.state.edit_slots().values_mut() {
         *slot.edit_launch_config() = Some(launch_config.clone());
     }
 }
@@ -392,7 +392,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
         "10 min ahead of those of the members' hosts",
     );
     assert!(
-        service.model.state.slots[ONE]
+        service.model.state.slots()[ONE]
             .launch()
             .unwrap()
             .stop_asked
@@ -400,7 +400,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
     );
     service.pass(10, |_, _| {});
     assert!(
-        service.model.state.slots[ONE]
+        service.model.state.slots()[ONE]
             .launch()
             .unwrap()
             .stop_asked
@@ -429,9 +429,10 @@ fn only_disabled_authentication_is_repaired_unasked() {
         with_mutual_tls(&mut service);
         let (model, password) =
             (&mut service.model, is_on.then(|| "/password".to_owned()));
-        (model.target.authentication, model.state.authentication) = (is_on, is_on);
-        (model.target.root_password, model.state.root_password) =
-            (password.clone(), password);
+        model.target.authentication = is_on;
+        *model.state.edit_authentication() = is_on;
+        model.target.root_password = password.clone();
+        *model.state.edit_root_password() = password;
         service.observe(Observation::Authentication(state));
         service.pass(1, |_, _| {});
         service.assert_next_step(Code::SettingDiffers, words);
@@ -497,10 +498,8 @@ fn the_entries_of_the_checks_do_not_keep_the_state_store_busy() {
 fn disabled_authentication_is_repaired_while_a_voter_is_down() {
     let mut service = Service::healthy(3);
     with_mutual_tls(&mut service);
-    (
-        service.model.target.authentication,
-        service.model.state.authentication,
-    ) = (true, true);
+    service.model.target.authentication = true;
+    *service.model.state.edit_authentication() = true;
     service.pass(20, only(ONE, refused));
     service.observe(Observation::Authentication(AuthState::Disabled));
     service.pass(1, only(ONE, refused));

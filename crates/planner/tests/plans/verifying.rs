@@ -65,7 +65,12 @@ fn it_is_launched_once_where_there_is_room() {
 #[test]
 fn members_come_first() {
     let mut run = Run::new(|_| {});
-    let pod = run.model.state.slots.get_mut(SlotName::of(2)).unwrap();
+    let pod = run
+        .model
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(2))
+        .unwrap();
     (
         *pod.edit_membership(),
         *pod.edit_placement(),

@@ -427,7 +427,13 @@ fn a_full_database_gives_up_no_member_that_serves() {
 fn a_long_defragmentation_of_the_only_voter_has_a_next_step() {
     let mut service = Service::healthy(1);
     request_maintenance(&mut service, None);
-    let round = service.model.state.maintenance.round.as_mut().unwrap();
+    let round = service
+        .model
+        .state
+        .edit_maintenance()
+        .round
+        .as_mut()
+        .unwrap();
     round.steps.get_mut(&LEADER).unwrap().stage = Stage::Begun {
         at: service.now,
         size_before: 1 << 30,

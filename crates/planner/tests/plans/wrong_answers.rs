@@ -22,7 +22,7 @@ fn stranger() -> MemberSeen {
 /// A task is stopped as a former member's only if its launch names that member.
 fn healthy() -> Service {
     let mut service = Service::healthy(3);
-    for slot in service.model.state.slots.values_mut() {
+    for slot in service.model.state.edit_slots().values_mut() {
         slot.edit_launch().as_mut().unwrap().member_id = slot.membership().member_id();
     }
     service

@@ -54,7 +54,7 @@ fn each_goes_on_to_its_end() {
 fn a_replacement_of_format_1_becomes_a_duty() {
     for Sample { amid, state, .. } in samples() {
         if ["replacement", "drain", "repair"].contains(&amid.as_str()) {
-            let mut slots = state.slots.values();
+            let mut slots = state.slots().values();
             assert!(
                 slots.any(|slot| *slot.replacement() != Replacement::Idle),
                 "{amid}"

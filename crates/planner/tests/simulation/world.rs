@@ -30,8 +30,8 @@ use etcd_planner::model::offer::{
 use etcd_planner::model::plan_command::PlanCommand;
 use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::state::{
-    Cluster, PersistedState, Placement, Restore, RestoreSource, RestoreStage,
-    SnapshotTaken, TargetId,
+    PersistedState, Placement, Restore, RestoreSource, RestoreStage, SnapshotTaken,
+    TargetId,
 };
 use etcd_planner::model::target::Needs;
 use etcd_planner::{

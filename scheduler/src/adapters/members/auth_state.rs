@@ -76,7 +76,7 @@ impl AuthReader {
         let Some(password) = password else {
             return Ok(AuthState::Enabled);
         };
-        let cluster_id = published.state.cluster.reported_id();
+        let cluster_id = published.state.cluster().reported_id();
         if let Some(login) = &self.last_login
             && (login.cluster_id, Some(login.auth_revision)) == (cluster_id, revision)
             && login.password == password

@@ -172,7 +172,7 @@ impl Breaker {
         let number = uuid::Uuid::new_v4().as_u128();
         let launch = published
             .state
-            .slots
+            .slots()
             .get(pod)
             .and_then(|slot| slot.running());
         let (Some(launch), Some(started_ms)) = (launch, shared.started_by_ms(url).await)
@@ -285,7 +285,7 @@ impl Shared {
         self.sent().retain(|sent| {
             let launch = published
                 .state
-                .slots
+                .slots()
                 .get(sent.pod)
                 .and_then(|slot| slot.launch());
             sent.stage == Stage::Fatal
@@ -320,7 +320,7 @@ impl Shared {
 
 /// Whether the scheduler itself stops this task or removes its member.
 fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
-    let mut slots = published.state.slots.iter();
+    let mut slots = published.state.slots().iter();
     !slots.any(|(pod, slot)| {
         let stays = !pod.is_leaving()
             && pod.pod().0 < published.target.members

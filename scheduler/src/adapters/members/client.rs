@@ -161,7 +161,7 @@ impl Client {
     /// A bootstrap, restore, reseed or rollback persists the new ID before it launches a member.
     fn expected_cluster(&self) -> Option<ClusterId> {
         let published = self.published()?;
-        published.state.cluster.id()
+        published.state.cluster().id()
     }
 }
 
@@ -199,7 +199,7 @@ impl Connection {
         let published = self.client.published()?;
         let slot = self
             .pod(&published)
-            .and_then(|pod| published.state.slots.get(pod));
+            .and_then(|pod| published.state.slots().get(pod));
         let quota = slot.and_then(etcd_planner::health::alarms::quota);
         Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
     }

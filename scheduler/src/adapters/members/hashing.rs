@@ -97,7 +97,7 @@ impl Schedule {
 
 fn launches_in_good_health(published: &Published) -> BTreeSet<TaskId> {
     let pods = published.healthy.iter();
-    let launches = pods.filter_map(|pod| published.state.slots.get(*pod)?.launch());
+    let launches = pods.filter_map(|pod| published.state.slots().get(*pod)?.launch());
     launches.map(|launch| launch.task_id.clone()).collect()
 }
 
@@ -177,7 +177,7 @@ mod tests {
         check(&model, 1, false);
         check(&model, 599, false);
         check(&model, 600, true);
-        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+        let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         pod.edit_launch().as_mut().unwrap().task_id = TaskId("anew".into());
         check(&model, 700, false);
         check(&model, 729, false);

@@ -41,7 +41,7 @@ fn describe(error: &EtcdError) -> String {
 pub(crate) fn memory_bytes(published: &Published) -> u64 {
     let placements = published
         .state
-        .slots
+        .slots()
         .values()
         .filter_map(|slot| slot.placement());
     let megabytes = placements.map(|placement| placement.needs.mem.0);

@@ -158,7 +158,7 @@ async fn with_others<T: 'static>(first: Option<T>, others: &mut JoinSet<T>) -> V
 pub(crate) fn running_members(published: &Published) -> Vec<(SlotName, String)> {
     published
         .state
-        .slots
+        .slots()
         .iter()
         .filter_map(|(index, pod)| {
             pod.launch().filter(|launch| launch.end.is_none())?;

@@ -8,7 +8,7 @@ use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::{Serving, Witness};
-use etcd_planner::model::state::{Cluster, Membership};
+use etcd_planner::model::state::Membership;
 use tokio::sync::mpsc;
 
 use super::breaker::{Initiator, Permit};
@@ -58,7 +58,7 @@ fn are_left(published: &Published, donors: Donors) -> bool {
 /// How many members serve their executors, but do not answer the scheduler. If all followers do, the cluster would survive
 /// a leader that fails under a snapshot.
 fn serves_out_of_reach(published: &Published) -> usize {
-    let voters = published.state.slots.iter().filter(|(_, slot)| {
+    let voters = published.state.slots().iter().filter(|(_, slot)| {
         matches!(
             slot.membership(),
             Membership::InitialMember(_) | Membership::Voter(_)
@@ -78,11 +78,11 @@ fn serves_out_of_reach(published: &Published) -> usize {
 /// up-to-date one first. The leader is asked only if it is the only voter, or [the only one within
 /// reach](serves_out_of_reach).
 fn sources(published: &Published, donors: Donors) -> Vec<Source> {
-    let cluster = &published.state.cluster;
+    let cluster = published.state.cluster();
     let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed()) else {
         return Vec::new();
     };
-    let voters = published.state.slots.values().filter_map(|pod| {
+    let voters = published.state.slots().values().filter_map(|pod| {
         let (Membership::InitialMember(enrolled) | Membership::Voter(enrolled)) =
             pod.membership()
         else {
@@ -367,9 +367,9 @@ mod tests {
                 .insert(follower, Serving::Seen(Witness::Executor));
         }
         check(&published, &["etcd-2"]);
-        published.state.slots.remove(SlotName::of(0));
+        published.state.edit_slots().remove(SlotName::of(0));
         check(&published, &[]);
-        published.state.slots.remove(SlotName::of(1));
+        published.state.edit_slots().remove(SlotName::of(1));
         check(&published, &["etcd-2"]);
         published.probes.clear();
         check(&published, &[]);

@@ -43,7 +43,7 @@ pub(crate) fn has_spare_agent(model: &Model) -> bool {
     else {
         return false;
     };
-    capacity.min(agents.len()) > model.state.slots.values().count()
+    capacity.min(agents.len()) > model.state.slots().values().count()
 }
 
 fn where_to_get(

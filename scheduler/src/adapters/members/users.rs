@@ -39,7 +39,7 @@ pub(crate) async fn watch_password(
     while !results.is_closed() {
         let now = published.borrow().clone();
         let place = now.target.root_password.as_deref();
-        let place = place.filter(|_| now.state.authentication);
+        let place = place.filter(|_| now.state.is_authentication_enabled());
         let known_of = |it: &str| known.as_ref().is_some_and(|(place, _)| place == it);
         let mut has_changed = false;
         if let Some(place) = place.filter(|it| it.starts_with('/') || !known_of(it))

@@ -197,7 +197,7 @@ impl Looker {
         lost: &LostState,
         members: &Client,
     ) -> Result<Look, NoLook> {
-        let own = now.state.framework_id.as_ref();
+        let own = now.state.framework_id();
         let own = own.map(|id| v1::FrameworkId {
             value: id.0.clone(),
         });
@@ -282,7 +282,7 @@ impl Looker {
             // A member whose place nobody knows may still run there.
             Ok(Some(state))
                 if !away.is_empty()
-                    && state.slots.values().any(|it| it.placement().is_none()) =>
+                    && state.slots().values().any(|it| it.placement().is_none()) =>
             {
                 Look::NotYet(NotAdopted::AgentsAway(away.join(", ")))
             }
@@ -297,13 +297,13 @@ impl Looker {
         &self,
         state: &PersistedState,
     ) -> Result<(), OperatorError> {
-        if state.shown_as_left.is_empty() {
+        if state.shown_as_left().is_empty() {
             return Ok(());
         }
         let left = unused::find(&self.master, &self.published).await?;
         let shown = left
             .into_iter()
-            .filter(|it| state.shown_as_left.contains(&it.id));
+            .filter(|it| state.shown_as_left().contains(&it.id));
         for left in shown.filter_map(Idle::if_removed) {
             unused::free(&self.master, &left).await?;
         }

@@ -82,7 +82,7 @@ fn hostname<'a>(model: &'a Model, agent: &v1::AgentId) -> Option<&'a str> {
         .map(|(id, facts)| (id, &facts.hostname));
     let placements = model
         .state
-        .slots
+        .slots()
         .values()
         .filter_map(|slot| slot.placement());
     let mut known = listed

@@ -35,7 +35,7 @@ pub(crate) async fn watch_fetches(
     let mut examined: BTreeMap<SlotName, TaskId> = BTreeMap::new();
     while published.changed().await.is_ok() {
         let published = published.borrow_and_update().clone();
-        for (pod, slot) in published.state.slots.iter() {
+        for (pod, slot) in published.state.slots().iter() {
             let Some(launch) = slot.launch() else {
                 continue;
             };

@@ -68,14 +68,14 @@ pub(crate) fn framework_info(
     };
     let roles = roles(service, state);
     v1::FrameworkInfo {
-        id: state.framework_id.as_ref().map(|id| v1::FrameworkId {
+        id: state.framework_id().map(|id| v1::FrameworkId {
             value: id.0.clone(),
         }),
         name: service.name.as_str().to_owned(),
         // Mesos refuses a framework that comes back with another one.
         user: state
-            .framework_user
-            .clone()
+            .framework_user()
+            .map(str::to_owned)
             .unwrap_or_else(|| service.user.clone()),
         principal: Some(service.principal()),
         offer_filters: roles
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn roles_of_old_places_are_kept() {
         let mut state = samples::formed_state();
-        let mut pods = state.slots.values_mut();
+        let mut pods = state.edit_slots().values_mut();
         let mut place = |role: &str| {
             let placement = pods.next().unwrap().edit_placement().as_mut().unwrap();
             placement.role = Some(role.to_owned());

@@ -220,7 +220,7 @@ impl Reader<'_> {
     }
 
     fn launch(&self) -> Option<&Launch> {
-        self.published.state.slots.get(self.pod)?.launch()
+        self.published.state.slots().get(self.pod)?.launch()
     }
 
     async fn read_now(&self, start: Start) -> Result<Part, NoLog> {
@@ -287,7 +287,7 @@ impl Reader<'_> {
 
     fn sandbox(&self, mark: &Mark) -> Result<Sandbox<'_>, NoLog> {
         let agents = self.published.agents.as_ref().ok_or(NoLog::NotListed)?;
-        let framework = self.published.state.framework_id.as_ref();
+        let framework = self.published.state.framework_id();
         let framework = framework.ok_or(NoLog::NotListed)?;
         let agent = agents.get(&mark.agent).filter(|it| !it.address.is_empty());
         let agent = agent.ok_or_else(|| NoLog::Away(self.host(&mark.agent)))?;
@@ -305,7 +305,7 @@ impl Reader<'_> {
 
     /// The name of an agent that the master does not list.
     fn host(&self, agent: &AgentId) -> Hostname {
-        let pods = self.published.state.slots.values();
+        let pods = self.published.state.slots().values();
         let mut places = pods.filter_map(|pod| pod.placement());
         let place = places.find(|place| place.agent_id == *agent);
         place.map_or_else(|| Hostname(agent.0.clone()), |it| it.hostname.clone())

@@ -81,7 +81,7 @@ pub(crate) async fn watch(
         let page = master.roles_page().await.unwrap_or_default();
         let page: Page = serde_json::from_slice(&page).unwrap_or_default();
         facts.headroom = page.headroom(&role);
-        let own = published.borrow().state.framework_id.clone();
+        let own = published.borrow().state.framework_id().cloned();
         let ids = page
             .roles
             .into_iter()

@@ -46,7 +46,7 @@ pub(crate) async fn watch_tasks(
         let list = match master.get_tasks().await {
             Ok(all) => {
                 let now = Arc::clone(&published.borrow());
-                let framework = now.state.framework_id.as_ref();
+                let framework = now.state.framework_id();
                 let mut tasks = found::labelled_tasks(&all, framework);
                 ask_unknown_members(master, members, &now.state, &mut tasks).await;
                 TaskList::Listed(tasks)

@@ -23,7 +23,7 @@ impl Store {
         };
         let target = file
             .load()?
-            .map(|it| file.target(&it.state.target))
+            .map(|it| file.target(it.state.target()))
             .transpose()?;
         if target
             .flatten()

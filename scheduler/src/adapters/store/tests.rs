@@ -26,7 +26,7 @@ fn directory() -> TempDir {
 
 fn record(framework_id: &str) -> PersistedState {
     let mut state = PersistedState::new(TargetId("t-1".into()));
-    state.framework_id = Some(FrameworkId(framework_id.into()));
+    *state.edit_framework_id() = Some(FrameworkId(framework_id.into()));
     state
 }
 
@@ -346,15 +346,15 @@ fn format_1_stays_readable() {
     assert_eq!(stored.version, 7);
     let state = stored.state;
     assert_eq!(
-        state.cluster,
-        Cluster::formed(Incarnation {
+        state.cluster(),
+        &Cluster::formed(Incarnation {
             first_raft_index: None,
             token: ClusterToken("dcos-5d1c".into()),
             cluster_id: ClusterId(0xc1),
             since: Timestamp(1_763_690_000_000),
         })
     );
-    let pod: &Slot = &state.slots[SlotName::of(0)];
+    let pod: &Slot = &state.slots()[SlotName::of(0)];
     assert_eq!(
         *pod.membership(),
         Membership::InitialMember(Enrolled {
@@ -365,8 +365,8 @@ fn format_1_stays_readable() {
         })
     );
     assert_eq!(pod.placement().unwrap().hostname.0, "agent-0.example");
-    assert_eq!(state.slots.values().count(), 3);
-    assert_eq!(state.abandoned.len(), 1);
+    assert_eq!(state.slots().values().count(), 3);
+    assert_eq!(state.abandoned().len(), 1);
 }
 
 /// Frozen, too.
@@ -379,7 +379,7 @@ fn format_2_stays_readable() {
     let state = store.load().unwrap().unwrap().state;
     let old = Replacement::handing_over(Timestamp(1_763_690_100_000));
     let duties: Vec<Replacement> = state
-        .slots
+        .slots()
         .values()
         .map(|it| it.replacement().clone())
         .collect();
@@ -404,7 +404,7 @@ fn the_release_before_start_options_goes_on() {
     let directory = directory();
     put_raw(&directory, &serde_json::from_str(state).unwrap());
     let store = Store::open(directory.path()).unwrap();
-    let id = store.load().unwrap().unwrap().state.target;
+    let id = store.load().unwrap().unwrap().state.target().clone();
     store.put(Table::Targets, &id.0, target.as_bytes()).unwrap();
     drop(store);
     let store = Store::open(directory.path()).unwrap();
@@ -460,7 +460,7 @@ fn the_release_before_start_options_goes_on() {
     let mut pods = beginning
         .model
         .state
-        .slots
+        .slots()
         .values()
         .filter(launched)
         .peekable();
@@ -470,9 +470,9 @@ fn the_release_before_start_options_goes_on() {
     let beginning = start(2048, 5, "etcd");
     let Model { target, state, .. } = beginning.model;
     assert_eq!((target.members, target.user.as_str()), (5, "etcd"));
-    assert_eq!(state.framework_user.as_deref(), Some("root"));
-    let abandoned = state.abandoned.iter().map(|place| &place.placement);
-    let of_pods = state.slots.values().filter_map(|pod| pod.placement());
+    assert_eq!(state.framework_user(), Some("root"));
+    let abandoned = state.abandoned().iter().map(|place| &place.placement);
+    let of_pods = state.slots().values().filter_map(|pod| pod.placement());
     for place in of_pods.chain(abandoned) {
         assert_eq!(place.user.as_deref(), Some("root"));
         assert_eq!(place.network, Some(Network::Host));

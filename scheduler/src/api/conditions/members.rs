@@ -45,7 +45,7 @@ pub(super) fn explain_outage(facts: &Facts<'_>, conditions: &mut [Condition]) {
 }
 
 pub(super) fn slow_disks(facts: &Facts<'_>) -> Vec<Condition> {
-    let slots = &facts.published.state.slots;
+    let slots = facts.published.state.slots();
     let slow = facts.scheduler.slow_disks.iter();
     slow.filter_map(|(pod, fsync_ms)| {
         Some(slow_disk(

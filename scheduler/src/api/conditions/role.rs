@@ -62,7 +62,7 @@ pub(super) fn explain_quota(facts: &Facts<'_>, conditions: &mut Vec<Condition>) 
     for condition in conditions.iter_mut() {
         let slot = condition
             .pod()
-            .and_then(|pod| facts.published.state.slots.get(pod));
+            .and_then(|pod| facts.published.state.slots().get(pod));
         let reserved = slot.and_then(|slot| Some(&slot.placement()?.needs));
         let has = match condition.code {
             Code::NoRoomToGrow | Code::NoPlaceToMove => reserved,

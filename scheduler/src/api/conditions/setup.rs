@@ -97,7 +97,7 @@ fn encryption(facts: &Facts<'_>) -> Option<Condition> {
         ));
     }
     let mut launch_configs = state
-        .slots
+        .slots()
         .values()
         .filter_map(|slot| slot.launched_config());
     launch_configs.any(|launch_config| launch_config.tls != TlsStage::On).then(|| {
@@ -138,7 +138,7 @@ fn self_signed(facts: &Facts<'_>) -> Condition {
 pub(super) fn availability(facts: &Facts<'_>) -> Vec<Condition> {
     let Published { target, state, .. } = facts.published;
     let mut zones: BTreeMap<Option<&str>, Vec<SlotName>> = BTreeMap::new();
-    for (pod, slot) in state.slots.iter().filter(|(pod, _)| !pod.is_leaving()) {
+    for (pod, slot) in state.slots().iter().filter(|(pod, _)| !pod.is_leaving()) {
         if let Some(place) = slot.placement() {
             zones
                 .entry(place.domain.as_ref().map(|domain| domain.zone.as_str()))

@@ -29,7 +29,7 @@ type Fault = fn(&mut Published, &mut SchedulerFacts);
 fn findings_after(options: &Options, fault: Fault) -> Vec<Finding> {
     let mut published = samples::published(&samples::healthy_model());
     published.target = target(options, published.target.program.clone());
-    for slot in published.state.slots.values_mut() {
+    for slot in published.state.edit_slots().values_mut() {
         *slot.edit_launch_config() =
             Some(published.target.launch_config(published.target.tls));
     }

@@ -129,7 +129,7 @@ fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
 fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
     let changes_members =
         !rollout.members.is_empty() || !rollout.prerequisites.is_empty();
-    let slots = published.state.slots.iter();
+    let slots = published.state.slots().iter();
     let unhealthy =
         slots.filter(|(pod, _)| changes_members && !published.healthy.contains(pod));
     let repairs = unhealthy.map(|(pod, slot)| match slot.paused() {
@@ -149,7 +149,7 @@ fn exceeded_quota(
     wanted: &Target,
     rollout: &Rollout,
 ) -> Option<String> {
-    let slots = published.state.slots.values();
+    let slots = published.state.slots().values();
     let reserved: Vec<_> = slots
         .filter_map(|slot| Some(slot.placement()?.needs))
         .collect();
@@ -188,7 +188,7 @@ async fn backup_warnings(
 /// Any change gives the options of a failed update another attempt, unless it sets them back.
 fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
     rollout.members.iter().find_map(|member| {
-        let slot = published.state.slots.get(member.pod)?;
+        let slot = published.state.slots().get(member.pod)?;
         let failure = slot.update_failure()?;
         let has_old_options = failure.is_rolled_back() && slot.membership().has_vote();
         if !has_old_options || failure.target != published.target_id {

@@ -45,7 +45,7 @@ impl Request {
         let state = &published.state;
         let mut conditions = published.conditions.iter();
         let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
-        let is_adopting = state.cluster.is_unknown();
+        let is_adopting = state.cluster().is_unknown();
         if outage.is_none() && !is_adopting {
             return None;
         }
@@ -53,7 +53,7 @@ impl Request {
         let mut to_compare = BTreeSet::from_iter(current);
         let is_just_adopted = is_adopting
             && state
-                .adopted
+                .adopted()
                 .is_some_and(|at| published.at.since(at) < ADOPTION_TAKES);
         if !is_just_adopted {
             let rows = outage.into_iter().flat_map(|outage| &outage.candidates);

@@ -203,7 +203,7 @@ impl Repository {
         let listing = state.inventory.listing().clone();
         let service = Service {
             cluster: current_cluster(&published, &listing),
-            is_adopted: published.state.adopted.is_some(),
+            is_adopted: published.state.adopted().is_some(),
             is_serving: !published.healthy.is_empty(),
             history: state.history.clone(),
             keys: state.keys.clone(),
@@ -486,7 +486,7 @@ impl State {
 }
 
 fn current_cluster(published: &Published, listing: &Listing) -> Option<catalog::Cluster> {
-    let cluster = &published.state.cluster;
+    let cluster = published.state.cluster();
     let has_first_raft_index = cluster
         .incarnation()
         .is_some_and(|it| it.first_raft_index.is_some());

@@ -192,7 +192,7 @@ impl RestoredUsers {
     async fn serves_with_authentication(&self) -> bool {
         freshness::wait_for_probes(&self.context.published).await;
         let mut published = self.context.published.clone();
-        let is_formed = published.borrow().state.cluster.is_formed();
+        let is_formed = published.borrow().state.cluster().is_formed();
         if !is_formed || !self.has_authentication().await {
             return false;
         }
@@ -203,7 +203,9 @@ impl RestoredUsers {
     /// Whether the scheduler has enabled authentication, or an operator by hand.
     async fn has_authentication(&self) -> bool {
         let published = Arc::clone(&self.context.published.borrow());
-        if published.state.authentication || published.state.authentication_in_doubt {
+        if published.state.is_authentication_enabled()
+            || published.state.is_authentication_in_doubt()
+        {
             return true;
         }
         // Without a certificate, the scheduler is locked out by it, and the planner refuses the restore.
@@ -262,11 +264,11 @@ impl RestoredUsers {
         let starts_unread = |published: &Arc<Published>| {
             let is_bootstrap = published.state.restore().is_none()
                 && published.target.restore_from.is_some();
-            !published.state.cluster.is_formed()
+            !published.state.cluster().is_formed()
                 && (is_bootstrap || self.is_source_unread.load(Ordering::Relaxed))
         };
         let serves = |published: &Arc<Published>| {
-            published.state.cluster.is_formed() && !published.healthy.is_empty()
+            published.state.cluster().is_formed() && !published.healthy.is_empty()
         };
         while published.wait_for(starts_unread).await.is_ok() {
             self.set_source_unread(false);

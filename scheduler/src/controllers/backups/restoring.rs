@@ -16,7 +16,6 @@ use etcd_planner::changes::restore::disk_space;
 use etcd_planner::health::alarms::megabytes;
 use etcd_planner::model::programs::Programs;
 use etcd_planner::model::state::RestoreSource;
-use etcd_planner::model::state::RestoreStage;
 use etcd_planner::{Event, Target};
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -206,7 +205,7 @@ impl RestoreChecker {
         let is_there = |pod| {
             published
                 .state
-                .slots
+                .slots()
                 .get(pod)
                 .is_some_and(|slot| !slot.notes().host_gone)
         };

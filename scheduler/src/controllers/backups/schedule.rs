@@ -88,7 +88,7 @@ impl BackupSchedule {
     /// When `backup.schedule` wants its next backup. `None` until the cluster has formed and the store has all backups.
     pub(crate) fn next_ms(&self, catalog: &Catalog) -> Option<u64> {
         let config = self.repository.config();
-        let is_formed = self.context.published.borrow().state.cluster.is_formed();
+        let is_formed = self.context.published.borrow().state.cluster().is_formed();
         let schedule = config
             .schedule
             .as_ref()

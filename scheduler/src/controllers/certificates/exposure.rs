@@ -66,10 +66,10 @@ impl Certificates {
         let mut names = self.change(|opened| {
             opened
                 .server_names
-                .retain(|pod, _| published.state.slots.get(*pod).is_some());
+                .retain(|pod, _| published.state.slots().get(*pod).is_some());
             BTreeSet::from_iter(opened.server_names.values().cloned())
         });
-        if !published.state.authentication {
+        if !published.state.is_authentication_enabled() {
             names.clear();
         }
         if !names.is_empty() {

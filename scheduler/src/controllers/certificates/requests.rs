@@ -62,7 +62,7 @@ impl Certificates {
         request: CertificateRequest,
     ) -> Result<Wanted, NoCertificates> {
         let runs_it = |index: &SlotName| {
-            let launch = state.slots.get(*index).and_then(Slot::running);
+            let launch = state.slots().get(*index).and_then(Slot::running);
             launch.is_some_and(|launch| {
                 state.is_present(*index, request.generation)
                     && launch.agent_id.0 == agent
@@ -73,7 +73,7 @@ impl Certificates {
         let own = [request.pod, request.pod.leaving()]
             .into_iter()
             .find(runs_it);
-        let pod = own.and_then(|index| state.slots.get(index));
+        let pod = own.and_then(|index| state.slots().get(index));
         let placement = pod.and_then(|pod| pod.placement());
         let placement = placement.ok_or(NoCertificates::NotItsPod)?;
         let differ = clock::now().0.abs_diff(request.now_ms);
@@ -91,7 +91,7 @@ impl Certificates {
             "127.0.0.1".to_owned(),
         ];
         Ok(Wanted {
-            numbers: state.authority.clone(),
+            numbers: state.authority().clone(),
             reached_at,
             extra_names: pod
                 .and_then(Slot::launched_config)

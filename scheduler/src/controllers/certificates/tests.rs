@@ -331,12 +331,12 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
 fn a_member_that_is_being_replaced_gets_new_certificates() {
     let (mut state, frame) = (samples::formed_state(), samples::frame());
     *state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(1))
         .unwrap()
         .edit_replacement() = Replacement::handing_over(samples::NOW);
     state
-        .slots
+        .edit_slots()
         .insert(etcd_launch::PodIndex(1), Default::default());
     let executor = ("agent-1", "etcd__etcd__1");
     let wanted = Certificates::judge(&state, &frame, executor, request()).unwrap();

@@ -38,11 +38,11 @@ impl Tried {
         state: &PersistedState,
         is_time: bool,
     ) {
-        let places = state.slots.values().filter_map(|pod| pod.placement());
+        let places = state.slots().values().filter_map(|pod| pod.placement());
         let mut reached_at: Vec<String> = places.map(|it| it.address.clone()).collect();
         // A name, since authorities can be limited to some. All members have this one.
         reached_at.push("localhost".to_owned());
-        let of = Some((state.authority.clone(), reached_at.clone()));
+        let of = Some((state.authority().clone(), reached_at.clone()));
         if of != self.of || (is_time && self.why.is_some()) {
             let tried = certificates.try_for(state, reached_at).await;
             self.why = tried.err().map(|why| why.to_string());
@@ -69,7 +69,7 @@ impl Certificates {
             signing_request: authorities::request(&KeyPair::generate()?)?,
         };
         let wanted = Wanted {
-            numbers: state.authority.clone(),
+            numbers: state.authority().clone(),
             reached_at,
             extra_names: Vec::new(),
             executor: String::new(),

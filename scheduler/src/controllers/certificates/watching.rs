@@ -65,7 +65,7 @@ pub(crate) async fn watch_certificates(
     let mut is_distrusted = false;
     while !results.is_closed() {
         let now = Arc::clone(&published.borrow());
-        let numbers = &now.state.authority;
+        let numbers = now.state.authority();
         let pause = match numbers.rotation {
             Some(_) => LOOK_EVERY_IN_ROTATION,
             None => LOOK_EVERY,
@@ -78,7 +78,7 @@ pub(crate) async fn watch_certificates(
             // An exchange may have begun meanwhile.
             let now = Arc::clone(&published.borrow());
             if are_needed(&now.target, &now.state)
-                && let Err(error) = certificates.open(&now.state.authority)
+                && let Err(error) = certificates.open(now.state.authority())
             {
                 warn!(%error, "cannot use the CAs");
             }
@@ -165,7 +165,7 @@ async fn look(
 }
 
 pub(super) fn members(published: &Published) -> impl Iterator<Item = Ports> {
-    published.state.slots.iter().filter_map(|(index, pod)| {
+    published.state.slots().iter().filter_map(|(index, pod)| {
         let launch = pod.running()?;
         let placement = pod.placement()?;
         let tls = pod.launched_config()?.tls;

@@ -140,7 +140,7 @@ mod tests {
         let mut published = samples::published(&samples::healthy_model());
         // No member can be the source of a snapshot.
         published.probes.clear();
-        published.state.slots = Default::default();
+        *published.state.edit_slots() = Default::default();
         let comparison = &samples::backups(directory.path(), published).comparison;
         assert_eq!(comparison.comparison_warning(), None);
         assert!(comparison.run_round().await.is_err());

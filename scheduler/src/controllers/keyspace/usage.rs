@@ -82,7 +82,7 @@ impl Fill {
                 pod: *pod,
                 file: answer.db_size_bytes,
                 in_use: answer.db_size_in_use_bytes,
-                quota: quota(published.state.slots.get(*pod)?)?,
+                quota: quota(published.state.slots().get(*pod)?)?,
             })
         })
     }
@@ -90,7 +90,7 @@ impl Fill {
     /// The fullest one, if it is near its quota. An automatic compaction leaves a large file, whose space etcd reuses.
     fn near_quota(published: &Published) -> Option<Fill> {
         let has_compacted = !published.target.keeps_history
-            && published.state.maintenance.reclaim.compaction.is_some();
+            && published.state.maintenance().reclaim.compaction.is_some();
         let is_at_risk = |fill: &Fill| {
             !has_compacted || fill.in_use * 100 >= fill.quota * COMPACT_FROM_PERCENT
         };
@@ -294,7 +294,7 @@ mod tests {
         (answer.db_size_bytes, answer.db_size_in_use_bytes) = (quota / 10 * 9, quota / 2);
         assert!(Fill::near_quota(&published).is_some());
 
-        published.state.maintenance.reclaim.compaction = Some(Compaction {
+        published.state.edit_maintenance().reclaim.compaction = Some(Compaction {
             revision: 2,
             next_from: 4,
             is_done: true,

@@ -72,7 +72,7 @@ fn of_stops(rollout: &Rollout) -> Option<String> {
 fn addresses(published: &Published, is_listed: impl Fn(SlotName) -> bool) -> String {
     let slots = published
         .state
-        .slots
+        .slots()
         .values()
         .filter(|slot| is_listed(slot.pod().slot()));
     slots
@@ -113,7 +113,7 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
 
 /// A sentence about the members that stay and do not serve, if there are any.
 fn shrink_obstacle(published: &Published, count: u64) -> String {
-    let pods = published.state.slots.names();
+    let pods = published.state.slots().names();
     let missing: Vec<String> = pods
         .filter(|pod| !pod.is_leaving())
         .filter(|pod| u64::from(pod.pod().0) < count && !published.healthy.contains(pod))

@@ -123,7 +123,7 @@ pub(crate) fn judge(
     let programs = &served.programs;
     let mut reasons = Vec::from_iter(served.contradiction.clone());
     let has_started = state
-        .slots
+        .slots()
         .values()
         .filter_map(|it| it.membership().enrolled())
         .any(|it| it.started);
@@ -340,7 +340,7 @@ mod tests {
         #[track_caller]
         fn check(running: &[&str], present: &str, wanted: Option<&str>, expected: &str) {
             let mut state = samples::formed_state();
-            for (pod, version) in state.slots.values_mut().zip(running) {
+            for (pod, version) in state.edit_slots().values_mut().zip(running) {
                 pod.edit_launch_config().as_mut().unwrap().program =
                     programs(Some(version));
             }

@@ -167,7 +167,7 @@ mod tests {
         );
         assert_eq!(introduced(&current.with_members(&state), wanted).len(), 1);
         *state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(1))
             .unwrap()
             .edit_launch_config() = Some(old);

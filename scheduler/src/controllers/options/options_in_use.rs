@@ -151,27 +151,28 @@ pub(crate) fn begin(
     if let Some(so_far) = &so_far {
         let mut target = so_far.target.clone();
         target.program = found.programs.clone();
-        let before = new_model(state.target.clone(), target, state.clone());
+        let before = new_model(state.target().clone(), target, state.clone());
         rollback::record_change(store, &before, &id)?;
     }
     if is_as_before {
         state.rename_target(&id);
     }
-    if state.target != id {
+    if *state.target() != id {
         let tls_so_far = so_far.map(|it| it.target.tls);
         let switches_tls = tls_so_far != Some(wanted.target.tls);
-        state.overrides.target_changed(switches_tls);
+        state.change_target(id.clone(), switches_tls);
     }
-    let user = Some(held.options.service.user.clone());
+    let user = &held.options.service.user;
     let is_unused = !state.has_begun() && state.placements().next().is_none();
-    if is_unused && state.framework_id.is_some() && state.framework_user != user {
+    if is_unused && state.framework_id().is_some() && state.framework_user() != Some(user)
+    {
         // ACLs may refuse the first user, and Mesos refuses a known framework with another one.
-        state.framework_user = user;
-        state.framework_id = Some(FrameworkId(uuid::Uuid::new_v4().to_string()));
+        let id = FrameworkId(uuid::Uuid::new_v4().to_string());
+        state.change_framework_user(id, user.clone());
     }
     // For records that name no user yet.
     state.name_users(&held.options.service.user);
-    state.target = id.clone();
+
     let version = match state == found.stored.state {
         true => found.stored.version,
         false => store.save(&state, found.stored.version)?,
@@ -233,9 +234,9 @@ fn begin_without_options(
     stored: &StoredTarget,
 ) -> Result<Beginning, BeginError> {
     let mut state = found.state.clone();
-    tracing::warn!(target = state.target.0, "{}", unreadable::ADVICE);
+    tracing::warn!(target = state.target().0, "{}", unreadable::ADVICE);
     // This writes only a target that was lost.
-    store.put_target(&state.target, stored)?;
+    store.put_target(state.target(), stored)?;
     let options = unreadable::estimate(stored, &found.started);
     state.name_users(&options.service.user);
     let mut version = found.stored.version;
@@ -247,7 +248,7 @@ fn begin_without_options(
     if stored.has_earlier_default("etcd.reclaim_history") {
         target.keeps_history = !options.etcd.reclaim_history;
     }
-    let mut model = new_model(state.target.clone(), target, state);
+    let mut model = new_model(state.target().clone(), target, state);
     model.observed.target_errors = vec![unreadable::ADVICE.to_owned()];
     Ok(Beginning {
         model,
@@ -277,7 +278,7 @@ fn begin_first(
         // Stored before Mesos hears of it. So a crash leaves no framework behind that
         // nobody knows.
         let framework_id = uuid::Uuid::new_v4().to_string();
-        state.framework_id = Some(FrameworkId(framework_id));
+        state.set_framework(FrameworkId(framework_id));
         version = store.save(&state, version)?;
     }
     Ok(Beginning {

@@ -9,7 +9,6 @@ use etcd_api::keys::{PrefixOrder, PrefixPreview, Tally};
 use etcd_keys::Database;
 use etcd_keys::restoring::{BYTES_AT_ONCE, Restore, Write};
 use etcd_planner::health::alarms::megabytes;
-use etcd_planner::model::state::RestoreStage;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
@@ -55,8 +54,8 @@ impl PrefixRestore {
         let is_same = self.context.cluster_id() == order.cluster_id;
         let state = &self.context.published.borrow().state;
 
-        let ends = state.uninstall.is_some()
-            || state.staging.is_some()
+        let ends = state.uninstall().is_some()
+            || state.staging().is_some()
             || state.restore().is_some_and(|it| it.awaits_check());
         (is_same && !ends).then_some(()).ok_or(NoKeys::OtherCluster)
     }

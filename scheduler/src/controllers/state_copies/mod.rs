@@ -126,9 +126,9 @@ impl StateCopies {
             let state = &published.state;
             (
                 published.target_id.clone(),
-                state.authority.clone(),
+                state.authority().clone(),
                 state.has_begun(),
-                state.uninstall.is_some(),
+                state.uninstall().is_some(),
             )
         };
         let mut updates = self.repository.context.published.clone();
@@ -194,7 +194,7 @@ impl StateCopies {
             && certificates::are_needed(&published.target, state);
         if needs_cas
             && !state
-                .authority
+                .authority()
                 .trusted_by_clients()
                 .iter()
                 .all(|number| cas.contains_key(number))
@@ -203,11 +203,11 @@ impl StateCopies {
         }
         Ok(SavedState {
             masters: self.masters.clone(),
-            is_uninstalled: state.uninstall.is_some(),
+            is_uninstalled: state.uninstall().is_some(),
             options: target?
                 .and_then(|target| target.given)
                 .ok_or(StateCopyError::Interrupted)?,
-            authority: state.authority.clone(),
+            authority: state.authority().clone(),
             cas,
         })
     }

@@ -224,7 +224,7 @@ impl StateCopies {
             context
                 .published
                 .clone()
-                .wait_for(|published| published.state.authority == *numbers)
+                .wait_for(|published| published.state.authority() == numbers)
                 .await
                 .ok()
                 .map(drop)

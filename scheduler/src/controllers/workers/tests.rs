@@ -56,10 +56,10 @@ fn url(store: &TempDir) -> Option<String> {
 async fn published_on(etcd: &Etcd, port: u16, calendar: Timestamp) -> Published {
     let status = etcd.client.status().await.unwrap();
     let mut published = samples::published(&samples::healthy_model());
-    let cluster = published.state.cluster.edit_incarnation();
+    let cluster = published.state.edit_cluster().edit_incarnation();
     cluster.cluster_id = ClusterId(status.cluster_id);
     cluster.since = calendar;
-    for slot in published.state.slots.values_mut() {
+    for slot in published.state.edit_slots().values_mut() {
         let placement = slot.edit_placement().as_mut().unwrap();
         (placement.address, placement.needs.client_port) = ("127.0.0.1".into(), port);
     }

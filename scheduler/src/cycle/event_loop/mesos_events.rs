@@ -36,7 +36,7 @@ impl EventLoop {
             } => {
                 info!(%master, %framework_id, epoch = epoch.0, "subscribed");
                 let reserver = &mut self.wiring.frame.reserver;
-                let named = self.model.state.reserved_as.as_ref();
+                let named = self.model.state.reserved_as();
                 let named = named.map_or(&framework_id, |it| &it.0);
                 reserver.reserved_as.clone_from(named);
                 reserver.framework_id.clone_from(&framework_id);
@@ -61,12 +61,12 @@ impl EventLoop {
             }
             SessionEvent::Failed {
                 error: SubscriptionError::FrameworkRemoved,
-            } if self.model.state.uninstall.is_some() => {
+            } if self.model.state.uninstall().is_some() => {
                 info!("Mesos has removed the framework");
                 self.apply(Event::FrameworkRemoved);
             }
             SessionEvent::Failed { error } => {
-                return Err(match (error, &self.model.state.framework_id) {
+                return Err(match (error, self.model.state.framework_id()) {
                     (SubscriptionError::FrameworkRemoved, Some(id)) => {
                         self.store.put_removed_framework(id)?;
                         LoopError::FrameworkRemoved(id.0.clone())
@@ -80,7 +80,7 @@ impl EventLoop {
 
     /// The verdict needs each executor's report, and the next periodic one may take 10 s.
     pub(super) fn request_health_reports(&mut self, epoch: Epoch) {
-        let slots = self.model.state.slots.values();
+        let slots = self.model.state.slots().values();
         let calls: Vec<Call> = slots
             .filter_map(|slot| {
                 effects::message_call(slot.running()?, &SchedulerMessage::ReportHealth)
@@ -179,7 +179,7 @@ impl EventLoop {
         let mut launches = self
             .model
             .state
-            .slots
+            .slots()
             .values()
             .filter_map(|it| it.running());
         if let Some(launch) = launches.find(|it| it.executor_id.0 == executor.value) {
@@ -284,7 +284,7 @@ impl EventLoop {
                 .recipients
                 .note(&status.task_id.value, key);
         }
-        let slot = self.model.state.slots.iter().find(|(_, slot)| {
+        let slot = self.model.state.slots().iter().find(|(_, slot)| {
             slot.running()
                 .is_some_and(|launch| launch.task_id.0 == status.task_id.value)
         });

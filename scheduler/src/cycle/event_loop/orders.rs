@@ -158,7 +158,7 @@ impl EventLoop {
         command: Command,
         by: &Actor,
     ) -> Result<(Event, Option<String>), CommandRefusal> {
-        let is_uninstalled = self.model.state.uninstall.is_some();
+        let is_uninstalled = self.model.state.uninstall().is_some();
         if let Command::TellPlan { part, .. } = &command
             && part.plan == PlanName::RotateCa
             && !self.wiring.certificates.are_own()
@@ -189,7 +189,7 @@ impl EventLoop {
                 plan_commands::next_authorities(&self.model, command)
             }
             _ if tls.has_certificates() && !certificates.are_open() => {
-                Some(self.model.state.authority.clone())
+                Some(self.model.state.authority().clone())
             }
             _ => None,
         };

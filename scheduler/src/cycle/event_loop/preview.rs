@@ -60,7 +60,7 @@ mod tests {
             reason.map(|reason| reason.code())
         };
         assert_eq!(first(&model), Some("stopping"));
-        let other = model.state.slots.get_mut(SlotName::of(2)).unwrap();
+        let other = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
         other.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Restart);
         // A member that was told to stop counts as down.
         assert_eq!(first(&model), Some("stop_would_cost_quorum"));

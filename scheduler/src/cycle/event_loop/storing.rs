@@ -50,8 +50,8 @@ impl EventLoop {
             .iter()
             .for_each(|point| failpoint::hit(Stage::AfterStore, point));
         self.let_go_of_programs(state);
-        if state.authority != self.stored.authority {
-            self.open_authorities(&state.authority);
+        if state.authority() != self.stored.authority() {
+            self.open_authorities(state.authority());
         }
         self.stored = state.clone();
         self.wiring.metrics.note_store_write();
@@ -132,7 +132,7 @@ impl EventLoop {
             info!("the service is removed, and its state is deleted");
         }
         self.wake_at = Instant::now() + TELL_EVERY;
-        let uninstall = self.model.state.uninstall.iter();
+        let uninstall = self.model.state.uninstall().into_iter();
         let left_behind = uninstall
             .flat_map(|uninstall| &uninstall.left_behind)
             .cloned();

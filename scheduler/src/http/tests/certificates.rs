@@ -27,7 +27,7 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
     let launch_config = model.target.launch_config(TlsStage::On);
     *model
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(1))
         .unwrap()
         .edit_launch_config() = Some(launch_config);
@@ -55,7 +55,7 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
     service
         .state
         .certificates
-        .open(&model.state.authority)
+        .open(model.state.authority())
         .unwrap();
     assert_eq!(issue(READ).await.status, 403);
     let issued: ClientCertificate =
@@ -91,7 +91,7 @@ const UNREACHABLE: u16 = 0;
 fn restarted_with_members_on(ports: [u16; 3], change: fn(&mut Model)) -> Service {
     let mut model = samples::healthy_model();
     let launch_config = model.target.launch_config(TlsStage::On);
-    for (slot, port) in model.state.slots.values_mut().zip(ports) {
+    for (slot, port) in model.state.edit_slots().values_mut().zip(ports) {
         *slot.edit_launch_config() = Some(launch_config.clone());
         let placement = slot.edit_placement().as_mut().unwrap();
         placement.address = "127.0.0.1".into();

@@ -125,7 +125,7 @@ impl Changing {
     /// Leaves no running member, so that no request makes the scheduler connect to a sample's address.
     fn without_tasks(self) -> Self {
         self.change_model(|model| {
-            for slot in model.state.slots.values_mut() {
+            for slot in model.state.edit_slots().values_mut() {
                 *slot.edit_launch() = None;
             }
         });
@@ -135,7 +135,7 @@ impl Changing {
     /// Gives all members the current target.
     fn complete_update(&self) {
         self.change_model(|model| {
-            for slot in model.state.slots.values_mut() {
+            for slot in model.state.edit_slots().values_mut() {
                 *slot.edit_launch_config() =
                     Some(model.target.launch_config(model.target.tls));
                 let placement = slot.edit_placement().as_mut().unwrap();
@@ -148,7 +148,7 @@ impl Changing {
     /// Has the trial refuse the current target.
     fn fail_update(&self) {
         self.change_model(|model| {
-            let slot = model.state.slots.values_mut().next().unwrap();
+            let slot = model.state.edit_slots().values_mut().next().unwrap();
             *slot.edit_update_failure() = Some(UpdateFailure {
                 target: model.target_id.clone(),
                 why: "the trial refused it".to_owned(),
@@ -246,7 +246,7 @@ async fn a_change_and_what_is_told_of_it() {
     let last = order[2].as_str().unwrap();
     let last: SlotName = last.parse().unwrap();
     let model = service.model.lock().unwrap().clone();
-    let member = model.state.slots[last]
+    let member = model.state.slots()[last]
         .membership()
         .enrolled()
         .unwrap()
@@ -418,7 +418,14 @@ async fn one_step_back() {
     let service = Changing::new();
     // etcd-1 already has what comes next, and the others have what is there.
     let programs = service.state.artifacts.served().clone();
-    for pod in service.model.lock().unwrap().state.slots.values_mut() {
+    for pod in service
+        .model
+        .lock()
+        .unwrap()
+        .state
+        .edit_slots()
+        .values_mut()
+    {
         let index = pod.name();
         let mut options = samples::options();
         options.etcd.heartbeat_interval.0 = if index.pod().0 == 1 { 200 } else { 100 };

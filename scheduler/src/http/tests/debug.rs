@@ -126,9 +126,9 @@ async fn task_statuses() {
 #[tokio::test]
 async fn reservations() {
     let mut model = samples::healthy_model();
-    let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
     let placement = pod.edit_placement().take().unwrap();
-    model.state.abandoned.push(AbandonedPlacement {
+    model.state.edit_abandoned().push(AbandonedPlacement {
         pod: etcd_launch::PodIndex(1),
         placement,
         since: samples::NOW,

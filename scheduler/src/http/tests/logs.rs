@@ -148,7 +148,11 @@ async fn a_log_goes_on_after_a_restart() {
     assert_eq!((before.lines, before.more), (vec!["a".to_owned()], false));
 
     let mut published = (*service.state.published()).clone();
-    let pod = published.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let pod = published
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(1))
+        .unwrap();
     pod.edit_launch().as_mut().unwrap().executor_id = ExecutorId("etcd__etcd__9".into());
     service.state.published = watch::channel(Arc::new(published)).1;
     let rest = log(&service, &format!("after={}", before.next)).await;
@@ -166,7 +170,7 @@ async fn a_log_goes_on_after_a_restart() {
     let mut published = (*service.state.published()).clone();
     *published
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(1))
         .unwrap()
         .edit_launch() = None;
@@ -203,7 +207,7 @@ async fn why_there_is_no_log() {
     published.agents.as_mut().unwrap().clear();
     *published
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(2))
         .unwrap()
         .edit_launch() = None;

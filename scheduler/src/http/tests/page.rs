@@ -133,7 +133,7 @@ async fn the_browser_is_told_to_run_nothing_else() {
 #[tokio::test]
 async fn names_and_reasons_are_text() {
     let mut model = samples::healthy_model();
-    let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
     pod.edit_placement().as_mut().unwrap().hostname.0 = HTML.to_owned();
     let why = Cause::Silent(HTML.to_owned()).into();
     let waiting = BTreeMap::from([(SlotName::of(1), WaitingReason::NotHealthy { why })]);

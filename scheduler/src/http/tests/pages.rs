@@ -40,7 +40,7 @@ async fn endpoints() {
     options.service.virtual_network_domain = "example.org".to_owned();
     let mut model = samples::healthy_model();
     // This member is still on the network of before.
-    let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
     pod.edit_placement().as_mut().unwrap().network =
         Some(Network::Virtual(VirtualNetwork {
             name: "dcos".into(),
@@ -76,8 +76,8 @@ async fn state() {
     assert_eq!(service.get("/v1/state/properties/x").await.status, 404);
 
     let mut model = samples::healthy_model();
-    model.state.framework_id = None;
-    model.state.cluster = Cluster::default();
+    *model.state.edit_framework_id() = None;
+    *model.state.edit_cluster() = Cluster::default();
     model.observed.mesos = MesosLink::Disconnected {
         why: "no answer".into(),
     };
@@ -134,7 +134,11 @@ async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
 async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
     let mut failed_update = samples::healthy_model();
     let target = failed_update.target_id.clone();
-    let slot = failed_update.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let slot = failed_update
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(1))
+        .unwrap();
     *slot.edit_update_failure() = Some(UpdateFailure {
         target,
         why: "etcd exited 3 times in a row".into(),
@@ -142,15 +146,19 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
         outcome: FailureOutcome::RolledBack,
     });
     let mut forming = samples::healthy_model();
-    let incarnation = forming.state.cluster.incarnation().unwrap().clone();
-    forming.state.cluster = Cluster::bootstrapping(incarnation);
+    let incarnation = forming.state.cluster().incarnation().unwrap().clone();
+    *forming.state.edit_cluster() = Cluster::bootstrapping(incarnation);
     let mut without_quorum = recovering();
-    let end = without_quorum.state.slots[SlotName::of(1)]
+    let end = without_quorum.state.slots()[SlotName::of(1)]
         .launch()
         .cloned()
         .unwrap()
         .end;
-    let slot = without_quorum.state.slots.get_mut(SlotName::of(2)).unwrap();
+    let slot = without_quorum
+        .state
+        .edit_slots()
+        .get_mut(SlotName::of(2))
+        .unwrap();
     slot.edit_launch().as_mut().unwrap().end = end;
     without_quorum.see(SlotName::of(2), |seen| {
         seen.task = None;

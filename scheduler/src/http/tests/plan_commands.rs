@@ -261,7 +261,7 @@ async fn deploy_shows_and_controls_an_update() {
     .await;
     assert_eq!(status("/v1/plans/update").await, (202, json!("PENDING")));
 
-    let slot = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+    let slot = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
     *slot.edit_update_failure() = Some(UpdateFailure {
         target: model.target_id.clone(),
         why: "etcd exited".to_owned(),

@@ -252,7 +252,7 @@ async fn states_around_a_pause() {
         (false, true, "STARTING"),
     ] {
         let mut model = samples::healthy_model();
-        let pod = model.state.slots.get_mut(SlotName::of(1)).unwrap();
+        let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         *pod.edit_paused() = wanted.then(|| Paused {
             by: Initiator::Operator("alice".into()),
             since: Timestamp(1),
@@ -268,7 +268,7 @@ async fn a_member_that_leaves_is_found_by_its_name() {
     let mut model = samples::healthy_model();
     *model
         .state
-        .slots
+        .edit_slots()
         .get_mut(SlotName::of(0))
         .unwrap()
         .edit_replacement() = Replacement::handing_over(samples::NOW);

@@ -80,7 +80,7 @@ async fn compare(installation: &mut Installation, line: &str) {
         .await
         .unwrap_or_else(|refusal| panic!("{line}: {refusal}"));
     let context = format!("{line}, on {:?}: {preview:#?}", installation.platform);
-    let snapshot = installation.world.stored.snapshot.clone();
+    let snapshot = installation.world.stored.snapshot().cloned();
     installation.apply(line).await;
     let world = &mut installation.world;
     let observed = world
@@ -97,11 +97,14 @@ async fn compare(installation: &mut Installation, line: &str) {
     );
     let (state, target) = (&world.stored, Some(world.model.target_id.clone()));
     for (wait, has_happened) in [
-        ("a backup", state.snapshot != snapshot),
-        ("`update resume`", state.overrides.update_approved == target),
+        ("a backup", state.snapshot() != snapshot.as_ref()),
+        (
+            "`update resume`",
+            state.overrides().update_approved == target,
+        ),
         (
             "`plan resume switch-tls`",
-            state.overrides.tls_approved == target,
+            state.overrides().tls_approved == target,
         ),
     ] {
         assert_eq!(

@@ -29,7 +29,7 @@ async fn nobody_can_give_one() {
         assert_eq!(answer.json(), expected);
     }
     let mut model = samples::healthy_model();
-    model.state.cluster = Cluster::default();
+    *model.state.edit_cluster() = Cluster::default();
     let answer = Service::of(&model).ask("GET", PATH, Some(WRITE)).await;
     assert_eq!(answer.status, 503);
     assert!(

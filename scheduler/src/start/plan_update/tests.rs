@@ -41,8 +41,8 @@ impl Service {
         );
         let options_in_use::Beginning { model, version, .. } = begun.unwrap();
         let mut persisted = samples::formed_state();
-        persisted.target = model.target_id;
-        for pod in persisted.slots.values_mut() {
+        *persisted.edit_target() = model.target_id;
+        for pod in persisted.edit_slots().values_mut() {
             *pod.edit_launch_config() =
                 Some(model.target.launch_config(etcd_launch::TlsStage::Off));
         }
@@ -144,7 +144,7 @@ async fn another_executor_restarts_members_though_no_option_differs() {
     assert!(!told.contains("etcd: "), "{told}");
     // Whom the state knows to be without a task is first.
     service.change_state(|state| {
-        let pod = state.slots.get_mut(SlotName::of(2)).unwrap();
+        let pod = state.edit_slots().get_mut(SlotName::of(2)).unwrap();
         pod.edit_launch().as_mut().unwrap().end = Some(LaunchEnd {
             at: Timestamp(1),
             kind: EndKind::Failed,
@@ -219,7 +219,7 @@ async fn members_that_have_it_already_are_not_named() {
     let programs = Artifacts::preview(&executor, &etcd).unwrap();
     let served = Served::preview(&loaded.options, programs).await;
     service.change_state(|state| {
-        let pod = state.slots.get_mut(SlotName::of(1)).unwrap();
+        let pod = state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         pod.edit_launch_config().as_mut().unwrap().program = served.programs;
     });
     let told = service.preview(&[]).await;

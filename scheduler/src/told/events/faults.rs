@@ -59,8 +59,8 @@ impl Faults {
 /// A condition also leaves the list when a cause hides it, or while its pod is launched again.
 fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
     match pod {
-        Some(pod) => now.healthy.contains(&pod) || !now.state.slots.has(pod),
-        None => !now.healthy.is_empty() || !now.state.cluster.is_formed(),
+        Some(pod) => now.healthy.contains(&pod) || !now.state.slots().has(pod),
+        None => !now.healthy.is_empty() || !now.state.cluster().is_formed(),
     }
 }
 

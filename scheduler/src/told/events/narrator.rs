@@ -13,7 +13,7 @@ use etcd_planner::model::observed::TaskState;
 use etcd_planner::model::observed::{MesosLink, TaskSeen};
 use etcd_planner::model::state::{
     Cluster, EndKind, Fate, Launch, Membership, PersistedState, Placement,
-    PlacementStage, Restore, Slot, Stage, StopCause,
+    PlacementStage, Slot, Stage, StopCause,
 };
 use etcd_planner::words::Cause;
 
@@ -57,23 +57,27 @@ impl Narrator {
         after: &Published,
     ) -> Vec<NewEvent> {
         // Times are not compared anywhere, since a step of the clock changes them all.
-        if before.state.adopted.is_some() != after.state.adopted.is_some() {
+        if before.state.adopted().is_some() != after.state.adopted().is_some() {
             // Nothing else has happened to the members.
             return vec![adopted(&after.state)];
         }
         let mut events = Vec::new();
         events.extend(link(&before.mesos, &after.mesos, &after.state));
-        events.extend(cluster(&before.state.cluster, &after.state.cluster));
+        events.extend(cluster(before.state.cluster(), after.state.cluster()));
         let nobody = Slot::default();
-        let pods = before.state.slots.names().chain(after.state.slots.names());
+        let pods = before
+            .state
+            .slots()
+            .names()
+            .chain(after.state.slots().names());
         for index in pods.collect::<BTreeSet<SlotName>>() {
             let was = name_before(index, &before.state, &after.state);
-            let old = was.and_then(|was| before.state.slots.get(was));
+            let old = was.and_then(|was| before.state.slots().get(was));
             let pod = PodChange {
                 index,
                 was,
                 before: old.unwrap_or(&nobody),
-                after: after.state.slots.get(index).unwrap_or(&nobody),
+                after: after.state.slots().get(index).unwrap_or(&nobody),
                 asker: self.askers.get(&index.current()),
             };
             events.extend(pod.name());
@@ -85,8 +89,8 @@ impl Narrator {
         events.extend(defragmented(&before.state, &after.state));
         events.extend(reclaimed(&before.state, &after.state));
         events.extend(expiring(before, after));
-        let on = after.state.authentication;
-        if before.state.authentication != on {
+        let on = after.state.is_authentication_enabled();
+        if before.state.is_authentication_enabled() != on {
             events.push(NewEvent::of_service(What::UsersSwitched { on }));
         }
         events.extend(self.leader(after));
@@ -163,7 +167,7 @@ impl Narrator {
     /// A request for a pod is done once the pod is healthy again.
     fn forget_askers(&mut self, after: &Published) {
         self.askers.retain(|index, _| {
-            after.state.slots.get(*index).is_some_and(|pod| {
+            after.state.slots().get(*index).is_some_and(|pod| {
                 let stops = pod
                     .running()
                     .is_some_and(|launch| launch.stop_asked.is_some());
@@ -178,13 +182,13 @@ fn detail_of_wait(pod: SlotName, published: &Published) -> Option<Detail> {
     let state = &published.state;
     let reason = published.waiting.get(&pod)?;
     let step = state
-        .maintenance
+        .maintenance()
         .open()
         .and_then(|round| round.steps.get(&pod));
     let is_defragmenting =
         step.is_some_and(|step| matches!(step.stage, Stage::Begun { .. }));
     let is_restoring = state.is_restoring();
-    let runs = state.slots.get(pod).is_some_and(Slot::runs);
+    let runs = state.slots().get(pod).is_some_and(Slot::runs);
     match reason {
         WaitingReason::Maintenance {
             what: Cause::Compacting,
@@ -205,7 +209,7 @@ fn has_quorum(published: &Published) -> bool {
 }
 
 fn adopted(state: &PersistedState) -> NewEvent {
-    let pods = state.slots.names().map(|it| it.to_string()).collect();
+    let pods = state.slots().names().map(|it| it.to_string()).collect();
     let why = "the state store was empty, and Mesos had the members or their volumes";
     NewEvent::of_service(What::ServiceAdopted { pods }).because(Some(why))
 }
@@ -225,7 +229,7 @@ fn link(
             None
         }
         (_, MesosLink::Connected(_)) => {
-            let framework_id = state.framework_id.as_ref().map(|id| id.0.clone());
+            let framework_id = state.framework_id().map(|id| id.0.clone());
             Some(NewEvent::of_service(What::SubscriptionGained {
                 framework_id,
             }))
@@ -237,21 +241,21 @@ fn link(
 /// Whether no pod has this member any more. A member that is being replaced only changes
 /// its name, and ids of a cluster that never formed were no members.
 fn has_left(member_id: MemberId, state: &PersistedState) -> bool {
-    let mut pods = state.slots.values();
-    state.cluster.is_formed()
+    let mut pods = state.slots().values();
+    state.cluster().is_formed()
         && pods.all(|pod| pod.membership().member_id() != Some(member_id))
 }
 
 /// What the scheduler has done by itself against a growing history.
 fn reclaimed(before: &PersistedState, after: &PersistedState) -> Vec<NewEvent> {
     let compacted = |state: &PersistedState| {
-        let compaction = state.maintenance.reclaim.compaction?;
+        let compaction = state.maintenance().reclaim.compaction?;
         compaction.is_done.then_some(compaction.revision)
     };
     let failure =
-        |state: &PersistedState| state.maintenance.reclaim.failures.last.clone();
+        |state: &PersistedState| state.maintenance().reclaim.failures.last.clone();
     let frees_space = |state: &PersistedState| {
-        let round = state.maintenance.automatic_round();
+        let round = state.maintenance().automatic_round();
         round.is_some_and(|round| round.end.is_none())
     };
     let mut events = Vec::new();
@@ -277,7 +281,7 @@ fn reclaimed(before: &PersistedState, after: &PersistedState) -> Vec<NewEvent> {
 /// Databases whose size after defragmentation is known.
 fn defragmented(before: &PersistedState, after: &PersistedState) -> Vec<NewEvent> {
     let sizes = |state: &PersistedState| {
-        let round = state.maintenance.round.iter();
+        let round = state.maintenance().round.iter();
         let steps = round.flat_map(|round| &round.steps);
         let done = steps.filter_map(|(pod, step)| match step.stage {
             Stage::Done {
@@ -347,7 +351,7 @@ fn name_before(
     before: &PersistedState,
     after: &PersistedState,
 ) -> Option<SlotName> {
-    let (before, after) = (&before.slots, &after.slots);
+    let (before, after) = (before.slots(), after.slots());
     if let Some(name) = after.get(index).and_then(|slot| before.name_of(slot.id())) {
         return Some(name);
     }
@@ -401,7 +405,7 @@ impl PodChange<'_> {
         let agent_id = place.agent_id.0.clone();
         let host = place.hostname.0.clone();
         let left = state
-            .abandoned
+            .abandoned()
             .iter()
             .find(|left| left.placement.reservation_id == place.reservation_id);
         let is_retained = left.is_some_and(|left| {
@@ -409,7 +413,7 @@ impl PodChange<'_> {
                 && left.placement.stage == PlacementStage::Confirmed
         });
         let left = left.map(|left| &left.why);
-        let avoided = state.avoided.get(&place.agent_id);
+        let avoided = state.avoided().get(&place.agent_id);
         if matches!(place.stage, PlacementStage::Requested(_)) {
             let why = avoided.map(|avoided| &avoided.why).or(left);
             self.event(What::ReservationFailed { agent_id, host })
@@ -489,7 +493,7 @@ impl PodChange<'_> {
             let task_id = task_id.clone();
             let stops = self.event(What::StopAsked { task_id });
             let was_compared =
-                cause == StopCause::Pause && after.state.cluster.is_unknown();
+                cause == StopCause::Pause && after.state.cluster().is_unknown();
             let stops = stops.because(Some(if was_compared {
                 "the volumes are compared before etcd starts"
             } else {
@@ -584,7 +588,7 @@ fn said<'a>(words: &'a str, reported: Option<&str>) -> Option<&'a str> {
 /// The pod of a member, or the id of a member that no pod has.
 fn name(state: &PersistedState, member_id: MemberId) -> String {
     state
-        .slots
+        .slots()
         .iter()
         .find(|(_, pod)| pod.membership().member_id() == Some(member_id))
         .map_or_else(|| member_id.to_string(), |(index, _)| index.to_string())

@@ -55,7 +55,7 @@ fn check(change: impl FnOnce(&mut Model), expected: &[&str]) {
 }
 
 fn pod(model: &mut Model) -> &mut etcd_planner::model::state::Slot {
-    model.state.slots.get_mut(ONE).unwrap()
+    model.state.edit_slots().get_mut(ONE).unwrap()
 }
 
 fn launch(model: &mut Model) -> &mut etcd_planner::model::state::Launch {
@@ -97,8 +97,8 @@ fn clusters() {
     use etcd_planner::model::state::Cluster;
     let change = |to: fn(etcd_planner::model::state::Incarnation) -> Cluster| {
         move |model: &mut Model| {
-            let incarnation = model.state.cluster.incarnation().unwrap().clone();
-            model.state.cluster = to(incarnation);
+            let incarnation = model.state.cluster().incarnation().unwrap().clone();
+            *model.state.edit_cluster() = to(incarnation);
         }
     };
     check(
@@ -117,11 +117,11 @@ fn clusters() {
 #[test]
 fn a_step_of_the_clock_is_no_event() {
     let mut model = samples::healthy_model();
-    model.state.adopted = Some(samples::NOW);
+    *model.state.edit_adopted() = Some(samples::NOW);
     let before = samples::published(&model);
     let tomorrow = samples::NOW.plus(std::time::Duration::from_secs(86_400));
-    model.state.adopted = Some(tomorrow);
-    let cluster = model.state.cluster.edit_incarnation();
+    *model.state.edit_adopted() = Some(tomorrow);
+    let cluster = model.state.edit_cluster().edit_incarnation();
     cluster.since = tomorrow;
     assert!(lines(narrator().tell(&before, &samples::published(&model))).is_empty());
 }
@@ -135,7 +135,7 @@ fn places() {
             let old = place.clone();
             place.reservation_id = ReservationId("another".into());
             place.hostname.0 = "agent-9.example".into();
-            model.state.abandoned.push(AbandonedPlacement {
+            model.state.edit_abandoned().push(AbandonedPlacement {
                 pod: ONE.pod(),
                 placement: old,
                 since: samples::NOW,
@@ -163,7 +163,7 @@ fn places() {
         until: samples::NOW,
         why: "the agent could not create the volume: read-only".into(),
     };
-    model.state.avoided.insert(agent_id, avoided);
+    model.state.edit_avoided().insert(agent_id, avoided);
     let told = narrator().tell(&before, &samples::published(&model));
     assert_eq!(
         lines(told),
@@ -426,9 +426,16 @@ fn a_service_is_ready_once_it_has_a_quorum() {
 fn a_member_that_goes_on_under_another_name_is_neither_lost_nor_new() {
     check(
         |model| {
-            *model.state.slots.get_mut(ONE).unwrap().edit_replacement() =
-                Replacement::handing_over(samples::NOW);
-            model.state.slots.insert(ONE.pod(), Default::default());
+            *model
+                .state
+                .edit_slots()
+                .get_mut(ONE)
+                .unwrap()
+                .edit_replacement() = Replacement::handing_over(samples::NOW);
+            model
+                .state
+                .edit_slots()
+                .insert(ONE.pod(), Default::default());
         },
         &["etcd-1 gets a new member; the old member is now etcd-1-leaving"],
     );
@@ -477,7 +484,7 @@ fn a_member_in_maintenance_is_defragmenting_only_once_that_has_begun() {
             stage,
             ..Step::default()
         };
-        model.state.maintenance.round = Some(Round {
+        model.state.edit_maintenance().round = Some(Round {
             since: samples::NOW,
             by: "alice".into(),
             space: None,
@@ -518,7 +525,7 @@ fn a_member_that_stops_for_a_restore_says_so() {
     });
     model
         .state
-        .cluster
+        .edit_cluster()
         .set_restore(Some(serde_json::from_value(restore).unwrap()));
     assert_eq!(
         sentences_of_wait(&model, reason()),
@@ -531,7 +538,7 @@ fn the_volume_of_a_removed_pod_is_retained() {
     let mut model = samples::healthy_model();
     let before = samples::published(&model);
     let placement = pod(&mut model).edit_placement().take().unwrap();
-    model.state.abandoned.push(AbandonedPlacement {
+    model.state.edit_abandoned().push(AbandonedPlacement {
         pod: ONE.pod(),
         placement,
         since: samples::NOW,
@@ -605,7 +612,7 @@ fn each_automatic_act_against_history_is_one_event() {
     let mut model = samples::healthy_model();
     let mut texts = |change: &dyn Fn(&mut Maintenance)| {
         let before = samples::published(&model);
-        change(&mut model.state.maintenance);
+        change(model.state.edit_maintenance());
         let events = Narrator::default().tell(&before, &samples::published(&model));
         let events = events
             .into_iter()

@@ -98,12 +98,12 @@ impl Requests {
 pub(crate) fn has_work(now: &Published) -> bool {
     let mut plans = now.plans.iter();
     plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
-        || now.state.slots.values().any(Slot::is_to_be_replaced)
+        || now.state.slots().values().any(Slot::is_to_be_replaced)
         || now.pods().iter().any(|pod| is_defragmented(*pod, now))
 }
 
 fn is_at_rest(pod: SlotName, now: &Published) -> bool {
-    let slots = &now.state.slots;
+    let slots = now.state.slots();
     let is_done = slots.get(pod).is_none_or(|slot| {
         let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
         let is_asked = slot.restart().is_some() || slot.paused().is_some();
@@ -117,7 +117,7 @@ fn is_at_rest(pod: SlotName, now: &Published) -> bool {
 
 /// Whether the pod's database waits for its defragmentation, or for its new size.
 fn is_defragmented(pod: SlotName, now: &Published) -> bool {
-    let maintenance = &now.state.maintenance;
+    let maintenance = now.state.maintenance();
     let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
     steps.any(|(index, step)| {
         *index == pod

@@ -103,9 +103,9 @@ impl HostNeeded {
 pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     let state = &model.state;
     if let Some(pod) = pods_on(state, host).first() {
-        return Err(why_there(*pod, &state.slots[*pod]));
+        return Err(why_there(*pod, &state.slots()[*pod]));
     }
-    let mut old = state.abandoned.iter();
+    let mut old = state.abandoned().iter();
     if let Some(old) = old.find(|old| is_on(&old.placement, host)) {
         return Err(match state.kept_for_operator().any(|it| it == old) {
             true => HostNeeded::HasKeptVolume(old.pod.slot()),
@@ -173,11 +173,11 @@ fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded
 /// Why the members could not do without another host now.
 fn not_healthy(draft: &Draft<'_>) -> Option<Cause> {
     let state: &PersistedState = &draft.state;
-    if !state.cluster.is_formed() {
+    if !state.cluster().is_formed() {
         return Some(Cause::ClusterIsForming);
     }
-    let votes = |pod: &SlotName| state.slots.get(*pod).is_some_and(Slot::votes);
-    let mut slots = state.slots.iter();
+    let votes = |pod: &SlotName| state.slots().get(*pod).is_some_and(Slot::votes);
+    let mut slots = state.slots().iter();
     let busy = slots.find(|(index, pod)| is_on_its_way(*index, pod));
     let busy = busy.map(|(index, _)| Cause::JoiningOrLeaving(index.current()));
     busy.or_else(|| {

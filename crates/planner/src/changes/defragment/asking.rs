@@ -19,7 +19,7 @@ pub(crate) struct Plan;
 
 impl Procedure for Plan {
     fn is_idle(&self, state: &PersistedState) -> bool {
-        state.maintenance.round.is_none()
+        state.maintenance().round.is_none()
     }
 
     /// It restarts no pod.
@@ -29,7 +29,7 @@ impl Procedure for Plan {
         match command.verb {
             PlanVerb::Restart => {
                 begin_anew(state, part, by, now);
-                state.overrides.resume(part);
+                state.overrides_mut().resume(part);
             }
             PlanVerb::Start => {
                 let request = MaintenanceRequest {
@@ -38,7 +38,7 @@ impl Procedure for Plan {
                     by: by.clone(),
                 };
                 ask(state, &request, now);
-                state.overrides.plan_completed(part.plan);
+                state.overrides_mut().plan_completed(part.plan);
             }
             PlanVerb::Stop => stop(state),
             PlanVerb::ForceComplete if part.step.is_none() => {
@@ -54,7 +54,7 @@ impl Procedure for Plan {
 
     /// Why the newest round has failed.
     fn errors(&self, model: &Model) -> Vec<String> {
-        let round = model.state.maintenance.round.as_ref();
+        let round = model.state.maintenance().round.as_ref();
         let end = round.and_then(|round| round.end.as_ref());
         end.and_then(|end| end.why.clone()).into_iter().collect()
     }
@@ -116,12 +116,12 @@ pub(crate) fn ask(
         failures: Failures::default(),
     });
     for index in steps.keys() {
-        state.overrides.forced.remove(&ForcedStep {
+        state.overrides_mut().forced.remove(&ForcedStep {
             plan: PlanName::Maintenance,
             pod: *index,
         });
     }
-    if let Some(open) = state.maintenance.round.take() {
+    if let Some(open) = state.maintenance_mut().round.take() {
         // The last round may have failed while etcd was still defragmenting.
         let is_open = open.end.is_none();
         for (index, step) in open.steps {
@@ -134,7 +134,7 @@ pub(crate) fn ask(
         }
         space = space.or(open.space.filter(|_| is_open));
     }
-    state.maintenance.round = Some(Round {
+    state.maintenance_mut().round = Some(Round {
         since: now,
         by: request.by.clone(),
         space,
@@ -145,7 +145,7 @@ pub(crate) fn ask(
 
 /// Repeats the newest round, or a part of it.
 fn begin_anew(state: &mut PersistedState, part: &PlanPart, by: &str, now: Timestamp) {
-    let last = state.maintenance.round.as_ref();
+    let last = state.maintenance().round.as_ref();
     let keep_revisions = last
         .and_then(|round| round.space.as_ref())
         .map(|space| space.keep_revisions)
@@ -159,7 +159,7 @@ fn begin_anew(state: &mut PersistedState, part: &PlanPart, by: &str, now: Timest
         by: by.to_owned(),
     };
     ask(state, &request, now);
-    if let (Some(only), Some(round)) = (only, &mut state.maintenance.round) {
+    if let (Some(only), Some(round)) = (only, &mut state.maintenance_mut().round) {
         round.steps.retain(|index, _| only.contains(index));
     }
 }
@@ -167,16 +167,15 @@ fn begin_anew(state: &mut PersistedState, part: &PlanPart, by: &str, now: Timest
 /// Ends the round after the member that is being defragmented. The other steps are skipped, and stay in the round as
 /// its state of what was left undone.
 fn stop(state: &mut PersistedState) {
-    let Some(round) = state.maintenance.open_mut() else {
+    let Some(round) = state.maintenance_mut().open_mut() else {
         return;
     };
     round.space = None;
-    for (pod, step) in &round.steps {
-        if step.stage == Stage::Pending {
-            state.overrides.forced.insert(ForcedStep {
-                plan: PlanName::Maintenance,
-                pod: *pod,
-            });
-        }
-    }
+    let pending = round
+        .steps
+        .iter()
+        .filter(|(_, step)| step.stage == Stage::Pending);
+    let plan = PlanName::Maintenance;
+    let skipped: Vec<_> = pending.map(|(&pod, _)| ForcedStep { plan, pod }).collect();
+    state.overrides_mut().forced.extend(skipped);
 }

@@ -65,7 +65,7 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
             crate::changes::agents::note_returned(model, index);
         }
         if report.is_paused
-            && let Some(slot) = model.state.slots.get_mut(index)
+            && let Some(slot) = model.state.slots_mut().get_mut(index)
         {
             slot.confirm_paused_launch();
         }

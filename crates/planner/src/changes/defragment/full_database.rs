@@ -25,7 +25,7 @@ const ROOM_IS_STEADY_AFTER: Duration = Duration::from_secs(3);
 const ROOM_IS_AWAITED_FOR: Duration = Duration::from_secs(60);
 
 pub(super) fn is_compacted(draft: &Draft<'_>) -> bool {
-    let round = draft.state.maintenance.open();
+    let round = draft.state.maintenance().open();
     let space = round.and_then(|round| round.space.as_ref());
     space.is_none_or(|space| space.compacted.is_some())
 }
@@ -33,7 +33,7 @@ pub(super) fn is_compacted(draft: &Draft<'_>) -> bool {
 /// Asks etcd to compact old revisions.
 pub(super) fn compact(draft: &mut Draft<'_>, first: SlotName) {
     wait_for(draft, first);
-    let Some(round) = draft.state.maintenance.open() else {
+    let Some(round) = draft.state.maintenance().open() else {
         return;
     };
     let Some(space) = round.space.clone() else {
@@ -53,7 +53,7 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: SlotName) {
         let scope = CompactionScope::Round {
             since,
             keep_revisions: space.keep_revisions,
-            is_automatic: draft.state.maintenance.automatic_round().is_some(),
+            is_automatic: draft.state.maintenance().automatic_round().is_some(),
         };
         draft.effects.push(Effect::Compact { scope });
         say(draft, first, Cause::Compacting);
@@ -63,7 +63,7 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: SlotName) {
 /// Until when to wait for etcd to remove compacted revisions. `None` if there is nothing
 /// to wait for.
 pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
-    let space = draft.state.maintenance.open()?.space.as_ref()?;
+    let space = draft.state.maintenance().open()?.space.as_ref()?;
     let compacted = space.compacted?;
     let now = draft.now();
     if now.since(compacted) >= ROOM_IS_AWAITED_FOR {
@@ -85,7 +85,7 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
 pub(super) fn finish(draft: &mut Draft<'_>, absent: &[SlotName]) {
     let wants_space = draft
         .state
-        .maintenance
+        .maintenance()
         .open()
         .is_some_and(|round| round.space.is_some());
     if !wants_space {

@@ -79,7 +79,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         ));
     }
     let surplus = decommission::surplus(&draft.state, &draft.model.target);
-    let overrides = &draft.state.overrides;
+    let overrides = draft.state.overrides();
     let mut leaving = surplus.into_iter().filter(|index| {
         let held = overrides.interruption_over(PlanName::Decommission, *index);
         held.is_none()
@@ -88,7 +88,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         return Some(Cause::Leaving(leaving));
     }
     for index in draft.wanted_pods().chain(draft.slot_names()) {
-        let Some(slot) = draft.state.slots.get(index) else {
+        let Some(slot) = draft.state.slots().get(index) else {
             return Some(Cause::NotVoter(index));
         };
         if slot.restart().is_some() || slot.is_to_be_replaced() || slot.is_told_to_stop()
@@ -109,7 +109,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
 
 /// A member that was defragmented, or may have been, and has not served since.
 fn not_back(draft: &Draft<'_>, next: SlotName, absent: &[SlotName]) -> Option<Cause> {
-    let round = draft.state.maintenance.open()?;
+    let round = draft.state.maintenance().open()?;
     for (index, step) in &round.steps {
         // One that has failed under its own defragmentation still keeps the others from theirs.
         if absent.contains(index)

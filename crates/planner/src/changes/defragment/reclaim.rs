@@ -39,7 +39,7 @@ pub(super) fn advance(draft: &mut Draft<'_>) {
     }
     if draft.model.target.keeps_history {
         // No readings come meanwhile, so a later one cannot tell when a compaction was.
-        draft.state.maintenance.reclaim.oldest_revision = None;
+        draft.state.maintenance_mut().reclaim.oldest_revision = None;
     }
     track_compaction(draft);
     track_round(draft);
@@ -49,7 +49,7 @@ pub(super) fn advance(draft: &mut Draft<'_>) {
             revision,
             next_from,
         }) => {
-            draft.state.maintenance.reclaim.compaction = Some(Compaction {
+            draft.state.maintenance_mut().reclaim.compaction = Some(Compaction {
                 revision,
                 next_from,
                 is_done: false,
@@ -70,7 +70,7 @@ fn begin_round(draft: &mut Draft<'_>) {
         by: BY_OPTION.to_owned(),
     };
     ask(&mut draft.state, &request, now);
-    let reclaim = &mut draft.state.maintenance.reclaim;
+    let reclaim = &mut draft.state.maintenance_mut().reclaim;
     reclaim.round = Some(AutomaticRound {
         since: now,
         count: reclaim.round.map_or(0, |last| last.count) + 1,
@@ -83,12 +83,12 @@ fn begin_round(draft: &mut Draft<'_>) {
 
 fn facts(draft: &Draft<'_>) -> Facts {
     let (model, now) = (draft.model, draft.now());
-    let reclaim = &draft.state.maintenance.reclaim;
+    let reclaim = &draft.state.maintenance().reclaim;
     let restore = draft.state.restore();
     let raised = alarms::raised(model);
     let alarm = alarm(draft);
     // A round can wait for a member for days after its compaction, while the history grows again.
-    let open = draft.state.maintenance.open();
+    let open = draft.state.maintenance().open();
     let space = open.and_then(|round| round.space.as_ref());
     let is_left_to_round =
         space.is_some_and(|it| it.compacted.is_none() || alarm.is_some());
@@ -117,7 +117,7 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
     let limit = roomy_bytes(model);
     let mut readings = model.all_readings();
     let newest = model.observed.revisions.latest().map(|(_, it)| it.newest);
-    let last = draft.state.maintenance.reclaim.round;
+    let last = draft.state.maintenance().reclaim.round;
     Some(Alarm {
         fits_quota: readings.all(|(_, it)| it.db_size_bytes() <= limit),
         failed_round: last.map(|last| FailedRound {
@@ -152,7 +152,7 @@ fn database(draft: &Draft<'_>) -> Option<Database> {
 fn fullest(model: &Model) -> Option<(u64, u64)> {
     let voters = quorum::voters(&model.state).into_iter();
     let sizes = voters.filter_map(|pod| {
-        let launch_config = model.state.slots.get(pod)?.launched_config()?;
+        let launch_config = model.state.slots().get(pod)?.launched_config()?;
         let in_use = model.readings(pod)?.db_size_in_use_bytes();
         Some((in_use, launch_config.tuning.quota_backend_bytes))
     });
@@ -165,7 +165,7 @@ fn roomy_bytes(model: &Model) -> u64 {
 }
 
 fn is_of_cluster(state: &PersistedState, reading: &HistoryReading) -> bool {
-    let cluster = state.cluster.incarnation();
+    let cluster = state.cluster().incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == reading.cluster_id)
 }
 
@@ -175,7 +175,7 @@ pub(super) fn is_compacting(model: &Model) -> bool {
 
 /// Records how far the data in use has fallen since the last compaction.
 fn track_compaction(draft: &mut Draft<'_>) {
-    let Some(last) = &mut draft.state.maintenance.reclaim.compaction else {
+    let Some(last) = &mut draft.state.maintenance_mut().reclaim.compaction else {
         return;
     };
     let Some((in_use, quota)) = fullest(draft.model) else {
@@ -193,7 +193,7 @@ fn track_compaction(draft: &mut Draft<'_>) {
 /// Records how the automatic round has ended, and withdraws it if its reason ends before it has deleted anything.
 fn track_round(draft: &mut Draft<'_>) {
     let model = draft.model;
-    let maintenance = &mut draft.state.maintenance;
+    let maintenance = draft.state.maintenance_mut();
     let Some(mut automatic) = maintenance.reclaim.round else {
         return;
     };
@@ -214,13 +214,16 @@ fn track_round(draft: &mut Draft<'_>) {
             is_settled |= has_made_space(round, roomy_bytes(model));
         } else if !has_begun && (is_alarm_gone || model.target.keeps_history) {
             maintenance.round = None;
-            draft.state.overrides.plan_completed(PlanName::Maintenance);
+            draft
+                .state
+                .overrides_mut()
+                .plan_completed(PlanName::Maintenance);
             is_settled = true;
         } else {
             is_settled &= !is_uncompacted;
         }
     }
-    maintenance.reclaim.round = (!is_settled).then_some(automatic);
+    draft.state.maintenance_mut().reclaim.round = (!is_settled).then_some(automatic);
 }
 
 fn has_made_space(round: &Round, limit: u64) -> bool {
@@ -242,7 +245,7 @@ pub(crate) fn record_reading(
     let in_use = fullest(model).map(|(in_use, _)| in_use);
     model.observed.revisions.record(now, reading, in_use);
 
-    let maintenance = &mut model.state.maintenance;
+    let maintenance = model.state.maintenance_mut();
     let is_by_round = maintenance
         .round
         .as_ref()

@@ -21,14 +21,14 @@ const SKIPPED_AFTER: Duration = Duration::from_secs(3600);
 /// Begins a round if one is due and would free enough room.
 pub(super) fn begin_round(draft: &mut Draft<'_>) {
     let Some(when) = draft.model.target.defragment else {
-        draft.state.maintenance.looked = None;
+        draft.state.maintenance_mut().looked = None;
         return;
     };
     if !is_formed(&draft.state) {
         return;
     }
     let now = draft.now();
-    let looked = *draft.state.maintenance.looked.get_or_insert(now);
+    let looked = *draft.state.maintenance_mut().looked.get_or_insert(now);
     let schedule = draft.model.target.defragment_schedule.as_deref();
     let (looked, calendar) = (draft.model.to_calendar(looked), draft.calendar());
     let missed = calendar.0.saturating_sub(SKIPPED_AFTER.as_secs() * 1000);
@@ -43,7 +43,7 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
         draft.wake_in(due.since(calendar));
         return;
     }
-    if draft.state.maintenance.open().is_some() {
+    if draft.state.maintenance().open().is_some() {
         return;
     }
     let voters = quorum::voters(&draft.state);
@@ -57,9 +57,9 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
             steps.insert(*index, Step::default());
         }
     }
-    draft.state.maintenance.looked = Some(now);
+    draft.state.maintenance_mut().looked = Some(now);
     if !steps.is_empty() {
-        draft.state.maintenance.round = Some(Round {
+        draft.state.maintenance_mut().round = Some(Round {
             since: now,
             by: schedule.map_or(BY_SCHEDULE, |_| BY_CRON).to_owned(),
             space: None,

@@ -85,7 +85,7 @@ pub fn adopt_remaining(
         Some(newest) => take_over(found, newest, (target_id, target), now)?,
         None => without_quorum(found, (target_id, target), now),
     };
-    let last = state.slots.names().map(|index| index.pod().0).max();
+    let last = state.slots().names().map(|index| index.pod().0).max();
     let count = last.map_or(0, |last| last + 1);
     match count > target.members && !target.allow_scale_in {
         // The number of members is odd.
@@ -103,7 +103,7 @@ fn take_over(
 ) -> Result<PersistedState, NotAdopted> {
     let mut state = begin(found, (target_id, target), now);
     state
-        .cluster
+        .cluster_mut()
         .apply(ClusterInput::MembersNamed(newest.cluster_id, now));
     // Of a pod's places on unreachable agents, the first is taken for its member's. A replaced host's task is older.
     let mut places: Vec<PlaceFound> =
@@ -150,17 +150,18 @@ fn assign_slots(
             members.entry(pod).or_default().push(slot_of(member, place));
         }
     }
-    state.slots.clear();
+    state.slots_mut().clear();
     for (pod, members) in members {
         enter(state, pod, members, now);
     }
-    state.abandoned = places.into_iter().map(|it| left_over(it, now)).collect();
+    *state.abandoned_mut() = places.into_iter().map(|it| left_over(it, now)).collect();
 }
 
 /// Whether a member that answers has no task in the state. Its task would be killed.
 fn lacks_task(state: &PersistedState, list: &MemberAnswer, id: MemberId) -> bool {
     let has_it = |slot: &Slot| slot.membership().member_id() == Some(id) && slot.runs();
-    list.members.iter().any(|it| it.member_id == id) && !state.slots.values().any(has_it)
+    list.members.iter().any(|it| it.member_id == id)
+        && !state.slots().values().any(has_it)
 }
 
 fn begin(
@@ -168,16 +169,13 @@ fn begin(
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> PersistedState {
-    let mut state = PersistedState::new(target_id.clone());
-    state.framework_id = Some(found.framework_id.clone());
-    state.framework_user = Some(found.framework_user.clone());
-    state.reserved_as.clone_from(&found.reserved_as);
-    state.adopted = Some(now);
+    let mut state = PersistedState::adopting(target_id.clone(), found, now);
     for place in &found.places {
         state.mark_unread(&place.placement.reservation_id);
     }
-    state.authentication_in_doubt = target.tls.has_certificates();
-    state.cluster.apply(ClusterInput::VolumesFound(now));
+    if target.tls.has_certificates() {
+        state.doubt_authentication();
+    }
     state
 }
 
@@ -194,7 +192,9 @@ fn without_quorum(
     let mut state = begin(found, (target_id, target), now);
     // During a restore, no member of the old cluster runs any more.
     if let Some(answer) = found.answers.first() {
-        state.cluster.apply(ClusterInput::Select(answer.cluster_id));
+        state
+            .cluster_mut()
+            .apply(ClusterInput::Select(answer.cluster_id));
     }
 
     let is_reachable = |place: &PlaceFound| !place.placement.address.is_empty();
@@ -212,18 +212,20 @@ fn without_quorum(
         }
         // A member that was being replaced runs beside its successor.
         let runs_too = task.is_some() && is_reachable(place);
-        if !state.slots.has(place.pod.slot()) {
-            state.slots.insert(place.pod, slot);
-        } else if runs_too && !state.slots.has(place.pod.slot().leaving()) {
-            state.slots.insert(place.pod, slot.into_predecessor(now));
+        if !state.slots().has(place.pod.slot()) {
+            state.slots_mut().insert(place.pod, slot);
+        } else if runs_too && !state.slots().has(place.pod.slot().leaving()) {
+            state
+                .slots_mut()
+                .insert(place.pod, slot.into_predecessor(now));
         } else {
             retain(&mut state, place.clone(), now);
         }
     }
     for pod in (0..target.members).map(SlotName::of) {
-        if !state.slots.has(pod) {
+        if !state.slots().has(pod) {
             state
-                .slots
+                .slots_mut()
                 .insert(pod.pod(), slot_without_volume(PodGeneration(1)));
         }
     }
@@ -239,7 +241,7 @@ pub(super) fn slot_without_volume(generation: PodGeneration) -> Slot {
 pub(super) fn retain(state: &mut PersistedState, mut place: PlaceFound, now: Timestamp) {
     place.placement.keep_host_gone();
     state.mark_unread(&place.placement.reservation_id);
-    state.abandoned.push(AbandonedPlacement {
+    state.abandoned_mut().push(AbandonedPlacement {
         fate: Fate::KeepForOperator,
         ..left_over(place, now)
     });
@@ -249,7 +251,7 @@ pub(super) fn retain(state: &mut PersistedState, mut place: PlaceFound, now: Tim
 /// adoption, or the cluster has no quorum and the state may be older than they are.
 pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
     let state = &model.state;
-    if !state.has_begun() || state.uninstall.is_some() {
+    if !state.has_begun() || state.uninstall().is_some() {
         return;
     }
     places.retain(|place| {
@@ -263,7 +265,7 @@ pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
         && (other_clusters::awaits_list(model)
             || newer_members::tasks(model).next().is_some());
     let are_taken = !may_be_in_use
-        && (state.adopted.is_some()
+        && (state.adopted().is_some()
             || idle::is_outage_lasting(model)
                 && other_clusters::hold(&assess(model)).is_none());
     model.inventory.has_unknown_volumes = !places.is_empty() && !are_taken;
@@ -335,7 +337,7 @@ pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
         };
         let own = agents.values().flat_map(|agent| agent.reservations.keys());
         let own = own.filter_map(|of| of.id.clone());
-        model.state.shown_as_left.extend(own);
+        model.state.show_as_left(own);
     }
     model.observed.not_adopted = Some(why);
 }
@@ -347,11 +349,11 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         return;
     }
     let places = old
-        .slots
+        .slots()
         .values()
         .filter_map(|it| Some((it.pod(), it.placement().cloned()?)));
     let left = old
-        .abandoned
+        .abandoned()
         .iter()
         .map(|it| (it.pod, it.placement.clone()));
     let places = places
@@ -359,7 +361,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         .map(|(pod, placement)| without_notes(PlaceFound { pod, placement }));
     let mut learned = old.clone();
     learned
-        .cluster
+        .cluster_mut()
         .apply(ClusterInput::MembersNamed(answer.cluster_id, now));
     assign_slots(
         &mut learned,
@@ -375,7 +377,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
         return;
     }
     // A running member's report lists only what it has set aside, and not its own data.
-    for slot in old.slots.values() {
+    for slot in old.slots().values() {
         let is_of_other_cluster = slot
             .notes()
             .holds
@@ -386,16 +388,16 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     }
     // Former members have started, too. Mesos has told of their tasks before.
     let strays = &mut model.observed.stray_tasks;
-    for launch in old.slots.values().filter_map(Slot::running) {
-        let mut kept = learned.slots.values().filter_map(Slot::running);
+    for launch in old.slots().values().filter_map(Slot::running) {
+        let mut kept = learned.slots().values().filter_map(Slot::running);
         if kept.all(|kept| kept.task_id != launch.task_id) {
             strays.insert(launch.task_id.clone(), launch.agent_id.clone());
         }
     }
     // What those tasks still report must not count for a later launch of their pod.
-    for (pod, slot) in old.slots.iter() {
-        if model.target.wants(pod) && !pod.is_leaving() && !learned.slots.has(pod) {
-            learned.slots.insert(
+    for (pod, slot) in old.slots().iter() {
+        if model.target.wants(pod) && !pod.is_leaving() && !learned.slots().has(pod) {
+            learned.slots_mut().insert(
                 pod.pod(),
                 Slot::default().with_generation(slot.generation()),
             );
@@ -410,7 +412,7 @@ fn with_launch_of(old: &PersistedState, mut slot: Slot) -> Slot {
     slot.set_launch_config(old.launch_configs_in_use().next().cloned());
     let id = slot.placement().map(|it| &it.reservation_id);
     let is_same = |it: &&Slot| id.is_some() && old.reservation_of(it.name()) == id;
-    if let Some(before) = old.slots.values().find(is_same) {
+    if let Some(before) = old.slots().values().find(is_same) {
         slot.inherit_launch(before);
     }
     slot
@@ -535,10 +537,12 @@ fn enter(
     members.sort_by_key(|slot| (!slot.votes(), since(slot)));
     let newest = members.pop();
     if let Some(old) = members.pop() {
-        state.slots.insert(index.pod(), old.into_predecessor(now));
+        state
+            .slots_mut()
+            .insert(index.pod(), old.into_predecessor(now));
     }
     if let Some(newest) = newest {
-        state.slots.insert(index.pod(), newest);
+        state.slots_mut().insert(index.pod(), newest);
     }
 }
 
@@ -553,7 +557,7 @@ fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
 
 /// Learns from offers what was not known of places on lost agents.
 pub(crate) fn complete_places(state: &mut PersistedState, offers: &[Offer]) {
-    if state.adopted.is_none() {
+    if state.adopted().is_none() {
         return;
     }
     let complete = |placement: &mut Placement| {

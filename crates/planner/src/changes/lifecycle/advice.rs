@@ -38,7 +38,7 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
 /// Why an adoption starts no volume. `None` if its members are only down, like those of any other cluster.
 fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
     let ranking = copies::rank(model);
-    let is_selected = model.state.cluster.selected().is_some();
+    let is_selected = model.state.cluster().selected().is_some();
     let doubt = match selection::select(model, &ranking) {
         Selection::Start { held_back, .. } if is_selected => held_back?,
         Selection::Pending if is_selected => return None,
@@ -236,7 +236,7 @@ pub(super) fn command(
                 without_saving,
             };
             // The members that are left may be too few for a complete safety backup.
-            let has_member = model.state.cluster.is_formed()
+            let has_member = model.state.cluster().is_formed()
                 && ranking.iter().any(|copy| {
                     copy.access == Access::Readable
                         && copy.in_place().is_some_and(|volume| !volume.is_retained)

@@ -15,9 +15,7 @@ use crate::health::{quorum, quorum_loss};
 use crate::members::giving_up;
 use crate::model::finding::Reason;
 use crate::model::overrides::PlanName;
-use crate::model::state::{
-    Cluster, Incarnation, Membership, RestoreSource, Slot, StopCause,
-};
+use crate::model::state::{Incarnation, Membership, RestoreSource, Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -27,7 +25,7 @@ const RAFT_ENTRIES_PER_MS: u64 = 100;
 
 /// Chooses the initial members and their IDs, once each of them has a reservation.
 pub(crate) fn begin(draft: &mut Draft<'_>) {
-    if draft.state.cluster.phase() != ClusterPhase::Absent {
+    if draft.state.cluster().phase() != ClusterPhase::Absent {
         return;
     }
     if draft.state.lifecycle().lacks_source() {
@@ -76,7 +74,10 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
         cluster_id,
         since: draft.now(),
     };
-    draft.state.cluster.apply(ClusterInput::Bootstrap(cluster));
+    draft
+        .state
+        .cluster_mut()
+        .apply(ClusterInput::Bootstrap(cluster));
 }
 
 /// The token and first raft index of the staged data. They are used once, and only if members that have to restore
@@ -85,9 +86,9 @@ fn take_staged(
     draft: &mut Draft<'_>,
     initial_members: &[InitialMember],
 ) -> Option<(ClusterToken, Option<u64>)> {
-    let staged = draft.state.staging.take()?;
+    let staged = draft.state.end_staging()?;
     let etcd = &draft.model.target.program;
-    let slots = draft.state.slots.values();
+    let slots = draft.state.slots().values();
     let mut launch_configs = slots.filter_map(|slot| slot.launch_config());
     let has_same_etcd =
         launch_configs.all(|launch_config| launch_config.program.has_same_etcd(etcd));
@@ -126,7 +127,7 @@ pub(crate) fn first_raft_index(draft: &Draft<'_>) -> Option<u64> {
 fn initial_pods(draft: &Draft<'_>) -> Vec<SlotName> {
     match draft.state.restore_source() {
         Some(RestoreSource::Reseed(source) | RestoreSource::Rollback(source)) => {
-            Vec::from_iter(draft.state.slots.name_of(source.slot))
+            Vec::from_iter(draft.state.slots().name_of(source.slot))
         }
         Some(RestoreSource::Backup { .. }) => {
             let restoring = restoring_pods(draft);
@@ -157,7 +158,7 @@ fn deployed_pods(draft: &Draft<'_>) -> Vec<SlotName> {
         let slot = draft.slot(*pod);
         let cannot_restore = fetches_snapshot && slot.paused().is_some();
         let is_skipped = slot.placement().is_none()
-            && draft.state.overrides.is_forced(PlanName::Deploy, *pod);
+            && draft.state.overrides().is_forced(PlanName::Deploy, *pod);
         !cannot_restore && !is_skipped
     };
     let pods = draft.wanted_pods().filter(takes_part);
@@ -224,7 +225,7 @@ fn wait_for(draft: &mut Draft<'_>, pods: &[SlotName], late: &[SlotName]) -> bool
 
 /// Records the cluster as formed as soon as one of its members proves a quorum.
 pub(crate) fn observe_quorum(draft: &mut Draft<'_>) {
-    let cluster = &draft.state.cluster;
+    let cluster = draft.state.cluster();
     if cluster.phase() != ClusterPhase::Forming {
         return;
     }
@@ -248,7 +249,7 @@ fn proven_cluster(draft: &Draft<'_>, pod: SlotName) -> Option<ClusterId> {
 
 /// From now on a lost initial member is like any lost member: it is removed, and another one joins.
 fn record_formed(draft: &mut Draft<'_>) {
-    draft.state.cluster.apply(ClusterInput::Quorum);
+    draft.state.cluster_mut().apply(ClusterInput::Quorum);
     for pod in draft.slot_names() {
         if is_lost(draft.slot(pod)) {
             let why = why_lost(draft, pod);
@@ -259,10 +260,10 @@ fn record_formed(draft: &mut Draft<'_>) {
 
 /// Decides what becomes of a forming cluster whose initial members are lost, or have other addresses.
 pub(crate) fn review_attempt(draft: &mut Draft<'_>) {
-    if draft.state.cluster.phase() == ClusterPhase::Forming {
+    if draft.state.cluster().phase() == ClusterPhase::Forming {
         review_lost_members(draft);
     }
-    if draft.state.cluster.phase() == ClusterPhase::Forming {
+    if draft.state.cluster().phase() == ClusterPhase::Forming {
         review_moved_members(draft);
     }
 }
@@ -272,7 +273,7 @@ pub(crate) fn review_attempt(draft: &mut Draft<'_>) {
 /// The cluster may have formed, and taken writes, while no scheduler ran. It is given up only if too few members have
 /// ever started for that, or too few are left.
 fn review_lost_members(draft: &mut Draft<'_>) {
-    let slots = draft.state.slots.values();
+    let slots = draft.state.slots().values();
     let members: Vec<&Slot> = slots
         .filter(|slot| slot.membership().enrolled().is_some())
         .collect();
@@ -287,7 +288,7 @@ fn review_lost_members(draft: &mut Draft<'_>) {
     let left = members.len() - lost.len();
     if started < majority || left < majority {
         let why = format!("{first_lost}: {}", why_lost(draft, first_lost));
-        draft.state.cluster.apply(ClusterInput::Abandon(why));
+        draft.state.cluster_mut().apply(ClusterInput::Abandon(why));
         return;
     }
     for pod in lost {
@@ -300,19 +301,19 @@ fn review_lost_members(draft: &mut Draft<'_>) {
 /// and is then treated like any other after such a move.
 fn review_moved_members(draft: &mut Draft<'_>) {
     let state = &draft.state;
-    if !state.slots.values().any(Slot::has_moved) {
+    if !state.slots().values().any(Slot::has_moved) {
         return;
     }
     let voters = quorum::voters(state);
-    let left = voters.iter().filter(|pod| !is_lost(&state.slots[**pod]));
+    let left = voters.iter().filter(|pod| !is_lost(&state.slots()[**pod]));
     let are_scattered = quorum_loss::are_scattered(state, &left.collect::<Vec<_>>());
-    let slots = state.slots.values();
+    let slots = state.slots().values();
     let members = slots.filter_map(|slot| slot.membership().enrolled());
     let launched = members.filter(|member| member.launched).count();
 
     if launched == 0 || are_scattered && launched < quorum::majority(voters.len()) {
         let why = cause!("a host has another address than before").into();
-        draft.state.cluster.apply(ClusterInput::Abandon(why));
+        draft.state.cluster_mut().apply(ClusterInput::Abandon(why));
     } else if are_scattered {
         record_formed(draft);
     }
@@ -324,7 +325,7 @@ fn is_lost(slot: &Slot) -> bool {
 }
 
 fn why_lost(draft: &Draft<'_>, pod: SlotName) -> String {
-    let mut former = draft.state.abandoned.iter();
+    let mut former = draft.state.abandoned().iter();
     match former.rfind(|former| former.pod.slot() == pod) {
         Some(former) => former.why.clone(),
         None => Cause::PlaceGone.into(),
@@ -338,7 +339,7 @@ fn may_have_started(slot: &Slot) -> bool {
 
 /// Stops the members of a cluster that is given up. Once none runs, their IDs are retired and there is no cluster.
 pub(crate) fn stop_members(draft: &mut Draft<'_>) {
-    let cluster = &draft.state.cluster;
+    let cluster = draft.state.cluster();
     let why = cluster.why_stopping().map(str::to_owned);
     let (Some(cluster_id), Some(why)) = (cluster.reported_id(), why) else {
         return;
@@ -355,7 +356,7 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
         return;
     }
 
-    for slot in draft.state.slots.values_mut() {
+    for slot in draft.state.slots_mut().values_mut() {
         slot.retire_member(cluster_id);
         if slot.is_being_compared() {
             slot.resume();
@@ -364,9 +365,11 @@ pub(crate) fn stop_members(draft: &mut Draft<'_>) {
 
         slot.forget_launch();
     }
-    draft.state.cluster.apply(ClusterInput::AllStopped);
-    draft.state.unmanaged.clear();
+    draft.state.cluster_mut().apply(ClusterInput::AllStopped);
+    draft.state.set_unmanaged(Vec::new());
     // Restored data has its own setting of whether authentication is enabled.
-    draft.state.authentication_in_doubt |= draft.state.restore().is_some();
+    if draft.state.restore().is_some() {
+        draft.state.doubt_authentication();
+    }
     draft.waiting.clear();
 }

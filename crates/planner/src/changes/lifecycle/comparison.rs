@@ -26,7 +26,7 @@ pub(crate) fn record_clusters(model: &mut Model) {
     for pod in model.pods().collect::<Vec<_>>() {
         let is_compared = model
             .state
-            .slots
+            .slots()
             .get(pod)
             .is_some_and(Slot::is_being_compared);
         if is_compared && model.phase(pod) == Some(&Phase::Paused) {
@@ -34,7 +34,7 @@ pub(crate) fn record_clusters(model: &mut Model) {
             continue;
         }
         let reported = model.phase(pod).and_then(readers::member_in_place);
-        let noted = model.state.slots[pod].notes().holds;
+        let noted = model.state.slots()[pod].notes().holds;
         let answered = model
             .readings(pod)
             .filter(|answer| {
@@ -47,7 +47,7 @@ pub(crate) fn record_clusters(model: &mut Model) {
                 members: None,
             });
         let holds = reported.map(|(_, holds)| holds).or(answered);
-        if let Some(slot) = model.state.slots.get_mut(pod)
+        if let Some(slot) = model.state.slots_mut().get_mut(pod)
             && holds.is_some()
         {
             slot.note(|notes| notes.holds = holds);
@@ -90,7 +90,10 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         Selection::Start {
             cluster, volumes, ..
         } => {
-            draft.state.cluster.apply(ClusterInput::Select(cluster));
+            draft
+                .state
+                .cluster_mut()
+                .apply(ClusterInput::Select(cluster));
             let pods = draft.slot_names().into_iter();
             for pod in pods.filter(|pod| !pod.is_leaving()) {
                 let own = volumes.iter().filter(|volume| volume.pod.current() == pod);
@@ -104,7 +107,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
 fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let is_as_found = slot.launch().is_some_and(|launch| {
-        !launch.paused && Some(launch.issued) <= draft.state.adopted
+        !launch.paused && Some(launch.issued) <= draft.state.adopted()
     });
     if !is_as_found || slot.paused().is_some() {
         return false;
@@ -167,7 +170,7 @@ fn start_pod(
     for name in [pod, pod.leaving()] {
         let Some(slot) = draft
             .state
-            .slots
+            .slots()
             .get(name)
             .filter(|slot| slot.is_being_compared())
         else {

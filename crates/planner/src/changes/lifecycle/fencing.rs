@@ -26,7 +26,7 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
         return;
     }
     let (fenced, others): (Vec<SlotName>, Vec<SlotName>) =
-        draft.state.slots.names().partition(|pod| {
+        draft.state.slots().names().partition(|pod| {
             is_fenced(&draft.state.fenced(), draft.slot(*pod)) && is_silent(draft, *pod)
         });
     let running: Vec<SlotName> = others
@@ -47,7 +47,7 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
         giving_up::abandon_placement(draft, pod, "an operator has fenced it");
     }
     // The declaration was about those hosts, and not about the next ones of these pods.
-    draft.state.cluster.clear_fences();
+    draft.state.cluster_mut().clear_fences();
 }
 
 /// Mesos needs minutes to notice a lost host. A fenced pod that is still heard of stops like any other.

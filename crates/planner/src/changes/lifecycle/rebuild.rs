@@ -75,10 +75,10 @@ pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, Stri
     let backup = LATEST_BACKUP.to_owned();
     model
         .state
-        .cluster
+        .cluster_mut()
         .apply(ClusterInput::RequestRestore(backup, request));
     model
         .state
-        .cluster
+        .cluster_mut()
         .apply(ClusterInput::SourceChecked(source));
 }

@@ -16,7 +16,7 @@ use crate::changes::restore::staging::Verdict;
 use crate::copies::{self, Access, KnownCopy, Ranking, idle};
 use crate::health::links;
 use crate::model::Model;
-use crate::model::state::{PersistedState, Restore, RestoreSource};
+use crate::model::state::{PersistedState, Restore};
 use crate::turn::draft::Draft;
 
 /// An executor has reported whether its etcd has loaded the data within this time.
@@ -30,7 +30,7 @@ pub(crate) fn source<'r>(
     ranking: &'r Ranking,
     pod: SlotName,
 ) -> Option<&'r KnownCopy> {
-    if !idle::are_candidates(model) || !model.state.slots.has(pod) {
+    if !idle::are_candidates(model) || !model.state.slots().has(pod) {
         return None;
     }
     ranking.iter().find(|copy| {
@@ -77,10 +77,10 @@ pub(super) fn record_request(
     request: RestoreRequest,
 ) -> Option<SupersededIdentity> {
     let identity = copy.and_then(KnownCopy::owner).or(state.ids_of(pod))?;
-    let slot = state.slots.get(pod)?.id();
+    let slot = state.slots().get(pod)?.id();
     let source = MemberData { slot, identity };
     if !state
-        .cluster
+        .cluster_mut()
         .apply(ClusterInput::RequestReseed(pod, source, request))
     {
         return None;
@@ -98,7 +98,7 @@ pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let Some(MemberData { slot, identity }) = restore.member() else {
         return Verdict::Stop;
     };
-    let Some(pod) = state.slots.name_of(slot) else {
+    let Some(pod) = state.slots().name_of(slot) else {
         return Verdict::Stop;
     };
     if state.ids_of(pod) != Some(identity) {
@@ -110,7 +110,7 @@ pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
 
     let report = links::report(model, pod);
     let is_loaded = report.is_some_and(|(_, report)| !report.links.outgoing.is_empty());
-    let launched = state.slots[pod].running().map(|launch| launch.issued);
+    let launched = state.slots()[pod].running().map(|launch| launch.issued);
     let since = launched.max(model.session().map(|session| session.since));
     let is_early = since.is_some_and(|since| draft.now().since(since) < LOADED_WITHIN);
     if is_early && !is_loaded {

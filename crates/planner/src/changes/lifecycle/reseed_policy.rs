@@ -111,7 +111,7 @@ fn quorum_may_return(state: &PersistedState) -> bool {
             && !slot.notes().host_gone
             && state.volume_fault(slot.name()) != Some(VolumeFault::Missing)
     };
-    let with_data = state.slots.values().filter(has_data).count();
+    let with_data = state.slots().values().filter(has_data).count();
     with_data >= quorum::majority(quorum::voters(state).len())
 }
 

@@ -12,7 +12,6 @@ use crate::model::state::MemberData;
 use std::cmp::Reverse;
 
 use etcd_conditions::{Action, PlanCommand, Remedy};
-use etcd_launch::{ClusterId, SlotName};
 
 use super::fencing;
 use crate::changes::restore::saving;
@@ -20,9 +19,7 @@ use crate::copies;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::state::{
-    Cluster, PersistedState, Restore, RestoreSource, RestoreStage, Slot, SwitchStep,
-};
+use crate::model::state::{PersistedState, Restore, RestoreStage, Slot, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Returns whether there was anything to roll back. `why` becomes the plan's error.
@@ -33,8 +30,8 @@ pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
     if restore.stage == RestoreStage::Complete {
         return false;
     }
-    if state.cluster.is_formed() {
-        return state.cluster.apply(ClusterInput::Cancel);
+    if state.cluster().is_formed() {
+        return state.cluster_mut().apply(ClusterInput::Cancel);
     }
     if can_resume(state) {
         resume(state, why);
@@ -42,7 +39,7 @@ pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
     }
     match next_source(state, restore) {
         Some(source) => state
-            .cluster
+            .cluster_mut()
             .apply(ClusterInput::RollBack(source, why.to_owned())),
         None => false,
     }
@@ -50,14 +47,14 @@ pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
 
 /// Whether a cluster that has served is stopping. No executor touches its data until all members have stopped.
 pub(super) fn can_resume(state: &PersistedState) -> bool {
-    let cluster = &state.cluster;
+    let cluster = state.cluster();
     let (ClusterPhase::Stopping, Some(id), Some(restore)) =
         (cluster.phase(), cluster.reported_id(), cluster.restore())
     else {
         return false;
     };
     state
-        .replaced
+        .replaced()
         .iter()
         .any(|data| data.cluster_id == id && data.replaced_by.is_some())
         || restore
@@ -67,12 +64,14 @@ pub(super) fn can_resume(state: &PersistedState) -> bool {
 }
 
 fn resume(state: &mut PersistedState, why: &str) {
-    let stopping = state.cluster.reported_id();
+    let stopping = state.cluster().reported_id();
     state
-        .replaced
+        .replaced_mut()
         .pop_if(|data| Some(data.cluster_id) == stopping);
-    state.cluster.apply(ClusterInput::Resume(why.to_owned()));
-    for slot in state.slots.values_mut() {
+    state
+        .cluster_mut()
+        .apply(ClusterInput::Resume(why.to_owned()));
+    for slot in state.slots_mut().values_mut() {
         if slot.placement().is_none() && slot.membership().enrolled().is_some() {
             slot.lose_member("its agent is gone");
         }
@@ -84,7 +83,7 @@ fn next_source(state: &PersistedState, restore: &Restore) -> Option<MemberData> 
     let current = restore.member();
     let has_former_data = current.is_some_and(|source| restore.before.contains(&source));
     let has_failed = state
-        .slots
+        .slots()
         .values()
         .any(|slot| slot.failures().in_a_row > 0);
     if has_former_data && !has_failed {
@@ -121,7 +120,7 @@ pub(crate) fn rank_sources(model: &mut Model) {
         .partition(|source| end_of(source).is_some());
     reported.sort_by_key(|source| Reverse(end_of(source)));
 
-    let has_all_writes = model.state.replaced.iter().any(|entry| {
+    let has_all_writes = model.state.replaced().iter().any(|entry| {
         let is_of_entry =
             |source: &MemberData| source.identity.cluster_id == entry.cluster_id;
         reported.iter().any(is_of_entry) && reported.len() >= entry.copies_to_read()
@@ -136,13 +135,13 @@ pub(crate) fn rank_sources(model: &mut Model) {
         };
         sources.iter().filter_map(in_turn).collect()
     };
-    model.state.cluster.set_rollback_sources(ranked);
+    model.state.cluster_mut().set_rollback_sources(ranked);
 }
 
 /// The voters that were silent at the stop, and whose executors have since reported an intact copy.
 fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
     let mut sources = Vec::new();
-    for entry in &state.replaced {
+    for entry in state.replaced() {
         if restore
             .before
             .iter()
@@ -158,12 +157,12 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
             let kept = entry
                 .kept(copy)
                 .filter(|kept| !kept.lacks_wal && kept.log_end.index >= copy.reached);
-            let mut pods = state.slots.names();
+            let mut pods = state.slots().names();
             let pod =
                 pods.find(|pod| state.reservation_of(*pod) == Some(&copy.reservation_id));
             if let Some((pod, kept)) = pod.zip(kept) {
                 sources.push(MemberData {
-                    slot: state.slots[pod].id(),
+                    slot: state.slots()[pod].id(),
                     identity: kept.owner,
                 });
             }
@@ -175,11 +174,11 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
 
 /// Chooses another member's data if the source has lost its volume, or a rollback would wait for its host.
 pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
-    if draft.state.cluster.is_formed() {
+    if draft.state.cluster().is_formed() {
         return;
     }
     // The next volume of a pod that has lost its own will be empty.
-    let slots = &draft.state.slots;
+    let slots = draft.state.slots();
     let has_volume = |source: &&MemberData| {
         slots
             .values()
@@ -187,9 +186,9 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
     };
     let sources = draft.state.restore().into_iter().flat_map(|it| &it.before);
     let usable = sources.filter(has_volume).copied().collect();
-    draft.state.cluster.set_rollback_sources(usable);
+    draft.state.cluster_mut().set_rollback_sources(usable);
     if let Some(input) = better_source(draft) {
-        draft.state.cluster.apply(input);
+        draft.state.cluster_mut().apply(input);
     }
 }
 
@@ -197,16 +196,16 @@ fn better_source(draft: &Draft<'_>) -> Option<ClusterInput> {
     let (model, state) = (draft.model, &draft.state);
     let restore = state.restore()?;
     let source = restore.member()?.slot;
-    let name = state.slots.name_of(source);
-    let slot = name.map(|name| &state.slots[name]);
+    let name = state.slots().name_of(source);
+    let slot = name.map(|name| &state.slots()[name]);
     let is_up = |pod| !quorum_loss::is_host_away(model, pod);
     let reachable: Vec<&MemberData> = restore
         .before
         .iter()
-        .filter(|source| state.slots.name_of(source.slot).is_some_and(is_up))
+        .filter(|source| state.slots().name_of(source.slot).is_some_and(is_up))
         .collect();
     // With fewer, the absent hosts may have the only copies of a write.
-    let has_all_writes = state.replaced.iter().any(|data| {
+    let has_all_writes = state.replaced().iter().any(|data| {
         saving::is_source(state, data) && reachable.len() >= data.copies_to_read()
     });
     let may_have_served = state.lifecycle().step() == Some(SwitchStep::Starting)

@@ -55,7 +55,7 @@ pub(super) enum Doubt {
 }
 
 pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
-    let selected = model.state.cluster.selected();
+    let selected = model.state.cluster().selected();
     let may_wait = model.clock < deadline(model);
     let is_pending = |copy: &KnownCopy| {
         let is_of_other = selected
@@ -125,7 +125,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
         return false;
     }
     let ranking = copies::rank(model);
-    let selected = model.state.cluster.selected();
+    let selected = model.state.cluster().selected();
     let may_be_selected = |cluster: ClusterId| {
         selected.is_none_or(|selected| selected == cluster)
             && later_cluster(&ranking, cluster).is_none()
@@ -137,7 +137,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
         let is_damaged =
             copy.position.is_some() && matches!(copy.access, Access::Unreadable(_));
         volume.reservation == *reservation
-            && model.state.slots.has(volume.pod)
+            && model.state.slots().has(volume.pod)
             && !is_damaged
             && copy.cluster.is_none_or(may_be_selected)
     })
@@ -145,7 +145,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
 
 /// The end of the wait for evidence. It begins again whenever more may be read.
 pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
-    let adopted = model.state.adopted.unwrap_or_default();
+    let adopted = model.state.adopted().unwrap_or_default();
     adopted.max(model.inventory.grown_at).plus(ALL_WITHIN)
 }
 
@@ -175,12 +175,12 @@ fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool
             // A slot has the volume of the pod's last task. The master knows a volume on an unreachable agent only by
             // its task, and not its ID.
             volume.is_retained
-                && state.abandoned.iter().any(|former| {
+                && state.abandoned().iter().any(|former| {
                     former.placement.reservation_id == other.reservation
                         && former.placement.volume_id.0.is_empty()
                 })
         } else {
-            state.slots[other.pod].launch().is_some()
+            state.slots()[other.pod].launch().is_some()
         }
     };
     ranking.iter().any(|copy| {

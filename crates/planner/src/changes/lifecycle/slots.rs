@@ -17,8 +17,8 @@ fn take_retained(
     volume: &ReservationId,
 ) -> Option<AbandonedPlacement> {
     let is_it = |former: &AbandonedPlacement| former.placement.reservation_id == *volume;
-    let position = state.abandoned.iter().position(is_it)?;
-    let mut former = state.abandoned.remove(position);
+    let position = state.abandoned().iter().position(is_it)?;
+    let mut former = state.abandoned_mut().remove(position);
     former.placement.stage = PlacementStage::Confirmed;
     Some(former)
 }
@@ -30,7 +30,7 @@ pub(super) fn assign_adopted(
     volume: &ReservationId,
 ) {
     let is_free = draft.slot(pod).placement().is_none();
-    if !is_free && draft.state.slots.has(pod.leaving()) {
+    if !is_free && draft.state.slots().has(pod.leaving()) {
         return;
     }
     let Some(former) = take_retained(&mut draft.state, volume) else {
@@ -63,7 +63,7 @@ pub(super) fn assign_adopted(
         slot = slot.into_predecessor(now);
     }
     let name = if is_free { pod } else { pod.leaving() };
-    draft.state.slots.insert(pod.pod(), slot);
+    draft.state.slots_mut().insert(pod.pod(), slot);
     complete_peer_url(draft, name);
     draft.wants_declined_offers = true;
 }
@@ -88,7 +88,7 @@ pub(super) fn retain_memberless(model: &mut Model, slot: SlotName) {
 }
 
 fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
-    let Some(slot) = state.slots.remove(name) else {
+    let Some(slot) = state.slots_mut().remove(name) else {
         return;
     };
     if let Some(placement) = slot.placement().cloned() {
@@ -100,7 +100,7 @@ fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
     }
     if !name.is_leaving() {
         let empty = adoption::slot_without_volume(slot.generation().next());
-        state.slots.insert(name.pod(), empty);
+        state.slots_mut().insert(name.pod(), empty);
     }
 }
 
@@ -118,13 +118,13 @@ pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: SlotName) {
 pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &ReservationId) {
     let (state, now) = (&mut model.state, model.clock);
     let ids = state.ids_of(pod);
-    if !state.slots.has(pod) {
+    if !state.slots().has(pod) {
         return;
     }
     let Some(source) = take_retained(state, volume) else {
         return;
     };
-    let Some(slot) = state.slots.get_mut(pod) else {
+    let Some(slot) = state.slots_mut().get_mut(pod) else {
         return;
     };
 
@@ -143,7 +143,7 @@ pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &Reservati
         }
         let why = cause!("a reseed has chosen another volume").to_string();
         let fate = release_guard::fate_on_leaving(has_had_member);
-        state.abandoned.push(AbandonedPlacement {
+        state.abandoned_mut().push(AbandonedPlacement {
             superseded,
             ..AbandonedPlacement::new(pod.pod(), placement, now, &why, fate)
         });
@@ -156,7 +156,7 @@ pub(super) fn supersede(
     name: SlotName,
     member: SupersededIdentity,
 ) {
-    if let Some(slot) = state.slots.get_mut(name) {
+    if let Some(slot) = state.slots_mut().get_mut(name) {
         slot.supersede([member]);
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn request_restore(
     request: RestoreRequest,
 ) {
     state
-        .cluster
+        .cluster_mut()
         .apply(ClusterInput::RequestRestore(backup, request));
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn record_check(
         Ok(source) => ClusterInput::SourceChecked(source),
         Err(why) => ClusterInput::SourceRejected(why),
     };
-    state.cluster.apply(input);
+    state.cluster_mut().apply(input);
 }
 
 /// Has the scheduler check the backup, while the executors already stage it.
@@ -63,7 +63,7 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     if draft.model.is_in_flight(is_check) {
         return;
     }
-    let is_formed = draft.state.cluster.is_formed();
+    let is_formed = draft.state.cluster().is_formed();
     draft.effects.push(Effect::PrepareRestore {
         backup: restore.what.clone(),
         must_save: restore.deletes_old,
@@ -75,7 +75,7 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     let has_lost_all = is_formed
         && preview::safety_backup(draft.model, &draft.state.fenced())
             == SafetyBackup::Impossible;
-    draft.state.cluster.note_check_skipped(has_lost_all);
+    draft.state.cluster_mut().note_check_skipped(has_lost_all);
 }
 
 /// Stops the members for other data, unless something is in the way. Nothing has changed until then.
@@ -85,14 +85,14 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
             && draft.model.task(slot.name()).is_none()
             && !fencing::is_fenced(&draft.state.fenced(), slot)
     };
-    if draft.state.slots.values().any(awaits_reconciliation) {
+    if draft.state.slots().values().any(awaits_reconciliation) {
         return;
     }
-    let is_formed = draft.state.cluster.is_formed();
+    let is_formed = draft.state.cluster().is_formed();
     let have_returned = is_formed && judging::who_serves(draft.model).is_some();
     if restore.unchecked.is_some() && have_returned {
         // Serving members must not stop for a backup that nobody has read.
-        draft.state.cluster.apply(ClusterInput::CheckAgain);
+        draft.state.cluster_mut().apply(ClusterInput::CheckAgain);
         return;
     }
     let Some(replaced) = saving::of_current_cluster(draft, restore) else {
@@ -106,7 +106,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     match validate(draft, restore, data, gets_safety_backup) {
         Verdict::Wait => {}
         Verdict::Fail(why) => {
-            draft.state.cluster.apply(ClusterInput::Fail(why));
+            draft.state.cluster_mut().apply(ClusterInput::Fail(why));
         }
         Verdict::Stop => match awaited_member(draft, restore, data) {
             Some(pod) if !is_saved => {
@@ -148,7 +148,7 @@ fn validate(
         }
         failure @ Verdict::Fail(_) => return failure,
     }
-    if !draft.state.cluster.is_formed() {
+    if !draft.state.cluster().is_formed() {
         return Verdict::Stop;
     }
     if let Err(refusal) = judging::validate_stop(draft.model, &draft.state.fenced(), data)
@@ -173,7 +173,7 @@ fn awaited_member(
     if let Some(pod) = judging::may_bring_quorum_back(draft, restore) {
         return Some(pod);
     }
-    let may_serve = draft.state.cluster.is_formed()
+    let may_serve = draft.state.cluster().is_formed()
         && data != CurrentData::Reseeded
         && judging::nobody_is_served(draft.model, &draft.state.fenced()).is_err();
     if !may_serve {
@@ -188,16 +188,16 @@ fn stop(
     replaced: ReplacedData,
     is_saved: bool,
 ) {
-    let before = if draft.state.cluster.is_formed() {
+    let before = if draft.state.cluster().is_formed() {
         data_from_before(draft)
     } else {
         restore.before.clone()
     };
-    draft.state.cluster.set_rollback_sources(before);
-    draft.state.cluster.note_saved(is_saved);
+    draft.state.cluster_mut().set_rollback_sources(before);
+    draft.state.cluster_mut().note_saved(is_saved);
     saving::record_stop(draft, replaced, restore);
-    draft.state.cluster.apply(ClusterInput::StopMembers);
-    for slot in draft.state.slots.values_mut() {
+    draft.state.cluster_mut().apply(ClusterInput::StopMembers);
+    for slot in draft.state.slots_mut().values_mut() {
         slot.clear_failures();
     }
 }
@@ -224,7 +224,9 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
         let pod = volume.pod;
         // Pods that leave the service are forgotten when their members have stopped.
         let stays = !volume.is_retained && !pod.is_leaving() && model.target.wants(pod);
-        if !stays || copy.access != Access::Readable || state.slots[pod].is_held_paused()
+        if !stays
+            || copy.access != Access::Readable
+            || state.slots()[pod].is_held_paused()
         {
             continue;
         }
@@ -241,7 +243,7 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
     }
     members.sort_by_key(|(progress, pod, _)| Reverse((*progress, *pod)));
     let source = |(_, pod, identity)| MemberData {
-        slot: state.slots[pod].id(),
+        slot: state.slots()[pod].id(),
         identity,
     };
     members.into_iter().map(source).collect()
@@ -255,7 +257,7 @@ pub(super) fn give_up_if_hopeless(draft: &mut Draft<'_>, restore: &Restore) {
     let why = format!("{why}. The cluster is rolled back to its data from before");
     if !rollback::begin(&mut draft.state, &why) && restore.unchecked.is_some() {
         // The full check says what is wrong with the backup, and `latest` moves on to another.
-        draft.state.cluster.apply(ClusterInput::CheckAgain);
+        draft.state.cluster_mut().apply(ClusterInput::CheckAgain);
     }
 }
 
@@ -265,7 +267,7 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
         return None;
     }
     let (mut initial_members, mut failures) = (0, Vec::new());
-    for (pod, slot) in draft.state.slots.iter() {
+    for (pod, slot) in draft.state.slots().iter() {
         let Some(member) = slot.membership().enrolled() else {
             continue;
         };
@@ -287,6 +289,6 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
 pub(super) fn complete_if_joined(draft: &mut Draft<'_>) {
     let lacks_data = |pod| restore::lacks_data(draft.model, &draft.state, pod);
     if !draft.wanted_pods().any(lacks_data) {
-        draft.state.cluster.apply(ClusterInput::AllJoined);
+        draft.state.cluster_mut().apply(ClusterInput::AllJoined);
     }
 }

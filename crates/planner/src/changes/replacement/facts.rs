@@ -76,7 +76,7 @@ fn without_offers(
     cause: ReplaceCause,
     volume: Option<VolumeSeen>,
 ) -> Facts {
-    let slot = &state.slots[pod];
+    let slot = &state.slots()[pod];
     let request = Request {
         how,
         is_by_operator: cause == ReplaceCause::Operator,
@@ -122,11 +122,12 @@ fn other_agent(
     pod: SlotName,
     leaves_first: bool,
 ) -> OtherAgent {
-    let addresses_collide = !leaves_first && keeps_address(model, pod, &state.slots[pod]);
+    let addresses_collide =
+        !leaves_first && keeps_address(model, pod, &state.slots()[pod]);
     let is_leaving = |other: SlotName| other.is_leaving() || !model.target.wants(other);
     if !addresses_collide && placing::may_be_elsewhere(model, state, pod, leaves_first) {
         OtherAgent::Allowed
-    } else if state.slots.names().any(is_leaving) {
+    } else if state.slots().names().any(is_leaving) {
         OtherAgent::BeingVacated
     } else {
         OtherAgent::Unavailable

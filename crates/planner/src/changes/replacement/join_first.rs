@@ -26,18 +26,18 @@ const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Adds or removes the second slot. This happens between passes, so that a name means one slot during a pass.
 pub(crate) fn update_slots(model: &mut Model) {
     let find = |is_due: fn(&Model, &Slot) -> bool| {
-        let mut slots = model.state.slots.values();
+        let mut slots = model.state.slots().values();
         slots.find(|slot| is_due(model, slot)).map(Slot::pod)
     };
     if let Some(pod) = find(may_add_slot) {
-        model.state.slots.add_successor(pod, model.clock);
+        model.state.slots_mut().add_successor(pod, model.clock);
     } else if let Some(pod) = find(may_remove_slot) {
         remove_slot(model, pod.slot());
     }
 }
 
 fn may_add_slot(model: &Model, old: &Slot) -> bool {
-    let mut slots = model.state.slots.iter();
+    let mut slots = model.state.slots().iter();
     matches!(
         old.replacement(),
         Replacement::Leaving(ReplaceMethod::JoinFirst, Some(_))
@@ -47,7 +47,7 @@ fn may_add_slot(model: &Model, old: &Slot) -> bool {
         && !has_effect_in_flight(model, old.pod().slot())
         && old.runs()
         && !old.is_told_to_stop()
-        && model.state.cluster.is_formed()
+        && model.state.cluster().is_formed()
         && assess(model).status(old.pod().slot()).is_serving()
 }
 
@@ -63,7 +63,7 @@ fn may_remove_slot(model: &Model, old: &Slot) -> bool {
     };
     let new = model
         .state
-        .slots
+        .slots()
         .get(old.pod().slot())
         .filter(|new| is_over(new));
     new.is_some_and(|new| *new.membership() == Membership::Absent && !new.runs())
@@ -73,13 +73,13 @@ fn may_remove_slot(model: &Model, old: &Slot) -> bool {
 }
 
 fn remove_slot(model: &mut Model, pod: SlotName) {
-    let Some(mut new) = model.state.slots.remove_successor(pod.pod()) else {
+    let Some(mut new) = model.state.slots_mut().remove_successor(pod.pod()) else {
         return;
     };
     if let Some(placement) = new.vacate() {
         let fate = release_guard::fate_on_leaving(placement.notes.was_used);
         let why = Cause::OldMemberStays.to_string();
-        model.state.abandoned.push(AbandonedPlacement {
+        model.state.abandoned_mut().push(AbandonedPlacement {
             superseded: new.superseded().clone(),
             ..AbandonedPlacement::new(pod.pod(), placement, model.clock, &why, fate)
         });
@@ -88,7 +88,7 @@ fn remove_slot(model: &mut Model, pod: SlotName) {
 
 /// Whether the last replacement's volume is still needed. Another replacement would make such volumes pile up.
 pub(super) fn retains_volume(state: &PersistedState) -> bool {
-    state.abandoned.iter().any(|old| old.fate == Fate::Keep)
+    state.abandoned().iter().any(|old| old.fate == Fate::Keep)
 }
 
 fn has_effect_in_flight(model: &Model, name: SlotName) -> bool {
@@ -107,7 +107,7 @@ fn has_effect_in_flight(model: &Model, name: SlotName) -> bool {
 /// Of a pod's two members, the one that is removed while it runs.
 pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
     let mut due = DueRemovals::new();
-    for (old, slot) in draft.state.slots.iter() {
+    for (old, slot) in draft.state.slots().iter() {
         if slot.replacement().is_cancelled()
             && draft.status(slot.pod().slot()).is_serving()
         {
@@ -115,7 +115,7 @@ pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
         } else if matches!(slot.replacement(), Replacement::HandingOver(..))
             && draft
                 .state
-                .slots
+                .slots()
                 .get(slot.pod().slot())
                 .is_some_and(Slot::votes)
             && giving_back::has_proved_itself(draft, slot.pod().slot())
@@ -132,7 +132,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     let (slot, new, now) = (draft.slot(old), old.current(), draft.now());
     if giving_up::has_left(draft, old) {
         giving_up::abandon_placement(draft, old, &leave_first::reason(slot).to_string());
-        draft.state.slots.remove(old);
+        draft.state.slots_mut().remove(old);
         return;
     }
     if slot.membership().enrolled().is_none()
@@ -146,7 +146,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
         model.is_witnessed_down(slot.name())
             && slot.down_since().map(|since| now.since(since)) >= Some(DOWN_TIMEOUT)
     };
-    let successor = draft.state.slots.get(new);
+    let successor = draft.state.slots().get(new);
     // etcd refuses to add the successor while this voter is down.
     let is_in_the_way = has_failed(slot)
         && successor.is_some_and(|new| {
@@ -164,7 +164,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     } else if is_in_the_way || leave_first::has_begun(slot) {
         leave_first::retire(draft, old, ReplaceMethod::LeaveFirst);
     }
-    if let Some(new) = draft.state.slots.get_mut(new)
+    if let Some(new) = draft.state.slots_mut().get_mut(new)
         && new.votes()
         && has_failed(new)
         && new.replacement().method().is_none()
@@ -178,7 +178,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
 
 /// After a cancellation. A successor that serves is among the [`due_removals`].
 fn dismiss_successor(draft: &mut Draft<'_>, pod: SlotName) {
-    let Some(slot) = draft.state.slots.get(pod) else {
+    let Some(slot) = draft.state.slots().get(pod) else {
         return;
     };
     let is_learner =

@@ -93,7 +93,7 @@ fn abandon(draft: &mut Draft<'_>, pod: SlotName, is_in_place: bool, is_hung: boo
     let (now, why) = (draft.now(), reason(draft.slot(pod)));
     if !is_in_place {
         giving_up::abandon_placement(draft, pod, &why.to_string());
-        if let Some(old) = draft.state.slots.get_mut(pod.leaving()) {
+        if let Some(old) = draft.state.slots_mut().get_mut(pod.leaving()) {
             old.apply_replacement(ReplaceInput::RestartSearch(now));
         }
     }

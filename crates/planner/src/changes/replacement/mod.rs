@@ -81,7 +81,7 @@ pub(crate) fn repair(slot: &mut Slot, strategy: ReplaceMethod) {
 /// Keeps the old member. If it has stopped, it is launched again.
 pub(crate) fn cancel(state: &mut PersistedState, pod: SlotName) {
     for slot in state
-        .slots
+        .slots_mut()
         .values_mut()
         .filter(|slot| slot.pod().slot() == pod)
     {
@@ -110,9 +110,9 @@ fn give_up(draft: &mut Draft<'_>, pod: SlotName, why: &str) {
 
 /// Ends the replacements that this pass's member list has made pointless.
 pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
-    let is_formed = draft.state.cluster.is_formed();
-    for slot in draft.state.slots.values_mut() {
-        let before = draft.model.state.slots.get(slot.name());
+    let is_formed = draft.state.cluster().is_formed();
+    for slot in draft.state.slots_mut().values_mut() {
+        let before = draft.model.state.slots().get(slot.name());
         let before = before.map_or(&Membership::Absent, |slot| slot.membership());
         let was_removed = is_formed
             && before.enrolled().is_some()
@@ -187,7 +187,7 @@ fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
         );
         return Some(WaitingReason::MembershipUnsettled { why });
     }
-    let (busy, _) = draft.state.slots.iter().find(|(other, slot)| {
+    let (busy, _) = draft.state.slots().iter().find(|(other, slot)| {
         let joins = other.is_leaving() || slot.membership().joins();
         *other != pod && (slot.membership().is_lost() || joins && !is_down)
     })?;

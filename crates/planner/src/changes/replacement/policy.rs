@@ -19,7 +19,7 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
     let is_repair = |(pod, slot): (SlotName, &Slot)| {
         slot.is_to_be_replaced() && Priority::of(draft, pod) == Priority::Repair
     };
-    if draft.state.slots.iter().any(is_repair) {
+    if draft.state.slots().iter().any(is_repair) {
         return;
     }
     for pod in draft.slot_names() {

@@ -16,7 +16,7 @@ pub(crate) fn free_agent_for_repair(draft: &mut Draft<'_>) {
     if placing::may_be_elsewhere(draft.model, &draft.state, repair, true) {
         return;
     }
-    let yielding = draft.state.slots.names().rfind(|pod| {
+    let yielding = draft.state.slots().names().rfind(|pod| {
         has_unused_reservation(draft, *pod) && would_help(draft, *pod, repair)
     });
     if let Some(pod) = yielding {
@@ -43,6 +43,6 @@ fn has_unused_reservation(draft: &Draft<'_>, pod: SlotName) -> bool {
 /// Whether the placement constraints allow the repair an agent once `pod` has left its own.
 fn would_help(draft: &Draft<'_>, pod: SlotName, repair: SlotName) -> bool {
     let mut state = draft.state.clone();
-    state.slots.remove(pod);
+    state.slots_mut().remove(pod);
     placing::may_be_elsewhere(draft.model, &state, repair, true)
 }

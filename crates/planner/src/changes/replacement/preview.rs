@@ -29,7 +29,7 @@ pub(crate) fn preview(
     how: ReplaceOptions,
 ) -> Preview {
     let facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
-    let slot = &model.state.slots[pod];
+    let slot = &model.state.slots()[pod];
     let choice = choose(facts);
     let mut sentences = if slot.placement().is_none()
         && *slot.membership() == Membership::Absent
@@ -71,7 +71,7 @@ pub(super) fn excluded_host(
 
 fn exclusion(model: &Model, state: &PersistedState, pod: SlotName) -> Option<String> {
     let constraint = exclusion::excluding_constraint(model, state, pod)?;
-    let host = state.slots.get(pod)?.hostname()?;
+    let host = state.slots().get(pod)?.hostname()?;
     Some(format!("{constraint} excludes the member's host {host}"))
 }
 

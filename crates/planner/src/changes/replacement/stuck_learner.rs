@@ -23,7 +23,7 @@ const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// Records how much of the log each learner has applied, and how much of the database it has received.
 pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
-    for (pod, slot) in model.state.slots.iter() {
+    for (pod, slot) in model.state.slots().iter() {
         let Some(placement) = slot.placement() else {
             continue;
         };
@@ -138,7 +138,7 @@ pub(crate) fn leave_unsuitable_places(draft: &mut Draft<'_>) {
         let suits = place.is_none_or(|place| {
             fallback::accepts(draft.model, &draft.state, index, place)
         });
-        let is_formed = draft.state.cluster.is_formed();
+        let is_formed = draft.state.cluster().is_formed();
         if suits || !is_formed || index.is_leaving() || slot.paused().is_some() {
             continue;
         }

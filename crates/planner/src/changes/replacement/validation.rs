@@ -88,16 +88,16 @@ pub fn validate(
     cause: ReplaceCause,
 ) -> Result<NewPlace, ReplaceRefusal> {
     let state = &model.state;
-    let Some(slot) = state.slots.get(pod) else {
+    let Some(slot) = state.slots().get(pod) else {
         return Ok(how.place);
     };
-    if slot.is_to_be_replaced() || state.slots.has(pod.leaving()) {
+    if slot.is_to_be_replaced() || state.slots().has(pod.leaving()) {
         return Err(match validate_cancel(model, pod.current()) {
             Ok(()) => ReplaceRefusal::BeingReplaced(pod.current()),
             Err(_) => ReplaceRefusal::AlmostReplaced,
         });
     }
-    if !state.cluster.is_formed() {
+    if !state.cluster().is_formed() {
         return Err(ReplaceRefusal::NotFormed);
     }
     if slot.paused().is_some() {
@@ -164,7 +164,7 @@ pub fn validate_cancel(
     model: &Assessment<'_>,
     pod: SlotName,
 ) -> Result<(), CancelRefusal> {
-    let slots = &model.state.slots;
+    let slots = model.state.slots();
     let is_in_time = match (slots.get(pod.leaving()), slots.get(pod)) {
         (Some(old), Some(new)) => {
             let others = quorum::count_without(model, &model.state, pod);

@@ -115,7 +115,7 @@ fn validate_disk(
 /// Just before the members stop. Staged data has the space that it needs.
 pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let mut verdict = Verdict::Stop;
-    for pod in draft.state.slots.names().filter(|pod| {
+    for pod in draft.state.slots().names().filter(|pod| {
         !staging::is_staged(draft, *pod)
             && !fencing::is_fenced(&draft.state.fenced(), draft.slot(*pod))
     }) {

@@ -10,7 +10,7 @@ use super::{saving, staging};
 use crate::changes::lifecycle::rollback;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::state::{Cluster, Lifecycle, SwitchStep};
+use crate::model::state::{Lifecycle, SwitchStep};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -20,14 +20,14 @@ pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
 /// Sends a request to each executor that has, or should have, a job.
 pub(crate) fn ask(draft: &mut Draft<'_>) {
     // Staged data has to outlive the executor that built it.
-    if draft.state.cluster.phase() == ClusterPhase::Stopping {
+    if draft.state.cluster().phase() == ClusterPhase::Stopping {
         return;
     }
     for pod in draft.slot_names() {
         let request = VolumeRequest {
             stage: draft
                 .state
-                .cluster
+                .cluster()
                 .is_formed()
                 .then(|| staging::job(draft, pod))
                 .flatten(),
@@ -94,12 +94,12 @@ fn awaits_comparison(draft: &Draft<'_>, pod: SlotName) -> bool {
 fn is_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
     let uploads = draft
         .state
-        .replaced
+        .replaced()
         .iter()
         .filter_map(|data| data.upload.as_ref());
     uploads
         .map(|upload| upload.since)
-        .chain(draft.state.staging.as_ref().map(|staging| staging.since))
+        .chain(draft.state.staging().map(|staging| staging.since))
         .chain(draft.model.seen(pod).answering_since())
         .any(|begun| asked < begun && begun <= draft.now())
 }
@@ -110,7 +110,7 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
         return;
     };
     // The data in place there is in no report, so that volume stays unread.
-    let is_compared = model.state.slots[pod].is_being_compared();
+    let is_compared = model.state.slots()[pod].is_being_compared();
     if let Some(kept) = report.kept.as_ref().filter(|_| !is_compared) {
         saving::note_kept(model, pod, kept);
     }

@@ -14,7 +14,7 @@ use crate::health::{assess, links, quorum, quorum_loss, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::Reason;
-use crate::model::state::{Cluster, Lifecycle, Restore, RestoreStage, Slot, SwitchStep};
+use crate::model::state::{Lifecycle, Restore, Slot, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Members that restore a backup form a cluster within seconds.
@@ -100,7 +100,7 @@ pub(crate) fn validate_stop(
     fenced: &[SlotName],
     data: CurrentData,
 ) -> Result<(), RestoreRefusal> {
-    let is_formed = model.state.cluster.is_formed();
+    let is_formed = model.state.cluster().is_formed();
     let mut obstacle =
         why_unreachable(model, fenced).or_else(|| preview::options_obstacle(model));
     if is_formed && data == CurrentData::Saved {
@@ -138,7 +138,7 @@ pub(crate) fn validate_stop(
 fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     let state = &model.state;
     let restore = state.restore().filter(|it| it.is_under_way());
-    let is_formed = state.cluster.is_formed();
+    let is_formed = state.cluster().is_formed();
     if let Some(restore) = restore {
         let is_busy = restore.awaits_check() || !is_stuck(model);
         if is_busy && state.lifecycle() != Lifecycle::Joining {
@@ -207,18 +207,18 @@ pub(crate) fn may_bring_quorum_back(
     let (state, now) = (&draft.state, draft.now());
     // Launches that keep failing must not hold up a restore for ever.
     let is_late = now.since(restore.since) >= 3 * ELECTS_WITHIN;
-    if !state.cluster.is_formed() || is_late {
+    if !state.cluster().is_formed() || is_late {
         return None;
     }
     let mut voters = quorum::voters(state);
-    voters.retain(|voter| state.slots[*voter].votes());
+    voters.retain(|voter| state.slots()[*voter].votes());
     let majority = quorum::majority(voters.len());
     voters.retain(|voter| {
         !restore.fenced.contains(&draft.slot(*voter).id())
             && !stopping::runs_no_etcd(draft.model, state, *voter)
     });
     let is_new = |voter: &&SlotName| {
-        let launch = state.slots[**voter].running();
+        let launch = state.slots()[**voter].running();
         launch.is_some_and(|it| now.since(it.issued) < ELECTS_WITHIN)
     };
     let new = voters.iter().find(is_new).copied();
@@ -248,9 +248,9 @@ fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
 
 /// Whether members cannot begin with the restored data. An operator may then choose other data.
 fn is_stuck(model: &Model) -> bool {
-    let mut slots = model.state.slots.iter();
-    if model.state.cluster.phase() == ClusterPhase::Forming
-        && let Some(new) = model.state.cluster.incarnation()
+    let mut slots = model.state.slots().iter();
+    if model.state.cluster().phase() == ClusterPhase::Forming
+        && let Some(new) = model.state.cluster().incarnation()
     {
         let has_crashed = |index: &SlotName| {
             let report = model.task(*index).and_then(|seen| seen.report.as_ref());
@@ -262,7 +262,7 @@ fn is_stuck(model: &Model) -> bool {
             });
     }
     // Failures from before the members have stopped say nothing about the restored data.
-    !model.state.cluster.is_formed()
+    !model.state.cluster().is_formed()
         && slots.any(|(_, slot)| slot.failures().in_a_row > 0)
 }
 
@@ -278,7 +278,7 @@ pub fn judge_member(
     fenced: &[SlotName],
 ) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
-    if !model.state.cluster.is_formed() {
+    if !model.state.cluster().is_formed() {
         return match (model.state.lifecycle(), model.state.restore()) {
             (Lifecycle::AwaitingSource(SwitchStep::Stopped), _) => validate_source(model, index, fenced),
             (Lifecycle::AwaitingSource(_), _) => Err(RestoreRefusal::Unreachable(
@@ -320,7 +320,7 @@ fn validate_source(
     index: SlotName,
     fenced: &[SlotName],
 ) -> Result<(), RestoreRefusal> {
-    let slot = model.state.slots.get(index);
+    let slot = model.state.slots().get(index);
     let votes = slot.is_some_and(|slot| slot.votes() && slot.runs());
     if fenced.contains(&index) {
         return Err(RestoreRefusal::SourceFenced(index));
@@ -342,7 +342,7 @@ fn validate_source(
 fn has_started(model: &Model, index: SlotName) -> Option<bool> {
     let slot = model
         .state
-        .slots
+        .slots()
         .get(index)
         .filter(|slot| !slot.notes().host_gone);
     if slot
@@ -382,7 +382,7 @@ fn is_known_to_run(model: &Model, index: SlotName) -> bool {
 
 /// Members that may run where Mesos cannot stop them.
 fn why_unreachable(model: &Model, fenced: &[SlotName]) -> Option<String> {
-    let slots = model.state.slots.iter().filter(|(_, slot)| slot.runs());
+    let slots = model.state.slots().iter().filter(|(_, slot)| slot.runs());
     let slots =
         slots.filter(|(index, slot)| !slot.notes().host_gone && !fenced.contains(index));
     let names = slots

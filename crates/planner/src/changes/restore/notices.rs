@@ -34,8 +34,8 @@ pub fn newer_data(
 pub(crate) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
     let state = &model.state;
     to_be_saved(state).map(|data| {
-        let current = state.slots.values().filter_map(|it| Some((it.pod(), it.placement()?)));
-        let places = current.chain(state.abandoned.iter().map(|it| (it.pod, &it.placement)));
+        let current = state.slots().values().filter_map(|it| Some((it.pod(), it.placement()?)));
+        let places = current.chain(state.abandoned().iter().map(|it| (it.pod, &it.placement)));
         let volumes: Vec<String> = places
             .filter(|(_, place)| data.uncovered().any(|it| it.reservation_id == place.reservation_id))
             .map(|(pod, place)| format!("{pod} on {}", place.hostname))

@@ -41,7 +41,7 @@ pub fn safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
 
 /// The launch configurations with which voters have served.
 fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
-    let voters = model.state.slots.values().filter(|slot| slot.votes());
+    let voters = model.state.slots().values().filter(|slot| slot.votes());
     voters.filter_map(launch_config::proven)
 }
 
@@ -56,8 +56,9 @@ fn unproven(model: &Model) -> Option<String> {
 
 /// Why a serving cluster is not restored with the options that its members would get.
 pub(super) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
-    let mut pods = model.state.slots.names();
-    if !model.state.cluster.is_formed() || !pods.any(|pod| model.status(pod).is_serving())
+    let mut pods = model.state.slots().names();
+    if !model.state.cluster().is_formed()
+        || !pods.any(|pod| model.status(pod).is_serving())
     {
         return None;
     }
@@ -89,7 +90,7 @@ pub(crate) fn remarks(
     fenced: &[SlotName],
     without_saving: bool,
 ) -> Option<String> {
-    if !model.state.cluster.is_formed() {
+    if !model.state.cluster().is_formed() {
         return None;
     }
     let options =

@@ -82,10 +82,10 @@ pub(crate) fn validate(
     pod: SlotName,
 ) -> Result<Vec<(ReservationId, Hostname)>, SaveError> {
     let persisted = &model.state;
-    if persisted.uninstall.is_some() {
+    if persisted.uninstall().is_some() {
         return Err(SaveError::Uninstalling);
     }
-    let former = persisted.abandoned.iter();
+    let former = persisted.abandoned().iter();
     let mut volumes: Vec<&AbandonedPlacement> = former
         .filter(|former| {
             former.pod.slot() == pod && state(model, former) != &VolumeState::Released
@@ -103,7 +103,7 @@ pub(crate) fn validate(
     let Some(reachable) = volumes.first().copied() else {
         return Err(SaveError::AgentAway(first.placement.hostname.clone()));
     };
-    if persisted.is_restoring() && !persisted.cluster.is_formed() {
+    if persisted.is_restoring() && !persisted.cluster().is_formed() {
         return Err(SaveError::Restoring);
     }
     volumes
@@ -126,7 +126,7 @@ pub(crate) fn is_agent_listed(model: &Model, former: &AbandonedPlacement) -> boo
 }
 
 fn find<'m>(model: &'m Model, volume: &ReservationId) -> Option<&'m AbandonedPlacement> {
-    let mut former = model.state.abandoned.iter();
+    let mut former = model.state.abandoned().iter();
     former.find(|former| former.placement.reservation_id == *volume)
 }
 
@@ -214,7 +214,7 @@ pub(crate) fn record_contents(
         return;
     }
     // An operator may have declared its host gone.
-    for former in &mut model.state.abandoned {
+    for former in model.state.abandoned_mut() {
         if former.placement.reservation_id == *volume {
             former.placement.stage = PlacementStage::Confirmed;
         }

@@ -23,8 +23,8 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::state::{
-    Clearance, Cluster, DataCopy, Fate, LedgerInput, Lifecycle, PersistedState,
-    PlacementStage, ReplacedData, Restore, RestoreSource, Slot, VolumeFault,
+    Clearance, DataCopy, Fate, LedgerInput, Lifecycle, PersistedState, PlacementStage,
+    ReplacedData, Restore, RestoreSource, Slot, VolumeFault,
 };
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -39,9 +39,9 @@ pub(crate) fn of_current_cluster(
     restore: &Restore,
 ) -> Option<ReplacedData> {
     let (model, state) = (draft.model, &draft.state);
-    let cluster_id = state.cluster.reported_id()?;
+    let cluster_id = state.cluster().reported_id()?;
     let replaced_by = match restore.source()? {
-        _ if !state.cluster.is_formed() => None,
+        _ if !state.cluster().is_formed() => None,
         RestoreSource::Backup { id, .. } => Some(id.clone()),
         RestoreSource::Reseed(_) | RestoreSource::Rollback(_) => None,
     };
@@ -79,11 +79,11 @@ pub(super) fn copies(
         let is_started = slot.membership().enrolled().is_some_and(|it| it.started);
         // An initial member may have served and ended while no scheduler listened.
         let is_member = is_started
-            || slot.votes() && (state.cluster.is_formed() || slot.launch().is_some());
+            || slot.votes() && (state.cluster().is_formed() || slot.launch().is_some());
         is_member && (serves || !is_gone && !is_empty)
     };
     let copies = state
-        .slots
+        .slots()
         .iter()
         .filter(has_data)
         .filter_map(|(pod, slot)| {
@@ -112,10 +112,10 @@ pub(crate) fn record_stop(
     let (model, state) = (draft.model, &mut draft.state);
     // A retained volume of this cluster may have an entry of its own, and is unread again from now on.
     state
-        .replaced
+        .replaced_mut()
         .retain(|entry| entry.cluster_id != data.cluster_id);
     let of_members = state
-        .slots
+        .slots()
         .values()
         .filter(|slot| slot.membership().member_id().is_some())
         .filter_map(|slot| slot.placement());
@@ -126,14 +126,14 @@ pub(crate) fn record_stop(
     let is_intact =
         |copy: &DataCopy| copy.is_voter && !copy.is_corrupt && copy.reached != u64::MAX;
     let saves_voter = !restore.without_saving && data.copies.iter().any(is_intact);
-    let former = state.abandoned.iter().filter(|former| {
+    let former = state.abandoned().iter().filter(|former| {
         let is_member = state
-            .slots
+            .slots()
             .names()
             .filter_map(|pod| state.ids_of(pod))
             .any(|ids| former.superseded.contains(&ids));
-        let was_empty = state.volume_faults.get(&former.placement.reservation_id)
-            == Some(&VolumeFault::Missing);
+        let was_empty = state.fault_of_volume(&former.placement.reservation_id)
+            == Some(VolumeFault::Missing);
         was_empty
             || match former.fate {
                 Fate::Keep => is_member || !is_complete,
@@ -152,7 +152,7 @@ pub(crate) fn record_stop(
         state.step_entry(&mut data, LedgerInput::Unread(volume));
     }
     if !data.copies.is_empty() {
-        state.replaced.push(data);
+        state.replaced_mut().push(data);
     }
 }
 
@@ -160,7 +160,7 @@ pub(crate) fn record_stop(
 pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<String> {
     let state = &model.state;
     let data = ReplacedData::new(
-        state.cluster.reported_id()?,
+        state.cluster().reported_id()?,
         quorum::voters(state).len(),
         copies(model, state, fenced, true),
     );
@@ -171,7 +171,7 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<St
     let (read, unread): (Vec<SlotName>, Vec<SlotName>) = pods.partition(|pod| {
         !pod.is_leaving()
             && model.target.wants(*pod)
-            && !state.slots[*pod].is_held_paused()
+            && !state.slots()[*pod].is_held_paused()
     });
     let pod = unread
         .iter()
@@ -190,7 +190,7 @@ pub(super) fn why_all_is_fenced(
     fenced: &[SlotName],
 ) -> Option<String> {
     let with_data = state
-        .slots
+        .slots()
         .iter()
         .filter(|(_, it)| it.votes() && !it.notes().host_gone);
     let pods: Vec<SlotName> = with_data.map(|(pod, _)| pod).collect();
@@ -203,7 +203,7 @@ pub(super) fn why_all_is_fenced(
 
 fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<SlotName> {
     state
-        .slots
+        .slots()
         .names()
         .find(|pod| state.reservation_of(*pod) == Some(id))
 }
@@ -212,16 +212,20 @@ fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<SlotName> {
 pub(super) fn note_kept(model: &mut Model, pod: SlotName, kept: &[KeptData]) {
     let state = &mut model.state;
     // A member that is being stopped has not set its own data aside.
-    let is_stopping = state.cluster.phase() == ClusterPhase::Stopping;
+    let is_stopping = state.cluster().phase() == ClusterPhase::Stopping;
     let Some(id) = state.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
         return;
     };
     state.clear_unread(&id, Clearance::Reported);
     // After the loss of the state store, only the volumes know of it.
     for cluster_id in kept.iter().map(|it| it.owner.cluster_id) {
-        if state.replaced.iter().all(|it| it.cluster_id != cluster_id) {
+        if state
+            .replaced()
+            .iter()
+            .all(|it| it.cluster_id != cluster_id)
+        {
             let volumes = state
-                .slots
+                .slots()
                 .names()
                 .filter_map(|pod| state.reservation_of(pod));
             let data = ReplacedData::new(
@@ -230,7 +234,7 @@ pub(super) fn note_kept(model: &mut Model, pod: SlotName, kept: &[KeptData]) {
                 volumes.map(DataCopy::unreported).collect(),
             );
             // The entries are in the order in which this scheduler has replaced their clusters.
-            state.replaced.insert(0, data);
+            state.replaced_mut().insert(0, data);
         }
     }
     state.step_entries(|_| true, LedgerInput::Reported(&id, kept));
@@ -244,16 +248,16 @@ pub(crate) fn note_received(
     result: Result<(), String>,
 ) {
     let is_its = |data: &ReplacedData| data.cluster_id == cluster_id;
-    let Some(position) = model.state.replaced.iter().position(is_its) else {
+    let Some(position) = model.state.replaced().iter().position(is_its) else {
         return;
     };
-    let (before, at) = (model.state.replaced[position].releases.len(), model.clock);
+    let (before, at) = (model.state.replaced()[position].releases.len(), model.clock);
     let input = match &result {
         Ok(()) => LedgerInput::Saved(secret),
         Err(why) => LedgerInput::NotSaved { secret, why, at },
     };
     model.state.step_entries(is_its, input);
-    let data = &model.state.replaced[position];
+    let data = &model.state.replaced()[position];
     // The copy of a fenced member turns up only after the source's position is forgotten.
     let mut former = model
         .state
@@ -277,7 +281,7 @@ pub(crate) fn note_received(
             || has_turned_up
             || restore.before.len() < data.read_quorum)
     {
-        model.state.cluster.note_newer_data_saved(at);
+        model.state.cluster_mut().note_newer_data_saved(at);
     }
 }
 
@@ -309,10 +313,10 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
     // One upload at a time, the newest data first.
     let uploads = draft
         .state
-        .replaced
+        .replaced()
         .iter()
         .position(|it| it.upload.is_some());
-    let mut all = std::mem::take(&mut draft.state.replaced);
+    let mut all = std::mem::take(draft.state.replaced_mut());
     if let Some(at) = uploads {
         follow_upload(draft, &mut all[at]);
     } else if may_upload(draft) {
@@ -326,21 +330,21 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
             }
         }
     }
-    draft.state.replaced = all;
+    *draft.state.replaced_mut() = all;
     let is_deleted = draft.state.unsaved().next().is_none();
     if let Some(restore) = draft.state.restore()
         && restore.deletes_old
         && is_deleted
         && matches!(restore.source(), Some(RestoreSource::Backup { .. }))
     {
-        draft.state.cluster.set_rollback_sources(Vec::new());
+        draft.state.cluster_mut().set_rollback_sources(Vec::new());
     }
 }
 
 /// The last members' copies of this cluster are lost unsaved, so its former voters may have all that is left.
 fn protect_former_volumes(state: &mut PersistedState, cluster: ClusterId) {
     let volumes: Vec<ReservationId> = state
-        .abandoned
+        .abandoned()
         .iter()
         .filter(|former| former.fate != Fate::GiveBack && former.has_data_of(cluster))
         .map(|former| former.placement.reservation_id.clone())
@@ -352,12 +356,12 @@ fn protect_former_volumes(state: &mut PersistedState, cluster: ClusterId) {
 
 /// Forgets copies whose volume is gone, and data without copies.
 fn forget_deleted(state: &mut PersistedState) {
-    let mut all = std::mem::take(&mut state.replaced);
+    let mut all = std::mem::take(state.replaced_mut());
     for data in &mut all {
         for copy in data.copies.clone() {
-            let current = state.slots.values().filter_map(|it| it.placement());
+            let current = state.slots().values().filter_map(|it| it.placement());
             let exists = current
-                .chain(state.abandoned.iter().map(|it| &it.placement))
+                .chain(state.abandoned().iter().map(|it| &it.placement))
                 .any(|it| {
                     it.reservation_id == copy.reservation_id
                         && it.stage != PlacementStage::GivenUp
@@ -368,7 +372,7 @@ fn forget_deleted(state: &mut PersistedState) {
         }
     }
     // Until the next cluster has formed, an entry also tells which cluster was the last one.
-    let is_formed = state.cluster.is_formed();
+    let is_formed = state.cluster().is_formed();
     for data in all.extract_if(.., |it| it.copies.is_empty() && is_formed) {
         if !data.is_released {
             protect_former_volumes(state, data.cluster_id);
@@ -378,16 +382,16 @@ fn forget_deleted(state: &mut PersistedState) {
         let was_to_be_saved = state.restore().is_some_and(|it| !it.without_saving);
         if was_to_be_saved && was_known && !data.is_released {
             let why = "the data from before the restore was not saved, and no volume has it any more";
-            state.cluster.note_error(why);
+            state.cluster_mut().note_error(why);
         }
     }
-    state.replaced = all;
+    *state.replaced_mut() = all;
 }
 
 /// Whether initial members may be unable to start before the old data is deleted.
 fn waits_for_space(state: &PersistedState) -> bool {
     let mut members = state
-        .slots
+        .slots()
         .values()
         .filter_map(|it| it.membership().enrolled());
     state.restore().is_some_and(|it| it.deletes_old)
@@ -419,14 +423,14 @@ pub(super) fn released(
 ) -> impl Iterator<Item = &ReplacedData> {
     let volume = state.reservation_of(pod);
     state
-        .replaced
+        .replaced()
         .iter()
         .filter(move |data| volume.is_some_and(|volume| data.is_released_on(volume)))
 }
 
 /// Whether a pod's executor has yet to say which unsaved data its volume has.
 pub(super) fn awaits_report(state: &PersistedState, pod: SlotName) -> bool {
-    let mut copies = state.replaced.iter().flat_map(|it| &it.copies);
+    let mut copies = state.replaced().iter().flat_map(|it| &it.copies);
     state
         .reservation_of(pod)
         .is_some_and(|id| state.is_unread(id))

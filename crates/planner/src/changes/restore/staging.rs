@@ -41,7 +41,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
     let model = &assess(model);
     let (state, target) = (&model.state, &model.target);
     if let Some(pod) = state
-        .slots
+        .slots()
         .names()
         .find(|pod| pod.is_leaving() || !target.wants(*pod))
     {
@@ -50,9 +50,9 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
     let mut largest = u64::MAX;
     for pod in (0..target.members).map(SlotName::of) {
         let runs =
-            state.cluster.is_formed() && !stopping::runs_no_etcd(model, state, pod);
+            state.cluster().is_formed() && !stopping::runs_no_etcd(model, state, pod);
         let slot = state
-            .slots
+            .slots()
             .get(pod)
             .filter(|it| runs && it.votes() && !it.is_told_to_stop());
         let Some((slot, place)) = slot.and_then(|it| Some((it, it.placement()?))) else {
@@ -92,7 +92,7 @@ pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
     let candidate = Some((restore.number, from.clone()));
     if model.inventory.restore_candidate != candidate {
         model.inventory.restore_candidate = candidate;
-        model.state.staging = None;
+        model.state.end_staging();
     }
 }
 
@@ -112,37 +112,38 @@ fn expected_restore(model: &Model, state: &PersistedState) -> Option<Restore> {
 
 /// Forgets the staged cluster of a restore that has ended or was rolled back.
 pub(crate) fn forget_unneeded(draft: &mut Draft<'_>) {
-    if let Some(staging) = &draft.state.staging
+    if let Some(staging) = draft.state.staging()
         && expected_restore(draft.model, &draft.state)
             .is_none_or(|restore| restore.number != staging.restore)
     {
-        draft.state.staging = None;
+        draft.state.end_staging();
     }
 }
 
 /// Begins to stage the backup, if that has not begun and all members can.
 pub(crate) fn begin(draft: &mut Draft<'_>) {
-    if draft.state.staging.is_none()
+    if draft.state.staging().is_none()
         && let Some(restore) = expected_restore(draft.model, &draft.state)
         && let Some(RestoreSource::Backup { bytes, .. }) = restore.source()
         && capacity(draft.model).is_ok_and(|largest| *bytes <= largest)
     {
         let pods: Vec<SlotName> = draft.wanted_pods().collect();
-        draft.state.staging = Some(Staging {
+        let staging = Staging {
             restore: restore.number,
             since: draft.now(),
             initial_members: bootstrap::as_initial_members(draft, &pods),
             first_raft_index: bootstrap::first_raft_index(draft),
             token: bootstrap::new_token(draft),
-        });
+        };
+        draft.state.begin_staging(staging);
     }
 }
 
 /// Begins or follows the staging of a backup that has passed its check.
 pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
-    let Some(staging) = &draft.state.staging else {
+    let Some(staging) = draft.state.staging() else {
         begin(draft);
-        return if draft.state.staging.is_some() {
+        return if draft.state.staging().is_some() {
             Verdict::Wait
         } else {
             Verdict::Stop
@@ -150,7 +151,7 @@ pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
     };
     let mut verdict = Verdict::Stop;
     for pod in pods(staging).filter(|pod| !fenced.contains(pod)) {
-        let launch = draft.state.slots.get(pod).and_then(|it| it.running());
+        let launch = draft.state.slots().get(pod).and_then(|it| it.running());
         if launch.is_none_or(|it| it.issued > staging.since) {
             return Verdict::Fail(format!("the task of {pod} ended during staging"));
         }
@@ -171,7 +172,7 @@ pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
 }
 
 pub(super) fn is_staged(draft: &Draft<'_>, pod: SlotName) -> bool {
-    let staging = draft.state.staging.as_ref();
+    let staging = draft.state.staging();
     staging.and_then(|staging| state(draft.model, staging, pod)) == Some(&JobState::Done)
 }
 
@@ -191,7 +192,7 @@ fn state<'m>(model: &'m Model, staging: &Staging, pod: SlotName) -> Option<&'m J
 
 /// The job that a pod's executor has to do.
 pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
-    let staging = draft.state.staging.as_ref()?;
+    let staging = draft.state.staging()?;
     let restore = expected_restore(draft.model, &draft.state)?;
     let RestoreSource::Backup { path, bytes, .. } = restore.source()? else {
         return None;
@@ -217,7 +218,7 @@ pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
 
 /// How far each pod is, for operators.
 pub(super) fn progress(model: &Model) -> Option<String> {
-    let staging = model.state.staging.as_ref()?;
+    let staging = model.state.staging()?;
     let restore = expected_restore(model, &model.state)?;
     let RestoreSource::Backup { bytes, .. } = restore.source()? else {
         return None;

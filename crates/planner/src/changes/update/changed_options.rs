@@ -13,7 +13,7 @@ pub(crate) fn append_to(
     target: &Target,
     pod: SlotName,
 ) -> String {
-    let Some(slot) = state.slots.get(pod) else {
+    let Some(slot) = state.slots().get(pod) else {
         return cause.to_owned();
     };
     let mut options = Vec::new();
@@ -32,12 +32,15 @@ pub(crate) fn append_to(
 }
 
 fn previous_placement(state: &PersistedState, pod: SlotName) -> Option<&Placement> {
-    let slot = state.slots.get(pod.leaving()).or(state.slots.get(pod))?;
+    let slot = state
+        .slots()
+        .get(pod.leaving())
+        .or(state.slots().get(pod))?;
     if slot.votes() {
         return slot.placement();
     }
     let former = state
-        .abandoned
+        .abandoned()
         .iter()
         .rfind(|old| old.pod.slot() == pod && !old.fate.is_due())?;
     Some(&former.placement)

@@ -81,7 +81,7 @@ pub(crate) fn differs(model: &Model, slot: &Slot) -> bool {
 /// Whether a voter's reservation cannot be changed to what the target needs.
 fn is_misplaced(model: &Model, slot: &Slot) -> bool {
     // The IDs of initial members are computed from their addresses, so none moves before the cluster has formed.
-    let may_move = model.state.cluster.is_formed() && slot.votes();
+    let may_move = model.state.cluster().is_formed() && slot.votes();
     may_move
         && slot
             .placement()
@@ -100,7 +100,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
         let state = slot.update_stage(&draft.model.target_id);
-        if !draft.state.cluster.is_formed() {
+        if !draft.state.cluster().is_formed() {
             // Initial members become healthy only together, so none is observed by itself.
             if !rolling::is_stopping(slot) {
                 apply(draft, pod, UpdateInput::Finish);

@@ -37,7 +37,7 @@ pub(super) fn cancel_unneeded(draft: &mut Draft<'_>) {
 
 /// Cancels the update's replacement of the member in this slot. Returns false if there is none, or if it is too late.
 pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: SlotName) -> bool {
-    let Some(slot) = draft.state.slots.get(old) else {
+    let Some(slot) = draft.state.slots().get(old) else {
         return false;
     };
     // The model does not show yet what has left the cluster in this pass.
@@ -93,7 +93,7 @@ fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
     }
     // Beside its old member, `replacement/` limits the search.
     let is_searching =
-        placing::wants_place(draft, pod) && !draft.state.slots.has(pod.leaving());
+        placing::wants_place(draft, pod) && !draft.state.slots().has(pod.leaving());
     let Some(updating) = slot
         .updating()
         .filter(|_| slot.is_moved_by_update() && is_searching)

@@ -31,7 +31,7 @@ impl Procedure for Plan {
         state: &PersistedState,
         index: SlotName,
     ) -> Option<bool> {
-        let slot = state.slots.get(index)?;
+        let slot = state.slots().get(index)?;
         let is_updating =
             slot.updating().is_some() && !launch_config::is_switching_tls(slot);
         Some(differs(model, slot) || is_updating)
@@ -85,7 +85,8 @@ impl Procedure for Plan {
         state: &PersistedState,
     ) -> Option<WaitingReason> {
         let target = &model.target;
-        let approved = state.overrides.update_approved.as_ref() == Some(&model.target_id);
+        let approved =
+            state.overrides().update_approved.as_ref() == Some(&model.target_id);
         if !target.update_strategy.has_canary() || approved {
             return None;
         }
@@ -95,17 +96,17 @@ impl Procedure for Plan {
         };
         let is_next = |(index, slot): (SlotName, &Slot)| {
             let is_forced = state
-                .overrides
+                .overrides()
                 .is_forced(PlanName::Update, slot.pod().slot());
             differs(model, slot) && !is_forced && !is_spared(model, index)
         };
         let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
-        (state.slots.values().any(is_done) && state.slots.iter().any(is_next))
+        (state.slots().values().any(is_done) && state.slots().iter().any(is_next))
             .then_some(WaitingReason::AwaitsApproval { part })
     }
 
     fn approve(&self, model: &mut Model) {
-        model.state.overrides.update_approved = Some(model.target_id.clone());
+        model.state.overrides_mut().update_approved = Some(model.target_id.clone());
     }
 
     fn judge(
@@ -149,7 +150,7 @@ impl Procedure for Plan {
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
         // Until the members have their options, their steps say what is waited for.
         let is_rolled_out = || {
-            model.state.slots.values().all(|slot| {
+            model.state.slots().values().all(|slot| {
                 !differs(model, slot)
                     && slot.launch_config().is_some_and(|launch_config| {
                         launch_config.tls == model.target.tls

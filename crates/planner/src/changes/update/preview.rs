@@ -36,7 +36,7 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
     let mut run = DryRun::new(model, circumstances);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     // TLS is switched only in a cluster that has formed.
-    if run.model.state.cluster.apply(ClusterInput::Quorum) {
+    if run.model.state.cluster_mut().apply(ClusterInput::Quorum) {
         run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     }
     run.complete(PlanName::SwitchTls, Prerequisite::ClientApproval);
@@ -45,8 +45,8 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
 
 /// A successor that the target does not accept gives way to its old member, unless that has left.
 fn staying_slot(model: &Model, pod: SlotName) -> Option<&Slot> {
-    let slot = model.state.slots.get(pod)?;
-    match model.state.slots.get(pod.leaving()) {
+    let slot = model.state.slots().get(pod)?;
+    match model.state.slots().get(pod.leaving()) {
         Some(old) if old.votes() && !has_suitable_placement(model, slot) => Some(old),
         _ => Some(slot),
     }
@@ -60,7 +60,7 @@ fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
 /// The wanted pods whose voter may be removed at any moment, for a replacement or for the scale-in of the last target.
 fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<SlotName> {
     let mut pods = BTreeSet::new();
-    let voters = || model.state.slots.values().filter(|slot| slot.votes());
+    let voters = || model.state.slots().values().filter(|slot| slot.votes());
     let replaced = voters()
         .filter(|slot| slot.is_to_be_replaced() || slot.replacement().has_successor());
     pods.extend(replaced.map(|slot| slot.pod()));
@@ -86,7 +86,7 @@ impl<'a> DryRun<'a> {
             misfits: fit::misfits(original, &circumstances.totals),
             first_round: None,
         };
-        run.model.state.slots = Default::default();
+        *run.model.state.slots_mut() = Default::default();
         let mut joining = Vec::new();
         for pod in (0..target.members).map(SlotName::of) {
             match staying_slot(original, pod).filter(|slot| slot.launch().is_some()) {
@@ -109,7 +109,7 @@ impl<'a> DryRun<'a> {
                 }
             }
         }
-        if state.cluster.is_formed() {
+        if state.cluster().is_formed() {
             for (pod, learner) in joining {
                 run.join(pod, learner);
             }
@@ -127,7 +127,7 @@ impl<'a> DryRun<'a> {
     fn keep(&mut self, slot: &Slot) {
         self.model
             .state
-            .slots
+            .slots_mut()
             .insert(slot.pod(), slot.clone().settled());
     }
 
@@ -135,7 +135,7 @@ impl<'a> DryRun<'a> {
     fn join(&mut self, pod: SlotName, learner: Option<&Slot>) {
         // The plans only ask whether a member votes and has been launched, and never for its identity.
         let mut slot = learner.cloned().unwrap_or_else(|| {
-            let mut slots = self.model.state.slots.values();
+            let mut slots = self.model.state.slots().values();
             let launch = slots.find_map(|slot| slot.launch().cloned());
             let mut slot =
                 Slot::adopted(Default::default(), Membership::Absent, None, launch);
@@ -148,7 +148,10 @@ impl<'a> DryRun<'a> {
             launched: true,
             started: true,
         }));
-        self.model.state.slots.insert(pod.pod(), slot.settled());
+        self.model
+            .state
+            .slots_mut()
+            .insert(pod.pod(), slot.settled());
     }
 
     /// It can lack the target's etcd and TLS, so that the new member restarts too.
@@ -170,7 +173,7 @@ impl<'a> DryRun<'a> {
                 procedure.approve(&mut self.model);
             }
             let (model, state) = (&self.model, &self.model.state);
-            let mut due: Vec<&Slot> = state.slots.values().collect();
+            let mut due: Vec<&Slot> = state.slots().values().collect();
             due.retain(|slot| procedure.is_due(model, state, slot));
             let Some(next) = due.iter().min_by_key(|slot| self.rank(slot.pod().slot()))
             else {
@@ -188,12 +191,12 @@ impl<'a> DryRun<'a> {
                 }
             };
             slot.set_launch_config(config);
-            if state.cluster.is_formed() {
+            if state.cluster().is_formed() {
                 // The reservation is as the target needs it from now on, so nothing is left to compare.
                 slot.vacate();
             }
             self.count(slot.pod().slot(), method);
-            self.model.state.slots.insert(slot.pod(), slot);
+            self.model.state.slots_mut().insert(slot.pod(), slot);
         }
     }
 
@@ -255,7 +258,7 @@ impl<'a> DryRun<'a> {
         let mut members: Vec<MemberChange> = self.members.values().copied().collect();
         members.sort_by_key(|member| self.rank(member.pod));
         let mut removed = decommission::surplus(state, target);
-        removed.retain(|pod| state.slots[*pod].votes());
+        removed.retain(|pod| state.slots()[*pod].votes());
         let mut removed: Vec<SlotName> =
             removed.iter().map(|pod| pod.current()).collect();
         removed.sort_by(|one, other| other.cmp(one));
@@ -265,7 +268,7 @@ impl<'a> DryRun<'a> {
         let changes_membership =
             !self.added.is_empty() || !removed.is_empty() || !undecided.is_empty();
         let has_step_in_progress =
-            state.slots.values().any(|slot| slot.updating().is_some());
+            state.slots().values().any(|slot| slot.updating().is_some());
         let depends_on_offers = self.prerequisites.contains(&Prerequisite::Resources);
         // If some members are ahead of others, the last update may be moving the leadership.
         let begins_with_all = self.first_round == Some(usize::from(target.members));

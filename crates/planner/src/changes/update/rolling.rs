@@ -162,7 +162,7 @@ fn wait_for(draft: &mut Draft<'_>, due: &[Due], busy: SlotName) {
 /// Why an operator has to act before this pod is restarted: a pause, a failed update or a
 /// missing approval.
 fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
-    let overrides = &draft.state.overrides;
+    let overrides = draft.state.overrides();
     if let Some(found) = overrides.interruption_over(due.plan, due.pod.current()) {
         return Some(found.into());
     }
@@ -190,7 +190,7 @@ fn order(
 /// All pods, in the order in which a restart would go through them at this moment.
 pub fn restart_order(model: &Model) -> Vec<SlotName> {
     let model = &assess(model);
-    let mut pods: Vec<SlotName> = model.state.slots.names().collect();
+    let mut pods: Vec<SlotName> = model.state.slots().names().collect();
     pods.sort_by_cached_key(|pod| order(model, &model.state, *pod));
     pods
 }
@@ -198,10 +198,10 @@ pub fn restart_order(model: &Model) -> Vec<SlotName> {
 /// Why a member may not be restarted yet.
 fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // Initial members become healthy only together, so they do not wait for each other.
-    if !draft.state.cluster.is_formed() {
+    if !draft.state.cluster().is_formed() {
         return None;
     }
-    let mut slots = draft.state.slots.iter();
+    let mut slots = draft.state.slots().iter();
     // A move, or a member without a leader, waits for a member that fails, which may need
     // the new options to recover.
     let fails = || launch_config::failing(draft, next).is_some();
@@ -225,7 +225,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         return None;
     }
     for index in draft.wanted_pods().chain(draft.slot_names()) {
-        let slot = draft.state.slots.get(index);
+        let slot = draft.state.slots().get(index);
         let Some(slot) = slot.filter(|slot| slot.votes()) else {
             return Some(Cause::NotVoter(index));
         };

@@ -179,11 +179,11 @@ pub(super) fn is_waiver(model: &Model, command: &PlanCommand) -> bool {
                     && matches!(trial.verdict, Some(TrialVerdict::NotHad { .. }))
             })
     };
-    let mut pauses = model.state.overrides.interruptions.iter();
+    let mut pauses = model.state.overrides().interruptions.iter();
     command.verb == PlanVerb::Continue
         && !is_waived(model)
         && pauses.all(|pause| pause.at.plan != PlanName::Update)
-        && model.state.slots.iter().any(lacks_etcd)
+        && model.state.slots().iter().any(lacks_etcd)
         && Plan.awaits(&assess(model), &model.state).is_none()
 }
 

@@ -97,7 +97,7 @@ impl Model {
 
     /// `None` for a pod without a reservation.
     pub(crate) fn history_mut(&mut self, pod: SlotName) -> Option<&mut MemberHistory> {
-        let member_id = self.state.slots.get(pod)?.membership().member_id();
+        let member_id = self.state.slots().get(pod)?.membership().member_id();
         let history = &mut self.seen_mut(pod)?.history;
         // A member that has left is stopped before its successor is added.
         if member_id.is_some() && history.member_id != member_id {

@@ -13,6 +13,46 @@ macro_rules! editable {
     };
 }
 
+editable!(PersistedState {
+    edit_framework_id => framework_id: Option<FrameworkId>,
+    edit_framework_user => framework_user: Option<String>,
+    edit_target => target: TargetId,
+    edit_cluster => cluster: Cluster,
+    edit_slots => slots: Slots,
+    edit_abandoned => abandoned: Vec<AbandonedPlacement>,
+    edit_avoided => avoided: BTreeMap<AgentId, AvoidedAgent>,
+    edit_overrides => overrides: Overrides,
+    edit_rolling_restart => rolling_restart: Option<RollingRestart>,
+    edit_maintenance => maintenance: Maintenance,
+    edit_snapshot => snapshot: Option<SnapshotTaken>,
+    edit_staging => staging: Option<Staging>,
+    edit_replaced => replaced: Vec<ReplacedData>,
+    edit_authority => authority: Authority,
+    edit_authentication => authentication: bool,
+    edit_authentication_in_doubt => authentication_in_doubt: bool,
+    edit_root_password => root_password: Option<String>,
+    edit_uninstall => uninstall: Option<Uninstall>,
+    edit_adopted => adopted: Option<Timestamp>,
+    edit_reserved_as => reserved_as: Option<FrameworkId>,
+    edit_shown_as_left => shown_as_left: BTreeSet<ReservationId>,
+    edit_client_addresses => client_addresses: BTreeSet<String>,
+    edit_unmanaged => unmanaged: Vec<UnmanagedMember>,
+    edit_volume_faults => volume_faults: BTreeMap<ReservationId, VolumeFault>,
+    edit_unread_volumes => unread_volumes: BTreeSet<ReservationId>,
+});
+
+impl PersistedState {
+    /// The volumes that no executor has read.
+    pub fn unread_volumes(&self) -> &BTreeSet<ReservationId> {
+        &self.unread_volumes
+    }
+
+    /// The volumes on which etcd could not start.
+    pub fn volume_faults(&self) -> &BTreeMap<ReservationId, VolumeFault> {
+        &self.volume_faults
+    }
+}
+
 editable!(Slot {
     edit_generation => generation: PodGeneration,
     edit_placement => placement: Option<Placement>,

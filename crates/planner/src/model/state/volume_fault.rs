@@ -5,6 +5,7 @@ use etcd_launch::{Refusal, SlotName};
 use serde::{Deserialize, Serialize};
 
 use super::{PersistedState, Placement};
+use crate::model::offer::ReservationId;
 
 /// Why etcd cannot start on a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +51,11 @@ impl VolumeFault {
 impl PersistedState {
     /// The fault of a pod's volume.
     pub fn volume_fault(&self, pod: SlotName) -> Option<VolumeFault> {
-        self.volume_faults.get(self.reservation_of(pod)?).copied()
+        self.fault_of_volume(self.reservation_of(pod)?)
+    }
+
+    pub(crate) fn fault_of_volume(&self, id: &ReservationId) -> Option<VolumeFault> {
+        self.volume_faults.get(id).copied()
     }
 
     pub(crate) fn set_volume_fault(&mut self, pod: SlotName, fault: Option<VolumeFault>) {

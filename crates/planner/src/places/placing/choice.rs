@@ -59,7 +59,7 @@ impl<'a> Choice<'a> {
         let score = Score {
             will_be_away: offer.unavailable_from.is_some(),
             was_drained: rules.was_drained(offer),
-            was_left: rules.state.abandoned.iter().any(|abandoned| {
+            was_left: rules.state.abandoned().iter().any(|abandoned| {
                 abandoned.pod.slot() == rules.pod
                     && abandoned.placement.agent_id == offer.agent_id
             }),

@@ -25,7 +25,7 @@ fn places(
     index: SlotName,
     leaves_first: bool,
 ) -> Vec<&Placement> {
-    let slots = state.slots.iter();
+    let slots = state.slots().iter();
     let slots = slots.filter(|(other, _)| !leaves_first || *other != index);
     slots.filter_map(|(_, slot)| slot.placement()).collect()
 }
@@ -140,7 +140,7 @@ pub(crate) fn may_be_elsewhere(
     };
     let places = places(state, index, leaves_first);
     let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
-    let slots = state.slots.values();
+    let slots = state.slots().values();
     let taken: Vec<&AgentId> = slots
         .filter_map(|slot| Some(&slot.placement()?.agent_id))
         .collect();

@@ -29,12 +29,12 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
             })
         })
     };
-    let others = draft.state.slots.values();
+    let others = draft.state.slots().values();
     let others: Vec<&Placement> = others.filter_map(|slot| slot.placement()).collect();
     // The executor would refuse data of an unknown member.
     let known = !draft.slot(index).superseded().is_empty();
     let knows_data = |old: &AbandonedPlacement| known || !old.superseded.is_empty();
-    let found = draft.state.abandoned.iter().rposition(|old| {
+    let found = draft.state.abandoned().iter().rposition(|old| {
         let is_free =
             |agent: &AgentId| others.iter().all(|other| other.agent_id != *agent);
         old.pod.slot() == index
@@ -47,13 +47,15 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
     let Some(found) = found else {
         return false;
     };
-    let until = draft.state.abandoned[found].since.plus(LOOKS_ELSEWHERE_FOR);
+    let until = draft.state.abandoned()[found]
+        .since
+        .plus(LOOKS_ELSEWHERE_FOR);
     let elsewhere = may_be_elsewhere(draft.model, &draft.state, index, true);
     if elsewhere && draft.now() < until {
         draft.wake_at(until);
         return false;
     }
-    let old = draft.state.abandoned.remove(found);
+    let old = draft.state.abandoned_mut().remove(found);
     draft.slot_mut(index).reassign(old);
     let seen = VolumeSeen {
         present: true,
@@ -73,7 +75,7 @@ pub(super) fn freed(
     draft: &Draft<'_>,
     index: SlotName,
 ) -> BTreeMap<OfferId, (Offer, Operation)> {
-    let old = draft.state.abandoned.iter();
+    let old = draft.state.abandoned().iter();
     let old = old.filter(|old| old.pod.slot() == index && old.fate != Fate::GiveBack);
     let offers = draft.untaken_offers();
     let shown = old.filter_map(|old| {

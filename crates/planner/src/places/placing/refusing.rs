@@ -63,7 +63,7 @@ impl<'a> Rules<'a> {
 
     /// Whether an operator has drained the agent lately. No place has failed there then.
     pub(super) fn was_drained(&self, offer: &Offer) -> bool {
-        let avoided = self.state.avoided.get(&offer.agent_id);
+        let avoided = self.state.avoided().get(&offer.agent_id);
         avoided.is_some_and(|it| {
             it.failures == 0 && self.now.since(it.until) < AVOIDED_IS_FORGOTTEN_AFTER
         })
@@ -71,7 +71,7 @@ impl<'a> Rules<'a> {
 
     /// Whether another agent, which nobody has drained, may soon make an offer.
     fn awaits_another(&self) -> bool {
-        let slots = &self.state.slots;
+        let slots = self.state.slots();
         let mut names = [self.pod, self.pod.leaving()].into_iter();
         let since = names.find_map(|name| {
             Some(slots.get(name)?.replacement().request().as_ref()?.since)
@@ -88,7 +88,7 @@ impl<'a> Rules<'a> {
     ) -> bool {
         let Some(Replacement::HandingOver(_, since)) = self
             .state
-            .slots
+            .slots()
             .get(self.pod.leaving())
             .map(|slot| slot.replacement())
         else {
@@ -106,7 +106,7 @@ impl<'a> Rules<'a> {
 
     /// Whether the master lists such an agent, without a member and allowed for this pod.
     fn has_free_agent(&self, is_wanted: impl Fn(Spot<'_>) -> bool) -> bool {
-        let slots = &self.state.slots;
+        let slots = self.state.slots();
         let Some(agents) = self.model.observed.agents.as_ref() else {
             return false;
         };
@@ -119,7 +119,7 @@ impl<'a> Rules<'a> {
             is_wanted(spot)
                 && !taken.contains(&&agent.id)
                 && !agent.is_to_be_empty(self.model.to_calendar(self.now))
-                && !self.state.avoided.contains_key(&agent.id)
+                && !self.state.avoided().contains_key(&agent.id)
                 && is_in_region(self.model, spot)
                 && rules.all(|rule| constraints::judge(rule, spot, self.others).is_ok())
         })
@@ -148,7 +148,7 @@ impl<'a> Rules<'a> {
         let region = (!in_region).then(|| OfferRefusal::Region {
             wanted: self.target.region.clone(),
         });
-        let avoided = self.state.avoided.get(&offer.agent_id);
+        let avoided = self.state.avoided().get(&offer.agent_id);
         let has_failed = avoided.is_some_and(|avoided| avoided.until > self.now);
         let is_avoided = has_failed || self.was_drained(offer) && self.awaits_another();
         let avoided = is_avoided.then_some(OfferRefusal::Avoided);
@@ -174,7 +174,7 @@ impl<'a> Rules<'a> {
         }
         let mut places = self
             .state
-            .slots
+            .slots()
             .values()
             .filter_map(|slot| slot.placement());
         let is_shared = places.any(|place| {
@@ -225,7 +225,7 @@ impl<'a> Rules<'a> {
                 .domain
                 .map(|domain| format!("it is in {}", domain.region)),
             OfferRefusal::Avoided => {
-                let avoided = self.state.avoided.get(&offer.agent_id)?;
+                let avoided = self.state.avoided().get(&offer.agent_id)?;
                 Some(avoided.why.clone())
             }
             OfferRefusal::Cpus { .. } => Some(format!("{} offered", free.cpus)),

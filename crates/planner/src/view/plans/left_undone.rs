@@ -25,7 +25,7 @@ pub(super) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
 /// The skipped steps of the newest round. They are no warnings of `status`, since a fragmented database is no risk
 /// until it nears its quota, which has a warning of its own.
 fn not_defragmented(state: &PersistedState) -> Vec<String> {
-    let Some(round) = &state.maintenance.round else {
+    let Some(round) = &state.maintenance().round else {
         return Vec::new();
     };
     let mut sentences = Vec::new();
@@ -41,7 +41,7 @@ fn not_defragmented(state: &PersistedState) -> Vec<String> {
 
 pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Condition> {
     let wanted = (0..model.target.members).map(SlotName::of);
-    let known = model.state.slots.names();
+    let known = model.state.slots().names();
     let pods: BTreeSet<SlotName> = wanted.chain(known).collect();
     let undone = pods.into_iter().filter_map(|pod| of_pod(model, plan, pod));
     undone.collect()
@@ -49,7 +49,7 @@ pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Conditio
 
 fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Condition> {
     let state = &model.state;
-    let slot = state.slots.get(index);
+    let slot = state.slots().get(index);
     let not_replaced = slot.and_then(|slot| slot.replacement().given_up());
     if let (PlanName::Recovery, Some(why)) = (plan, not_replaced) {
         return Some(Condition::new(
@@ -58,7 +58,7 @@ fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Con
             format!("{index} was not replaced: {why}"),
         ));
     }
-    if !state.overrides.is_forced(plan, index) {
+    if !state.overrides().is_forced(plan, index) {
         return None;
     }
     let is_undone = match plan {
@@ -69,7 +69,7 @@ fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Con
         }
         PlanName::RollingRestart => {
             let runs_since = slot.and_then(|slot| Some(slot.running()?.issued));
-            let asked = state.rolling_restart.as_ref().map(|it| it.since);
+            let asked = state.rolling_restart().map(|it| it.since);
             runs_since.is_some() && runs_since < asked
         }
         _ => false,

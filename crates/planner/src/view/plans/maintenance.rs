@@ -24,7 +24,7 @@ pub(super) fn phases(
     model: &Assessment<'_>,
     waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> Vec<PhaseView> {
-    let Some(round) = &model.state.maintenance.round else {
+    let Some(round) = &model.state.maintenance().round else {
         let pods = (0..model.target.members).map(SlotName::of);
         let idle = pods.map(|pod| view(pod, Status::Pending, None)).collect();
         return vec![agents(model, PLAN, idle)];
@@ -71,7 +71,7 @@ pub(super) fn is_skipped(
 ) -> bool {
     let has_ended_without_error = round.end.as_ref().is_some_and(|end| end.why.is_none());
     step.stage == Stage::Pending
-        && (has_ended_without_error || state.overrides.is_forced(PLAN, pod))
+        && (has_ended_without_error || state.overrides().is_forced(PLAN, pod))
 }
 
 fn step_view(

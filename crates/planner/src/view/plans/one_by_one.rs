@@ -51,13 +51,13 @@ fn rolling_step(
     index: SlotName,
 ) -> StepView {
     let state = &model.state;
-    let slot = state.slots.get(index);
+    let slot = state.slots().get(index);
     let failure = state
-        .slots
+        .slots()
         .values()
         .filter(|slot| plan == PlanName::Update && slot.pod().slot() == index)
         .find_map(|slot| launch_config::update_failure(model, slot));
-    let is_forced = state.overrides.is_forced(plan, index);
+    let is_forced = state.overrides().is_forced(plan, index);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
     let is_due = changes::is_due(model, state, plan, index)
         && !slot.is_some_and(rolling::is_stopping);
@@ -71,7 +71,7 @@ fn rolling_step(
     } else if idle {
         (Status::Pending, None)
     } else if plan == PlanName::Update
-        && state.cluster.is_formed()
+        && state.cluster().is_formed()
         && !slot.is_some_and(|slot| {
             let is_untouched =
                 slot.updating().is_none() && slot.update_failure().is_none();
@@ -81,10 +81,7 @@ fn rolling_step(
     {
         (Status::Pending, waiting.get(&index).cloned())
     } else if plan == PlanName::RollingRestart
-        && !state
-            .rolling_restart
-            .as_ref()
-            .is_some_and(|it| it.is_complete)
+        && !state.rolling_restart().is_some_and(|it| it.is_complete)
         && !is_due
         && !is_forced
         && !model.status(index).is_serving()
@@ -123,7 +120,7 @@ pub(super) fn decommissioning(
     let state = &model.state;
     let leaving = decommission::surplus(state, &model.target);
     let is_told = |pod| {
-        let slot = state.slots.get(pod);
+        let slot = state.slots().get(pod);
         slot.is_none_or(|slot| !slot.runs() || slot.is_told_to_stop())
     };
     let leaving = leaving.into_iter().map(|pod| {

@@ -17,13 +17,13 @@ pub(super) fn plan(
     uninstall: &Uninstall,
     waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> PlanView {
-    let tasks = model.state.slots.names().map(|index| StepView {
+    let tasks = model.state.slots().names().map(|index| StepView {
         pod: index,
         name: step_name(index),
         status: Status::Started,
         waiting: waiting.get(&index).cloned(),
     });
-    let places = model.state.abandoned.iter().map(|place| StepView {
+    let places = model.state.abandoned().iter().map(|place| StepView {
         pod: place.pod.slot(),
         name: format!("unreserve-{}", place.placement.reservation_id.0),
         status: Status::Pending,

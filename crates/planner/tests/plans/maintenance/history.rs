@@ -359,7 +359,7 @@ fn a_round_that_has_not_compacted_ends_with_the_option() {
     let mut cluster = Cluster::new();
     cluster.compaction_fails = true;
     cluster.run(15, Writer::filling_in(1, 10));
-    assert!(cluster.cared.model.state.maintenance.open().is_some());
+    assert!(cluster.cared.model.state.maintenance().open().is_some());
     cluster.compaction_fails = false;
     cluster.cared.model.target.keeps_history = true;
     cluster.run(300, IDLE);

@@ -73,7 +73,7 @@ impl World {
                 let launch = self
                     .model
                     .state
-                    .slots
+                    .slots()
                     .get(pod.0)
                     .and_then(|slot| slot.running());
                 let task = launch.and_then(|launch| self.tasks.get(&launch.task_id));

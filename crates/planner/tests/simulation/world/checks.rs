@@ -1,6 +1,5 @@
 //! What must hold after every step, and in the end.
 
-use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::Fate;
 
 use super::*;
@@ -33,7 +32,7 @@ impl World {
         self.check_snapshot(decision)?;
         let hosts: Vec<_> = decision
             .state
-            .slots
+            .slots()
             .values()
             .filter_map(|pod| Some(&pod.placement()?.hostname))
             .collect();
@@ -46,7 +45,7 @@ impl World {
 
     /// A formed cluster's first member with another etcd finds a snapshot taken.
     fn check_snapshot(&self, decision: &Decision) -> Result<(), String> {
-        if !self.stored.cluster.is_formed() {
+        if !self.stored.cluster().is_formed() {
             return Ok(());
         }
         // What a member goes back to is among them.
@@ -68,7 +67,7 @@ impl World {
                 .iter()
                 .any(|it| it.has_same_etcd(&launch_config.program))
         });
-        let snapshot = state.snapshot.as_ref();
+        let snapshot = state.snapshot();
         // A restore saves the data, too.
         let is_restored = state.is_restoring();
         if is_new
@@ -108,7 +107,7 @@ impl World {
         }
         self.check_replaced()?;
         self.check_promise()?;
-        let cluster = &self.stored.cluster;
+        let cluster = self.stored.cluster();
         // After the loss of the state, its members still have to tell its id.
         self.formed.extend(self.stored.known_cluster());
         if let Some((id, why)) = cluster.id().zip(cluster.why_stopping()) {
@@ -165,12 +164,12 @@ impl World {
     /// to be done about them.
     pub(crate) fn is_well(&self) -> bool {
         let state = &self.model.state;
-        let asked = state.rolling_restart.as_ref().map(|asked| asked.since);
+        let asked = state.rolling_restart().map(|asked| asked.since);
         let restarted_since = |pod: &etcd_planner::model::state::Slot| {
             let issued = pod.launch().map(|launch| launch.issued);
             asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
         };
-        let decided = state.abandoned.iter().all(|place| {
+        let decided = state.abandoned().iter().all(|place| {
             let id = &place.placement.reservation_id;
             let is_offered = || {
                 self.agents
@@ -178,13 +177,13 @@ impl World {
                     .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
             };
             place.fate != Fate::KeepForOperator
-                && !(state.unread_volumes.contains(id) && is_offered())
+                && !(state.unread_volumes().contains(id) && is_offered())
         });
         let nobody_else = decided
-            && state.slots.values().count() == usize::from(self.model.target.members);
-        state.cluster.is_formed()
-            && state.maintenance.open().is_none()
-            && state.authority.rotation.is_none()
+            && state.slots().values().count() == usize::from(self.model.target.members);
+        state.cluster().is_formed()
+            && state.maintenance().open().is_none()
+            && state.authority().rotation.is_none()
             && !state.is_restoring()
             && nobody_else
             && self.are_volumes_tidy()
@@ -194,7 +193,7 @@ impl World {
             && (0..self.model.target.members)
                 .map(SlotName::of)
                 .all(|index| {
-                    state.slots.get(index).is_some_and(|pod| {
+                    state.slots().get(index).is_some_and(|pod| {
                         pod.is_deployed()
                             && pod.restart().is_none()
                             && pod.replacement().request().is_none()
@@ -227,7 +226,7 @@ impl World {
     }
 
     pub(crate) fn is_uninstalled(&self) -> bool {
-        let uninstall = self.stored.uninstall.as_ref();
+        let uninstall = self.stored.uninstall();
         uninstall.is_some_and(|uninstall| uninstall.complete)
     }
 
@@ -242,7 +241,7 @@ impl World {
 
     /// Old places that nobody needs any more.
     pub(crate) fn places_to_give_back(&self) -> u64 {
-        let places = self.model.state.abandoned.iter();
+        let places = self.model.state.abandoned().iter();
         places.filter(|place| place.fate.is_due()).count() as u64
     }
 
@@ -277,11 +276,11 @@ impl World {
     /// is reserved but what is to be given back.
     fn check_reserved(&self) -> Result<(), String> {
         let state = &self.model.state;
-        let of_pods = state.slots.values().filter_map(|pod| pod.placement());
+        let of_pods = state.slots().values().filter_map(|pod| pod.placement());
         let of_pods: BTreeMap<&ReservationId, &Placement> =
             of_pods.map(|at| (&at.reservation_id, at)).collect();
         let given_up = state
-            .abandoned
+            .abandoned()
             .iter()
             .map(|old| &old.placement.reservation_id);
         let given_up: BTreeSet<&ReservationId> = given_up.collect();
@@ -335,7 +334,7 @@ impl World {
 
     /// Whether a member had more than this log.
     pub(super) fn is_older_copy(&self, wal: &Wal) -> bool {
-        let mut pods = self.stored.slots.values();
+        let mut pods = self.stored.slots().values();
         let its =
             pods.find(|pod| pod.membership().member_id() == Some(wal.identity.member_id));
         let reached = its.and_then(|pod| pod.reached());

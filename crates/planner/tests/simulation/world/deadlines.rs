@@ -41,7 +41,7 @@ impl World {
         let copies = self
             .model
             .state
-            .replaced
+            .replaced()
             .iter()
             .map(|data| data.copies.len())
             .sum();

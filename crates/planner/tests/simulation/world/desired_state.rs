@@ -5,9 +5,9 @@ use etcd_planner::model::state::{Slot, StopCause};
 use etcd_planner::{Model, PersistedState};
 
 pub(super) fn check(model: &Model, next: &PersistedState) -> Result<(), String> {
-    for (pod, before) in model.state.slots.iter() {
+    for (pod, before) in model.state.slots().iter() {
         if let Some(request) = next
-            .slots
+            .slots()
             .get(pod)
             .and_then(|after| dropped(model, before, after))
         {

@@ -73,7 +73,7 @@ impl World {
         self.crash();
         self.view.offers_from = self.tick + self.chance.below(8);
         self.view.statuses_from = self.tick + self.chance.below(8);
-        for pod in self.stored.slots.names() {
+        for pod in self.stored.slots().names() {
             self.view
                 .probes_from
                 .insert(pod, self.tick + self.chance.below(8));
@@ -155,7 +155,7 @@ impl World {
                 self.hidden.stalled_until = self.tick + 13;
             }
             self.step()?;
-            let is_touched = self.stored.slots.values().any(|slot| {
+            let is_touched = self.stored.slots().values().any(|slot| {
                 slot.is_to_be_replaced()
                     || slot.running().is_none_or(|launch| {
                         launch.stop_asked.is_some() || !tasks.contains(&launch.task_id)
@@ -250,7 +250,7 @@ impl World {
             }
         }
         let verdict = Verdict::of(&conditions);
-        if verdict == Verdict::Down && self.stored.slots.names().any(is_visible) {
+        if verdict == Verdict::Down && self.stored.slots().names().any(is_visible) {
             return Err(format!("the verdict is down: {conditions:?}"));
         }
         if is_stale

@@ -29,14 +29,15 @@ pub(crate) struct Sample {
 pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
-    world.model = Model::new(state.target.clone(), sample.target.clone(), state.clone());
+    world.model =
+        Model::new(state.target().clone(), sample.target.clone(), state.clone());
     (world.stored, world.now) = (state.clone(), sample.now);
-    for old in &state.abandoned {
+    for old in state.abandoned() {
         reserve(&mut world, old.pod.slot(), &old.placement, Disk::default());
     }
-    let reached = state.slots.values().filter_map(|slot| slot.reached());
+    let reached = state.slots().values().filter_map(|slot| slot.reached());
     let log = reached.map(|it| it.index).max().unwrap_or_default();
-    for (name, slot) in state.slots.iter() {
+    for (name, slot) in state.slots().iter() {
         let (placement, identity) = (
             slot.placement().cloned().unwrap(),
             state.identity_of(name).unwrap(),

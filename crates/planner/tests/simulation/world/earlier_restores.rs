@@ -73,7 +73,8 @@ impl SampleVolume {
 pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
-    world.model = Model::new(state.target.clone(), sample.target.clone(), state.clone());
+    world.model =
+        Model::new(state.target().clone(), sample.target.clone(), state.clone());
     (world.stored, world.now) = (state.clone(), sample.now);
 
     for stored in &sample.clusters {
@@ -92,11 +93,11 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         let volume = sample.volumes.get(id);
         volume.map(SampleVolume::to_disk).unwrap_or_default()
     };
-    for former in &state.abandoned {
+    for former in state.abandoned() {
         let disk = disk_of(&former.placement.reservation_id);
         reserve(&mut world, former.pod.slot(), &former.placement, disk);
     }
-    for slot in state.slots.values() {
+    for slot in state.slots().values() {
         let Some(placement) = slot.placement() else {
             continue;
         };

@@ -151,7 +151,8 @@ impl World {
         let missing = match (&disk.guard, &disk.wal) {
             (None, _) => spec.history.was_started || seen_log.is_some(),
             (Some((found, wal_seen)), wal) => {
-                let was_lost = self.stored.adopted.is_some() || !self.stored.has_begun();
+                let was_lost =
+                    self.stored.adopted().is_some() || !self.stored.has_begun();
                 if *found != identity && was_lost {
                     let refusal = Refusal::ForeignData {
                         found: format!("{found:?}"),
@@ -214,7 +215,7 @@ impl World {
             return Ok(());
         }
         let version = self.tasks[id].version;
-        let authority = &self.stored.authority;
+        let authority = self.stored.authority();
         let tls = Tls {
             stage: spec.tls,
             signed_by: authority.signs_for_peers(),
@@ -366,7 +367,7 @@ impl World {
 
     /// The scheduler asks where its state has a task.
     pub(super) fn probe(&mut self) {
-        for (pod, slot) in self.model.state.slots.iter() {
+        for (pod, slot) in self.model.state.slots().iter() {
             let Some(launch) = slot.running() else {
                 continue;
             };
@@ -415,7 +416,7 @@ impl World {
         if !self.tick.is_multiple_of(SEES_CERTIFICATES_EVERY) {
             return;
         }
-        for (index, pod) in self.model.state.slots.iter() {
+        for (index, pod) in self.model.state.slots().iter() {
             let member_id = pod.membership().member_id();
             let mut clusters = self.etcd.clusters.values();
             let member = clusters.find_map(|it| it.members.get(&member_id?));

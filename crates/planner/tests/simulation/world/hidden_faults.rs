@@ -9,7 +9,7 @@ use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::event::TaskStatus;
 use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::model::state::{Cluster, NewPlace, ReplaceOptions, VolumeFault};
+use etcd_planner::model::state::{NewPlace, ReplaceOptions, VolumeFault};
 
 use super::sources::Source;
 use super::{TaskPhase, World};
@@ -119,13 +119,13 @@ impl World {
             })
         });
         // A disk may return after its pod has left it.
-        for place in &self.stored.abandoned {
+        for place in self.stored.abandoned() {
             let id = &place.placement.reservation_id;
             if let Some(held) = self
                 .agents
                 .iter_mut()
                 .find_map(|agent| agent.reserved.get_mut(id))
-                && self.stored.unread_volumes.contains(id)
+                && self.stored.unread_volumes().contains(id)
             {
                 held.volumes.extend(self.hidden.unmounted.remove(id));
             }
@@ -168,7 +168,7 @@ impl World {
             self.switch_tls_against_a_firewall();
         }
         // Before that, a new cluster has one copy of its data, or none.
-        let is_settled = self.stored.cluster.is_formed()
+        let is_settled = self.stored.cluster().is_formed()
             && !self
                 .stored
                 .restore()
@@ -199,7 +199,7 @@ impl World {
             return;
         }
         let is_restoring = self.faults.restores > 0
-            && self.stored.cluster.phase() == ClusterPhase::Forming;
+            && self.stored.cluster().phase() == ClusterPhase::Forming;
         if self
             .chance
             .once_in(if is_restoring { 4 } else { self.faults.stalls })
@@ -370,7 +370,7 @@ impl World {
         let members = self
             .model
             .state
-            .slots
+            .slots()
             .values()
             .filter(|slot| slot.membership().has_vote());
         let mut tasks =
@@ -411,7 +411,7 @@ impl World {
             status.report.as_ref().map(|report| &report.phase)
             && refusal.is_volume_unwritable()
         {
-            let mut slots = self.model.state.slots.values();
+            let mut slots = self.model.state.slots().values();
             let slot = slots.find(|slot| {
                 slot.running()
                     .is_some_and(|launch| launch.task_id == status.task_id)
@@ -443,8 +443,8 @@ impl World {
             .filter(|agent| !agent.is_dead)
             .flat_map(|agent| agent.reserved.keys());
         let needs_operator = |id| {
-            self.stored.volume_faults.get(id) == Some(&VolumeFault::Unwritable)
-                || self.stored.unread_volumes.contains(id)
+            self.stored.volume_faults().get(id) == Some(&VolumeFault::Unwritable)
+                || self.stored.unread_volumes().contains(id)
         };
         !members().all(is_reached)
             || cluster.space.alarm.is_some()

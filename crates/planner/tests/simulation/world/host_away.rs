@@ -8,7 +8,7 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::quorum;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{Cluster, ReplaceOptions, RestoreStage};
+use etcd_planner::model::state::{ReplaceOptions, RestoreStage};
 
 use super::World;
 
@@ -102,11 +102,11 @@ impl World {
             seen.insert(format!(
                 "{:?}",
                 (
-                    state.cluster.phase(),
+                    state.cluster().phase(),
                     state.restore().map(|restore| &restore.stage),
-                    state.replaced.iter().any(|data| data.upload.is_some()),
+                    state.replaced().iter().any(|data| data.upload.is_some()),
                     state
-                        .authority
+                        .authority()
                         .rotation
                         .as_ref()
                         .map(|rotation| rotation.stage),
@@ -202,7 +202,7 @@ impl World {
 
     /// The validation of a command is its dry run.
     fn request(&mut self, row: Row) -> Result<(), String> {
-        let pods = self.stored.slots.names();
+        let pods = self.stored.slots().names();
         let fenced = pods
             .filter(|pod| {
                 self.agent_of(*pod)
@@ -260,7 +260,7 @@ impl World {
             .is_some_and(|restore| restore.error.is_none() && restore.number == 1);
         if row.operation == Operation::Rollback
             && is_restoring
-            && self.stored.cluster.phase() == ClusterPhase::Forming
+            && self.stored.cluster().phase() == ClusterPhase::Forming
         {
             self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
         }
@@ -273,13 +273,13 @@ impl World {
     }
 
     pub(super) fn agent_of(&self, pod: SlotName) -> Option<usize> {
-        self.agent_number(&self.stored.slots.get(pod)?.placement()?.agent_id)
+        self.agent_number(&self.stored.slots().get(pod)?.placement()?.agent_id)
     }
 
     fn kill_a_members_host(&mut self) {
         let agents: Vec<usize> = self
             .stored
-            .slots
+            .slots()
             .names()
             .filter_map(|pod| self.agent_of(pod))
             .collect();

@@ -67,9 +67,9 @@ impl World {
     pub(super) fn injected_faults(&self) -> Vec<Injected> {
         let state = &self.model.state;
         let incarnation = state
-            .cluster
+            .cluster()
             .incarnation()
-            .filter(|_| state.cluster.is_formed());
+            .filter(|_| state.cluster().is_formed());
         let Some(cluster) =
             incarnation.and_then(|known| self.etcd.clusters.get(&known.cluster_id))
         else {
@@ -84,7 +84,7 @@ impl World {
             by_hand.map(|(id, _)| Injected::AddedByHand(*id)).collect();
         // The fault of a member that is given up does not matter any more.
         for slot in state
-            .slots
+            .slots()
             .values()
             .filter(|slot| !slot.is_to_be_replaced() && !slot.name().is_leaving())
         {

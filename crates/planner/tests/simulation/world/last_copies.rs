@@ -35,7 +35,7 @@ impl World {
         match event {
             Event::VolumesDiscarded { pod } => {
                 let of_pod = state
-                    .abandoned
+                    .abandoned()
                     .iter()
                     .filter(|former| former.pod.slot() == *pod);
                 let volumes =
@@ -50,7 +50,7 @@ impl World {
                 without_saving: true,
                 ..
             } => {
-                let current = state.cluster.incarnation();
+                let current = state.cluster().incarnation();
                 copies
                     .discarded_clusters
                     .extend(current.map(|cluster| cluster.cluster_id));

@@ -246,7 +246,7 @@ impl World {
 
     fn tell_lie(&mut self, lie: Lie, chance: &mut Chance) {
         let step_ms = i64::try_from(CLOCK_STEP.as_millis()).unwrap();
-        let pods: Vec<SlotName> = self.model.state.slots.names().collect();
+        let pods: Vec<SlotName> = self.model.state.slots().names().collect();
         let pod = pods[usize::try_from(chance.below(pods.len() as u64)).unwrap()];
         self.note(|| format!("lie: {lie:?}, about {pod}"));
         match lie {

@@ -9,7 +9,7 @@ use etcd_conditions::Action;
 use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId};
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::offer::ReservationId;
-use etcd_planner::model::state::{Membership, PersistedState, RestoreSource};
+use etcd_planner::model::state::{Membership, PersistedState};
 
 use super::{Agent, World};
 use crate::etcd::Wal;
@@ -181,7 +181,7 @@ impl World {
                 Ok(cluster) if backup != "1" => cluster,
                 _ => self
                     .stored
-                    .cluster
+                    .cluster()
                     .incarnation()
                     .map_or(ClusterId(0), |known| known.cluster_id),
             };
@@ -202,8 +202,8 @@ impl World {
             .restore()
             .filter(|_| matches!(action, Action::Reseed { .. }))?;
         let MemberData { slot, identity } = restore.member()?;
-        let pod = model.state.slots.name_of(slot)?;
-        let volume = model.state.slots[pod].placement()?.reservation_id.clone();
+        let pod = model.state.slots().name_of(slot)?;
+        let volume = model.state.slots()[pod].placement()?.reservation_id.clone();
         let held = self
             .agents
             .iter()
@@ -229,7 +229,7 @@ impl World {
             };
             // No command starts from a learner's data. A restore saves it, which `check_deleted` holds it to.
             let is_learner = |wal: &&Wal| {
-                self.stored.slots.values().any(|slot| {
+                self.stored.slots().values().any(|slot| {
                     matches!(slot.membership(), Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
                 })
             };
@@ -264,7 +264,12 @@ impl World {
 
     /// A scheduler that crashes loses the reports that it has not stored.
     pub(super) fn forget_unstored_reports(&mut self) {
-        let copies = || self.stored.replaced.iter().flat_map(|entry| &entry.copies);
+        let copies = || {
+            self.stored
+                .replaced()
+                .iter()
+                .flat_map(|entry| &entry.copies)
+        };
         self.lineage.reported.retain(|member, end| {
             copies().any(|copy| copy.found == Some((*member, *end)))
         });
@@ -272,8 +277,8 @@ impl World {
 
     /// Checks what the next stored state decides: the source of a rollback, and the agent of a learner.
     pub(super) fn check_choices(&mut self, next: &PersistedState) -> Result<(), String> {
-        for (pod, slot) in next.slots.iter() {
-            let before = self.stored.slots.get(pod).map(|slot| slot.membership());
+        for (pod, slot) in next.slots().iter() {
+            let before = self.stored.slots().get(pod).map(|slot| slot.membership());
             let is_new = matches!(slot.membership(), Membership::Adding { .. })
                 && before == Some(&Membership::Absent);
             let agent = slot

@@ -95,7 +95,7 @@ impl World {
     }
 
     fn tolerates_a_failure(&self) -> bool {
-        let is_stopping = self.stored.slots.values().any(|slot| {
+        let is_stopping = self.stored.slots().values().any(|slot| {
             slot.running()
                 .is_some_and(|launch| launch.stop_asked.is_some())
         });
@@ -126,7 +126,7 @@ impl World {
         if self.model.target.replace_after_ms.is_some() {
             return;
         }
-        for (pod, slot) in self.stored.slots.clone().iter() {
+        for (pod, slot) in self.stored.slots().clone().iter() {
             let agent = slot
                 .placement()
                 .and_then(|placement| self.agent_number(&placement.agent_id));

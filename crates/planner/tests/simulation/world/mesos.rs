@@ -1,7 +1,6 @@
 //! The stand-in for Mesos: offers, operations, statuses.
 
 use etcd_planner::model::offer;
-use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::target::DiskRequirement;
 
 use super::updates::Value;
@@ -402,8 +401,8 @@ impl World {
                 Ok(())
             }),
             Effect::RenewCertificates { pod, .. } => {
-                let signed_by = self.stored.authority.signs_for_peers();
-                let pod = self.stored.slots.get(*pod);
+                let signed_by = self.stored.authority().signs_for_peers();
+                let pod = self.stored.slots().get(*pod);
                 let id = pod.and_then(|pod| pod.membership().member_id());
                 let mut clusters = self.etcd.clusters.values_mut();
                 if let Some(member) = clusters.find_map(|it| it.members.get_mut(&id?)) {
@@ -482,7 +481,7 @@ impl World {
                 !it.is_learner && it.running.is_some() && it.serving && !it.hangs
             })
         };
-        let is_formed = self.stored.cluster.is_formed();
+        let is_formed = self.stored.cluster().is_formed();
         // Without a leader no quorum is left to lose, and the scheduler cannot know of the last seconds.
         let started_at = cluster.members.get(&id).map(|member| member.started_at);
         let is_stable =
@@ -768,7 +767,7 @@ impl World {
                 && self.formed.contains(&identity.cluster_id)
         };
         let mut logs = held.volumes.values().filter_map(|disk| disk.wal.as_ref());
-        let is_kept = self.stored.uninstall.is_none();
+        let is_kept = self.stored.uninstall().is_none();
         let is_warned = self.restores.warned.contains(&placement.reservation_id);
         if is_kept && logs.any(|wal| is_of_a_member(&wal.identity)) {
             self.destroyed_data = Some(placement.hostname.to_string());

@@ -48,7 +48,7 @@ pub(super) struct Operator {
 impl World {
     pub(super) fn operator_step(&mut self) {
         if self.faults.uninstalled_at.is_some_and(|at| self.tick >= at) {
-            if self.stored.uninstall.is_none() {
+            if self.stored.uninstall().is_none() {
                 self.inbox.push(Event::UninstallAsked {
                     by: "alice".into(),
                     skip_lost_agents: false,
@@ -102,16 +102,16 @@ impl World {
                 self.tell_plan(PlanVerb::Continue, PlanPart::plan(plan));
             }
             // The whole plan leaves out the volumes that nobody has read.
-            for former in self.stored.abandoned.clone() {
+            for former in self.stored.abandoned().to_vec() {
                 if self
                     .stored
-                    .unread_volumes
+                    .unread_volumes()
                     .contains(&former.placement.reservation_id)
                 {
                     self.release_volumes(former.pod.slot());
                 }
             }
-            let forced = self.model.state.overrides.forced.iter();
+            let forced = self.model.state.overrides().forced.iter();
             let forced: BTreeSet<PlanName> = forced.map(|step| step.plan).collect();
             for plan in forced {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(plan));
@@ -119,14 +119,14 @@ impl World {
             if self
                 .model
                 .state
-                .slots
+                .slots()
                 .values()
                 .any(|pod| pod.update_failure().is_some())
             {
                 self.tell_plan(PlanVerb::Restart, PlanPart::plan(PlanName::Update));
             }
             // Also those that are not wanted any more: a paused one does not leave.
-            let pods = self.model.state.slots.names();
+            let pods = self.model.state.slots().names();
             let resumed = pods.map(|pod| Event::ResumeAsked { pod });
             self.inbox.extend(resumed);
             let dead = self.agents.iter().filter(|agent| agent.is_dead);
@@ -155,7 +155,12 @@ impl World {
 
     /// An agent has returned as another one, without the pod's reservation.
     fn give_up_unknown_agents(&mut self) {
-        for place in self.stored.slots.values().flat_map(|slot| slot.placement()) {
+        for place in self
+            .stored
+            .slots()
+            .values()
+            .flat_map(|slot| slot.placement())
+        {
             let has_it = |it: &Agent| {
                 it.id == place.agent_id || it.reserved.contains_key(&place.reservation_id)
             };
@@ -181,7 +186,7 @@ impl World {
     fn begin_without_data(&mut self) {
         let conditions = self.conditions();
         let awaits_backup = |condition: &Condition| {
-            condition.code == Code::NoQuorum && !self.model.state.cluster.is_formed()
+            condition.code == Code::NoQuorum && !self.model.state.cluster().is_formed()
         };
         if conditions.iter().any(awaits_backup)
             && restore::judge(&self.model, &[]).is_ok()
@@ -194,7 +199,7 @@ impl World {
             && self.formed.is_empty()
         {
             self.install_again();
-        } else if self.model.state.cluster.is_unknown() {
+        } else if self.model.state.cluster().is_unknown() {
             // In doubt, an adoption leaves the choice to the operator.
             let has_choice = |condition: &&Condition| {
                 let needs_choice = |row: &etcd_conditions::Candidate| {
@@ -214,7 +219,7 @@ impl World {
         let can_begin = |pod: &SlotName| {
             self.faults.reseeds && restore::judge_member(&self.model, *pod, &[]).is_ok()
         };
-        let pods = self.model.state.slots.names().filter(can_begin);
+        let pods = self.model.state.slots().names().filter(can_begin);
         // The command shows how new the data of each member is.
         let newest = pods.max_by_key(|pod| self.log_of(*pod));
         if let Some(pod) = newest {
@@ -239,12 +244,12 @@ impl World {
             place: NewPlace::InPlace,
             force: false,
         };
-        let pods = self.model.state.slots.iter().filter(|(_, pod)| {
+        let pods = self.model.state.slots().iter().filter(|(_, pod)| {
             let end = pod.launch().and_then(|launch| launch.end.as_ref());
             end.is_some_and(|end| end.kind == EndKind::DataBehind)
         });
         // Or those that are silent while the others serve.
-        let silent = self.model.state.slots.iter().filter(|(name, _)| {
+        let silent = self.model.state.slots().iter().filter(|(name, _)| {
             let since = self.model.seen(*name).silent_since();
             since.is_some_and(|since| self.now.since(since) >= LONG_SILENT)
         });
@@ -298,7 +303,7 @@ impl World {
             replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
                 .is_ok();
         self.note(|| format!("replace {pod}, {how:?}: {taken}"));
-        if taken && self.model.state.slots.has(pod) {
+        if taken && self.model.state.slots().has(pod) {
             self.inbox.push(Event::ReplaceAsked { pod, how });
         }
     }
@@ -580,7 +585,12 @@ impl World {
     fn work_by_hand(&mut self) {
         let members = u64::from(self.model.target.members);
         let pod = SlotName::of(u16::try_from(self.pick(members)).unwrap());
-        let member = self.model.state.slots.get(pod).map(|pod| pod.membership());
+        let member = self
+            .model
+            .state
+            .slots()
+            .get(pod)
+            .map(|pod| pod.membership());
         let enrolled = member.and_then(Membership::enrolled).cloned();
         match (self.pick(4), enrolled) {
             (0 | 1, _) => {
@@ -601,7 +611,7 @@ impl World {
                     && self
                         .model
                         .state
-                        .slots
+                        .slots()
                         .values()
                         .any(|it| it.paused().is_some()) => {}
             (_, Some(enrolled)) => {
@@ -619,7 +629,7 @@ impl World {
 
     /// A member that was added by hand for a place that was given up since.
     fn remove_what_is_no_pods(&mut self) {
-        let pods = self.model.state.slots.values();
+        let pods = self.model.state.slots().values();
         let known: BTreeSet<MemberId> = pods
             .clone()
             .filter_map(|pod| pod.membership().member_id())
@@ -713,8 +723,11 @@ impl World {
         command: Option<&PlanCommand>,
     ) -> Result<(), String> {
         let deploying = |state: &PersistedState, index: SlotName| {
-            let deployed = state.slots.get(index).is_some_and(|pod| pod.is_deployed());
-            !deployed && !state.overrides.is_forced(PlanName::Deploy, index)
+            let deployed = state
+                .slots()
+                .get(index)
+                .is_some_and(|pod| pod.is_deployed());
+            !deployed && !state.overrides().is_forced(PlanName::Deploy, index)
         };
         let wanted = (0..self.model.target.members).map(SlotName::of);
         let complete = !wanted.clone().any(|index| deploying(next, index));
@@ -727,19 +740,19 @@ impl World {
             matches!(slot.membership(), Membership::InitialMember(_))
                 && deploying(next, index)
         };
-        if self.stored.cluster.phase() == ClusterPhase::Absent
-            && next.slots.iter().any(is_held)
+        if self.stored.cluster().phase() == ClusterPhase::Absent
+            && next.slots().iter().any(is_held)
         {
             return Err("a cluster was founded while the plan was paused".into());
         }
         for index in wanted.filter(|index| deploying(next, *index)) {
             let (Some(before), Some(after)) =
-                (self.stored.slots.get(index), next.slots.get(index))
+                (self.stored.slots().get(index), next.slots().get(index))
             else {
                 continue;
             };
             // An old member that gets its pod back brings its place along.
-            let old = self.stored.slots.get(index.leaving());
+            let old = self.stored.slots().get(index.leaving());
             let is_new = |place: &Placement| {
                 let old = old.and_then(|old| old.placement());
                 old.is_none_or(|old| old.reservation_id != place.reservation_id)

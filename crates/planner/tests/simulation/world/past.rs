@@ -12,7 +12,7 @@ use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::ClusterPhase;
-use etcd_planner::model::state::{Cluster, ReplaceOptions};
+use etcd_planner::model::state::ReplaceOptions;
 
 use super::World;
 
@@ -196,14 +196,14 @@ impl World {
     fn continue_operation(&mut self, operation: Operation) -> Result<(), String> {
         let restore = self.stored.restore();
         let is_starting = restore.is_some_and(|restore| restore.error.is_none())
-            && self.stored.cluster.phase() == ClusterPhase::Forming;
+            && self.stored.cluster().phase() == ClusterPhase::Forming;
         // The restored members do not meet, so the operator has time to see that.
         if operation == Operation::Rollback && is_starting {
             self.block_all_peers();
             if self.chance.once_in(8) {
                 self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
             }
-        } else if self.stored.cluster.phase() != ClusterPhase::Forming {
+        } else if self.stored.cluster().phase() != ClusterPhase::Forming {
             self.etcd.blocks.clear();
         }
         self.step()
@@ -232,9 +232,9 @@ impl World {
         let is_restoring = state
             .restore()
             .is_some_and(|restore| restore.is_under_way());
-        state.cluster.is_formed()
+        state.cluster().is_formed()
             && !is_restoring
-            && state.slots.values().count() == usize::from(members)
+            && state.slots().values().count() == usize::from(members)
             && (0..members)
                 .all(|pod| member_status::of(&self.model, SlotName::of(pod)).is_serving())
     }
@@ -247,7 +247,7 @@ impl World {
     fn lose_hosts(&mut self) -> Vec<(u64, usize)> {
         let of_members: Vec<usize> = self
             .stored
-            .slots
+            .slots()
             .names()
             .filter_map(|pod| self.agent_of(pod))
             .collect();
@@ -275,7 +275,7 @@ impl World {
                 .filter(|restore| restore.is_under_way());
             let fenced = restore.iter().flat_map(|restore| &restore.fenced);
             let fenced: Vec<SlotName> = fenced
-                .filter_map(|id| self.stored.slots.name_of(*id))
+                .filter_map(|id| self.stored.slots().name_of(*id))
                 .collect();
             if self.chance.once_in(3)
                 || fenced.iter().any(|pod| self.agent_of(*pod) == Some(agent))

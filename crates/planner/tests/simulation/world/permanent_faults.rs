@@ -79,12 +79,12 @@ impl World {
             world
                 .model
                 .state
-                .slots
+                .slots()
                 .values()
                 .filter_map(|slot| world.tasks.get(&slot.running()?.task_id))
                 .all(|task| !world.permanent.by_agent.contains_key(&task.agent))
                 && Verdict::of(&world.conditions()) == Verdict::Healthy
-                && world.model.state.slots.values().count()
+                && world.model.state.slots().values().count()
                     == usize::from(world.model.target.members)
         })?;
         // Within one cluster, each step has checked that no acknowledged write is lost.

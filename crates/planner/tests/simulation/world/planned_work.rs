@@ -30,7 +30,7 @@ impl World {
             },
             dry_run: false,
         };
-        let host = self.model.state.slots[pod]
+        let host = self.model.state.slots()[pod]
             .placement()
             .unwrap()
             .hostname

@@ -59,7 +59,7 @@ impl World {
         let hosts = self.agents.iter().map(|agent| agent.host.clone());
         let mut actions: Vec<Action> =
             hosts.map(|host| Action::AgentGone { host }).collect();
-        for pod in self.model.state.slots.names().map(Pod) {
+        for pod in self.model.state.slots().names().map(Pod) {
             actions.extend([
                 Action::CancelReplacement { pod },
                 Action::ReplacePod {

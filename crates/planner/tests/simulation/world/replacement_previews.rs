@@ -287,7 +287,7 @@ impl World {
         pod: SlotName,
         cancel_at: Option<u64>,
     ) -> Result<Outcome, String> {
-        let slot = &self.stored.slots[pod];
+        let slot = &self.stored.slots()[pod];
         let (old_id, placement) = (
             slot.membership().member_id().unwrap(),
             slot.placement().unwrap(),
@@ -346,7 +346,7 @@ impl World {
         }
         outcome.is_pending = self
             .stored
-            .slots
+            .slots()
             .values()
             .any(|slot| slot.replacement().request().is_some());
         Ok(outcome)

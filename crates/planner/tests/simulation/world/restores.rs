@@ -38,9 +38,10 @@ impl World {
     /// Applies an event. Only `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
         let retained = |state: &PersistedState| -> BTreeSet<ReservationId> {
-            let places = state.abandoned.iter();
+            let places = state.abandoned().iter();
             let ids = places.map(|place| place.placement.reservation_id.clone());
-            ids.filter(|id| state.unread_volumes.contains(id)).collect()
+            ids.filter(|id| state.unread_volumes().contains(id))
+                .collect()
         };
         let before = matches!(event, Event::VolumesDiscarded { .. })
             .then(|| retained(&self.model.state));
@@ -58,8 +59,8 @@ impl World {
                 .model
                 .state
                 .slot_of_executor(report.pod, report.generation)
-            && self.model.state.slots[pod].runs()
-            && self.model.state.cluster.phase() == ClusterPhase::Forming
+            && self.model.state.slots()[pod].runs()
+            && self.model.state.cluster().phase() == ClusterPhase::Forming
         {
             let kept = report.kept.iter().flatten();
             self.lineage
@@ -98,18 +99,18 @@ impl World {
     /// If the preview promises a safety backup, volumes have every acknowledged write. From the stop on,
     /// `check_deleted` protects them.
     pub(super) fn check_promise(&self) -> Result<(), String> {
-        let cluster = &self.model.state.cluster;
+        let cluster = self.model.state.cluster();
         let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed())
         else {
             return Ok(());
         };
-        let is_promised = self.model.state.uninstall.is_none()
+        let is_promised = self.model.state.uninstall().is_none()
             && !self.lineage.is_state_outdated
             && preview::safety_backup(&self.model, &[]) == SafetyBackup::Complete;
         // The scheduler cannot know of a loss that nobody has reported yet.
         let is_reported = |pod: &SlotName| {
             let state = &self.model.state;
-            let slot = &state.slots[*pod];
+            let slot = &state.slots()[*pod];
             let place = slot.placement();
             let held = self
                 .agents
@@ -140,7 +141,12 @@ impl World {
             .unwrap_or(0);
         if is_promised
             && left < acknowledged
-            && self.model.state.slots.names().all(|pod| is_reported(&pod))
+            && self
+                .model
+                .state
+                .slots()
+                .names()
+                .all(|pod| is_reported(&pod))
         {
             return Err(format!(
                 "a safety backup is promised, and volumes have {left} of {acknowledged} writes"
@@ -160,11 +166,11 @@ impl World {
             Some((chosen, replaced)) if *chosen == member => *replaced,
             // The run has begun in the middle of this restore.
             _ if self.stored.restore() == Some(restore)
-                && self.stored.cluster.has_restored_data() =>
+                && self.stored.cluster().has_restored_data() =>
             {
                 None
             }
-            _ => self.stored.cluster.reported_id(),
+            _ => self.stored.cluster().reported_id(),
         }
     }
 
@@ -182,10 +188,10 @@ impl World {
         }
         let live = |state: &PersistedState| {
             let is_live = matches!(
-                state.cluster.phase(),
+                state.cluster().phase(),
                 ClusterPhase::Forming | ClusterPhase::Formed
             );
-            state.cluster.reported_id().filter(|_| is_live)
+            state.cluster().reported_id().filter(|_| is_live)
         };
         // After the loss of the state, a stopped cluster may be the one that continues.
         self.restores
@@ -321,7 +327,7 @@ impl World {
         executor: &ExecutorId,
         request: &VolumeRequest,
     ) {
-        let launch = self.stored.slots.get(pod).and_then(|it| it.running());
+        let launch = self.stored.slots().get(pod).and_then(|it| it.running());
         // A reader's task has the ID of its executor.
         let id = match launch {
             Some(launch) if launch.executor_id == *executor => launch.task_id.clone(),
@@ -516,7 +522,7 @@ impl World {
         let is_hopeless = |data: &etcd_planner::model::state::ReplacedData| {
             let is_slot = |id| {
                 self.stored
-                    .slots
+                    .slots()
                     .names()
                     .any(|pod| self.stored.reservation_of(pod) == Some(id))
             };

@@ -106,7 +106,7 @@ impl World {
 
     /// What the operator, the scheduler's backup workers and the store do in one tick.
     pub(super) fn saves_step(&mut self) {
-        let former = &self.model.state.abandoned;
+        let former = self.model.state.abandoned();
         if self.faults.saves > 0 && !former.is_empty() && self.faulty() {
             let pods: Vec<SlotName> =
                 former.iter().map(|former| former.pod.slot()).collect();
@@ -119,7 +119,7 @@ impl World {
             }
         }
         self.finish_uploads();
-        if self.saves.catalog.is_empty() && self.model.state.abandoned.is_empty() {
+        if self.saves.catalog.is_empty() && self.model.state.abandoned().is_empty() {
             return;
         }
 
@@ -160,7 +160,7 @@ impl World {
 
     /// The results that the API reports, and `status` with it, are true.
     pub(super) fn check_saves(&mut self) -> Result<(), String> {
-        if self.model.state.abandoned.is_empty() {
+        if self.model.state.abandoned().is_empty() {
             return Ok(());
         }
         for volume in retained::volumes(&self.model) {

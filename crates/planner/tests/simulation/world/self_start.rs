@@ -100,10 +100,10 @@ impl World {
             .filter(|(_, task)| task.spec.identity.cluster_id == newest)
             .map(|(id, task)| (id.clone(), task.spec.identity.member_id))
             .collect();
-        let recorded = copy.state.cluster.incarnation().ok_or("no cluster")?;
+        let recorded = copy.state.cluster().incarnation().ok_or("no cluster")?;
         let recorded = recorded.cluster_id;
         let is_known = |member: MemberId| {
-            let mut slots = copy.state.slots.values();
+            let mut slots = copy.state.slots().values();
             slots.any(|slot| slot.membership().member_id() == Some(member))
         };
         // After a shrink alone, nothing runs that the copy lacks, and the scheduler carries on.
@@ -112,10 +112,10 @@ impl World {
         let current = (self.model.target_id.clone(), self.model.target.clone());
         self.stored = copy.state;
         if must_hold && self.chance.once_in(2) {
-            self.model.target_id = self.stored.target.clone();
+            self.model.target_id = self.stored.target().clone();
             self.model.target = copy.target;
         } else {
-            self.stored.target = current.0.clone();
+            *self.stored.edit_target() = current.0.clone();
         }
         self.lineage.is_state_outdated = true;
         self.formed.clear();

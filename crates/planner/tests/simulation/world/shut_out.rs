@@ -113,7 +113,7 @@ impl World {
         let Some(RestoreStage::Restoring(from)) = restore.map(|it| &it.stage) else {
             return Ok(());
         };
-        let is_begun = self.stored.cluster.phase() == ClusterPhase::Stopping
+        let is_begun = self.stored.cluster().phase() == ClusterPhase::Stopping
             || self.restores.stopped_at == self.tick;
         let Some(replaced) = self
             .replaced_by_restore(&self.stored)
@@ -196,7 +196,7 @@ impl World {
                     self.save_volumes(pod.0);
                 }
                 Action::Reseed { .. } | Action::Restore { .. }
-                    if self.stored.cluster.is_formed() =>
+                    if self.stored.cluster().is_formed() =>
                 {
                     let accepted = command_for(action).and_then(|command| {
                         command.judge(&self.model, OBEDIENT.into()).ok()
@@ -210,7 +210,7 @@ impl World {
 
     /// Takes the scheduled backups.
     pub(super) fn take_backups(&mut self) {
-        let Some(id) = self.stored.cluster.reported_id().filter(|_| self.obeys) else {
+        let Some(id) = self.stored.cluster().reported_id().filter(|_| self.obeys) else {
             return;
         };
         if self.tick.is_multiple_of(BACKUP_EVERY)
@@ -233,7 +233,7 @@ impl World {
 
     /// Tells the planner of the best backup of each cluster, while the state knows none that serves.
     pub(super) fn list_backups(&mut self) {
-        if self.stored.cluster.is_formed() && self.reaches_the_cluster() {
+        if self.stored.cluster().is_formed() && self.reaches_the_cluster() {
             return;
         }
         let (scheduled, safety) = (&self.shut_out.backups, &self.restores.safety_backups);

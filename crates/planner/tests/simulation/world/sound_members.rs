@@ -30,7 +30,7 @@ impl World {
         }
         (self.sound.epoch, self.sound.checked_at) = (self.epoch, self.tick);
         let mut doubted = Vec::new();
-        for (pod, slot) in self.model.state.slots.iter() {
+        for (pod, slot) in self.model.state.slots().iter() {
             let Some((id, task)) = slot
                 .running()
                 .and_then(|launch| self.tasks.get_key_value(&launch.task_id))

@@ -115,7 +115,7 @@ impl World {
     }
 
     fn serves_with_all_voters(&self) -> bool {
-        let id = self.model.state.cluster.reported_id();
+        let id = self.model.state.cluster().reported_id();
         let cluster = id.and_then(|id| self.etcd.clusters.get(&id));
         cluster.is_some_and(|cluster| cluster.works(self.tick))
             && !self.has_expired_certificate()

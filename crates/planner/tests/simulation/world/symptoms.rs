@@ -37,7 +37,7 @@ pub(super) struct Symptoms {
 
 impl World {
     pub(super) fn current_cluster(&self) -> Option<&Cluster> {
-        let cluster = &self.model.state.cluster;
+        let cluster = self.model.state.cluster();
         let formed = cluster.incarnation().filter(|_| cluster.is_formed())?;
         self.etcd.clusters.get(&formed.cluster_id)
     }
@@ -47,7 +47,7 @@ impl World {
         let voters = self
             .model
             .state
-            .slots
+            .slots()
             .values()
             .filter(|slot| slot.membership().has_vote());
         let mut tasks =
@@ -73,7 +73,9 @@ impl World {
         }
         self.symptoms.epoch = self.epoch;
         let state = &self.model.state;
-        let Some(cluster) = self.current_cluster().filter(|_| state.uninstall.is_none())
+        let Some(cluster) = self
+            .current_cluster()
+            .filter(|_| state.uninstall().is_none())
         else {
             return;
         };
@@ -99,7 +101,7 @@ impl World {
         }
         let (mut unavailable, mut silent) = (BTreeMap::new(), BTreeMap::new());
         for (pod, slot) in state
-            .slots
+            .slots()
             .iter()
             .filter(|(_, slot)| slot.paused().is_none())
         {

@@ -126,7 +126,7 @@ impl World {
     /// The persisted progress of each member slot, without its times.
     fn stage(&self) -> String {
         let mut text = String::new();
-        for (name, slot) in self.stored.slots.iter() {
+        for (name, slot) in self.stored.slots().iter() {
             let placement = slot.placement();
             let launch = slot.launch();
             let progress = (
@@ -179,7 +179,7 @@ impl World {
 
     /// While a pod has two voters, its old one counts.
     fn voters_by_pod(&self) -> BTreeMap<SlotName, MemberId> {
-        let slots = self.model.state.slots.values();
+        let slots = self.model.state.slots().values();
         let voters = slots.filter(|slot| {
             slot.membership().has_vote() && slot.membership().enrolled().is_some()
         });
@@ -199,7 +199,7 @@ impl World {
             voters_before: self.voters_by_pod(),
             ..History::default()
         };
-        let snapshot = self.stored.snapshot.clone();
+        let snapshot = self.stored.snapshot().cloned();
         let mut known_tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
         let mut launched: BTreeSet<MemberId> =
             history.voters_before.values().copied().collect();
@@ -237,7 +237,7 @@ impl World {
             }
         }
         history.voters_after = self.voters_by_pod();
-        history.has_taken_backup = self.stored.snapshot != snapshot;
+        history.has_taken_backup = self.stored.snapshot() != snapshot.as_ref();
         Ok(history)
     }
 
@@ -275,7 +275,7 @@ impl World {
                 history.has_lacked_quorum,
             )?;
         }
-        let (overrides, target) = (&self.stored.overrides, Some(&self.model.target_id));
+        let (overrides, target) = (self.stored.overrides(), Some(&self.model.target_id));
         for (wait, has_happened) in [
             (Prerequisite::Backup, history.has_taken_backup),
             (

@@ -209,7 +209,7 @@ impl World {
     /// Sets a target as DC/OS does: by starting a new scheduler with it.
     pub(super) fn start_with(&mut self, target: Target) {
         let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
-        self.stored.target = id.clone();
+        *self.stored.edit_target() = id.clone();
         (self.model.target_id, self.model.target) = (id, target);
         self.restart_scheduler();
     }
@@ -223,7 +223,7 @@ impl World {
                 .is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }));
             let has_passed = self.updates.tried.contains(pod)
                 && self.updates.value != Value::RefusedByTrial;
-            let is_replaced = self.stored.slots[*pod].is_to_be_replaced();
+            let is_replaced = self.stored.slots()[*pod].is_to_be_replaced();
             if (!runs || is_replaced) && !has_passed {
                 return Err(format!("{pod} is changed, and no trial has passed there"));
             }

@@ -41,7 +41,7 @@ impl World {
     }
 
     fn lose_a_zone(&mut self) -> Result<(), String> {
-        let placement = self.stored.slots[SlotName::of(0)]
+        let placement = self.stored.slots()[SlotName::of(0)]
             .placement()
             .cloned()
             .unwrap();
@@ -63,14 +63,14 @@ impl World {
     fn start_with_another_file(&mut self, month: u64) {
         self.model.target.needs.mem = Megabytes(1024 + month);
         self.model.target_id = TargetId(format!("file-{month}"));
-        self.stored.target = self.model.target_id.clone();
+        *self.stored.edit_target() = self.model.target_id.clone();
         self.crash();
     }
 
     fn become_well(&mut self, after: &str) -> Result<(), String> {
         let is_up = |task: &Task| matches!(task.phase, TaskPhase::Up { .. });
         self.wait_for(&format!("health after {after}"), |world| {
-            let mut slots = world.stored.slots.values();
+            let mut slots = world.stored.slots().values();
             let members = usize::from(world.model.target.members);
             world.tasks.values().filter(|it| is_up(it)).count() == members
                 && world.is_well()

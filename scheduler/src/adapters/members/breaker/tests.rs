@@ -120,7 +120,7 @@ async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing(
     site.published.send_modify(|published| {
         let slot = Arc::make_mut(published)
             .state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(1))
             .unwrap();
         slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
@@ -138,7 +138,7 @@ async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
     site.published.send_modify(|published| {
         let slot = Arc::make_mut(published)
             .state
-            .slots
+            .edit_slots()
             .get_mut(SlotName::of(1))
             .unwrap();
         slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);

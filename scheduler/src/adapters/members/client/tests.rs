@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use etcd_launch::EtcdVersion;
 use etcd_planner::Event;
-use etcd_planner::model::state::{Cluster, UnmanagedMember, UpdateAttempt};
+use etcd_planner::model::state::{UnmanagedMember, UpdateAttempt};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
@@ -130,11 +130,11 @@ impl Site {
         tokio::spawn(relay(listener, target_port.subscribe()));
 
         let mut published = with_versions(["3.7.4"; 3]);
-        let cluster = published.state.cluster.edit_incarnation();
+        let cluster = published.state.edit_cluster().edit_incarnation();
         cluster.cluster_id = ClusterId(etcd.client.status().await.unwrap().cluster_id);
         let placement = published
             .state
-            .slots
+            .edit_slots()
             .get_mut(POD)
             .unwrap()
             .edit_placement()
@@ -309,7 +309,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
     for (version, is_set, seconds) in [("3.4.8", true, 30), ("3.4.7", false, 1)] {
         let mut published = with_versions([version; 3]);
         published.healthy.clear();
-        published.state.authentication = true;
+        *published.state.edit_authentication() = true;
         published.target.root_password = Some(file.path().display().to_string());
         let published = tokio::sync::watch::Sender::new(Arc::new(published));
         let (results, mut events) = mpsc::channel(1);
@@ -335,7 +335,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
 fn with_versions(versions: [&str; 3]) -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.target.program.version = EtcdVersion::parse(versions[0]);
-    for (slot, version) in published.state.slots.values_mut().zip(versions) {
+    for (slot, version) in published.state.edit_slots().values_mut().zip(versions) {
         slot.edit_launch_config().as_mut().unwrap().program.version =
             EtcdVersion::parse(version);
         published
@@ -375,7 +375,7 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
     let unchanged: Change = |_| {};
     let last_is_down: Change = |published| drop(published.probes.pop_last());
     let may_roll_back: Change = |published| {
-        let slot = published.state.slots.get_mut(POD).unwrap();
+        let slot = published.state.edit_slots().get_mut(POD).unwrap();
         let mut from = slot.launch_config().cloned();
         from.as_mut().unwrap().program.version = EtcdVersion::parse("3.4.16");
         *slot.edit_update() = Update::Restarting(UpdateAttempt {
@@ -386,11 +386,11 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
         });
     };
     let adopted_and_down: Change = |published| {
-        published.state.adopted = Some(samples::NOW);
+        *published.state.edit_adopted() = Some(samples::NOW);
         published.probes.pop_last();
     };
     let added_by_hand: Change = |published| {
-        published.state.unmanaged.push(UnmanagedMember {
+        published.state.edit_unmanaged().push(UnmanagedMember {
             member_id: MemberId(7),
             peer_urls: Vec::new(),
             is_voter: false,

@@ -63,7 +63,7 @@ impl Versions {
         let mut all: Vec<_> = launch_configs
             .chain([published.target.program.version])
             .collect();
-        for (pod, slot) in state.slots.iter() {
+        for (pod, slot) in state.slots().iter() {
             let answer = published
                 .probes
                 .get(&pod)
@@ -76,8 +76,8 @@ impl Versions {
             }
         }
         Versions {
-            is_complete: state.unmanaged.is_empty()
-                && !state.cluster.is_unknown()
+            is_complete: state.unmanaged().is_empty()
+                && !state.cluster().is_unknown()
                 && !all.contains(&None),
             known: all.into_iter().flatten().collect(),
         }

@@ -143,14 +143,14 @@ pub(crate) fn own_places(
     state: &PersistedState,
     target: &Target,
 ) -> Vec<PlaceFound> {
-    let own = state.reserved_as.as_ref().or(state.framework_id.as_ref());
+    let own = state.reserved_as().or(state.framework_id());
     let mut places = Vec::new();
     for agent in agents {
         for (framework, mut place) in
             Site::of(agent).places(&agent.total_resources, target)
         {
             if framework.as_ref() == own {
-                place.placement.user.clone_from(&state.framework_user);
+                place.placement.user = state.framework_user().map(str::to_owned);
                 places.push(place);
             }
         }

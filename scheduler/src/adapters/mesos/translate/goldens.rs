@@ -76,7 +76,7 @@ fn virtual_network(name: &str, maps_ports: bool, labels: &[(&str, &str)]) -> Net
 
 fn placement() -> Placement {
     let mut state = samples::formed_state();
-    let pod = state.slots.remove(SlotName::of(0)).unwrap();
+    let pod = state.edit_slots().remove(SlotName::of(0)).unwrap();
     Placement {
         role: Some("etcd-role".into()),
         ..pod.placement().unwrap().clone()

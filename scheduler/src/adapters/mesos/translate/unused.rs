@@ -53,8 +53,8 @@ pub(crate) fn find(
     known: &GetFrameworks,
     (service, state): (&str, &PersistedState),
 ) -> Vec<Idle> {
-    let own = state.framework_id.as_ref().map(|id| id.0.as_str());
-    let made_for = state.reserved_as.as_ref().map(|id| id.0.as_str());
+    let own = state.framework_id().map(|id| id.0.as_str());
+    let made_for = state.reserved_as().map(|id| id.0.as_str());
     let is_named = |it: &Framework, found: &Idle| {
         let info = &it.framework_info;
         info.name == found.service || id(info) == found.framework_id.as_deref()
@@ -251,8 +251,8 @@ mod tests {
     #[test]
     fn only_what_mesos_has_removed_is_known_to_be_unused() {
         let mut state = samples::formed_state();
-        state.framework_id = Some(FrameworkId("ours".into()));
-        state.reserved_as = Some(FrameworkId("taken-over".into()));
+        *state.edit_framework_id() = Some(FrameworkId("ours".into()));
+        *state.edit_reserved_as() = Some(FrameworkId("taken-over".into()));
         let in_use = reserved("in-use", "etcd-gone", "gone");
         let total = vec![
             reserved("reservation-0", "etcd", "ours"),

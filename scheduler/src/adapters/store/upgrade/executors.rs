@@ -52,12 +52,12 @@ impl Store {
         let Some(stored) = self.load()? else {
             return Ok(pods);
         };
-        let target = self.target(&stored.state.target)?;
+        let target = self.target(stored.state.target())?;
         let wanted = target.and_then(|stored| stored.target.program.executor);
         let is_scheduler_outdated = self
             .release_of_last_scheduler()
             .is_some_and(|release| release < OLDEST_SUPPORTED);
-        for slot in stored.state.slots.values() {
+        for slot in stored.state.slots().values() {
             // A member that fails during an update returns to its previous launch configuration.
             let previous = slot
                 .updating()

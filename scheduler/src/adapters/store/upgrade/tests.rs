@@ -49,7 +49,7 @@ fn start(store: &Store, changes: &Value) -> Result<Beginning, BeginError> {
     let last = serde_json::from_slice(&release::read("entries/start-options.json"));
     let file = etcd_config::merged(last.unwrap(), changes).to_string();
     let given = GivenOptions::parse(file.as_bytes(), &Origin::Stored).unwrap();
-    let target = store.load()?.unwrap().state.target;
+    let target = store.load()?.unwrap().state.target().clone();
     let of_process = store.options(&target)?.unwrap();
     let started = Started {
         options: given.applied_to(&Options::default().in_process_of(&of_process)),
@@ -172,7 +172,7 @@ fn a_damaged_optional_entry_does_not_prevent_the_upgrade() {
 fn options_are_read_under_their_new_names() {
     let state = State::new();
     let store = state.open();
-    let id = store.load().unwrap().unwrap().state.target;
+    let id = store.load().unwrap().unwrap().state.target().clone();
     let mut target = entries(&store)[&id.0].clone();
     let uri = "https://x/etcd.tgz";
     target["options"]["etcd"]
@@ -259,9 +259,9 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
     }
 
     let repaired = super::state::convert(&stored, &Default::default(), None).unwrap();
-    assert_eq!(repaired.slots.values().count(), 3);
-    for (name, slot) in repaired.slots.iter() {
-        let member = intact.slots[name].membership().enrolled().unwrap();
+    assert_eq!(repaired.slots().values().count(), 3);
+    for (name, slot) in repaired.slots().iter() {
+        let member = intact.slots()[name].membership().enrolled().unwrap();
         assert_eq!(*slot.membership(), Membership::Voter(member.clone()));
         assert!(slot.superseded().is_empty());
     }
@@ -275,5 +275,5 @@ fn a_volume_that_was_due_for_release_needs_a_quorum() {
     stored["abandoned"][0]["awaits_approval"] = json!(false);
     stored["abandoned"][0]["can_be_missed"] = json!(true);
     let state = super::state::convert(&stored, &Default::default(), None).unwrap();
-    assert_eq!(state.abandoned[0].fate, Fate::Superseded);
+    assert_eq!(state.abandoned()[0].fate, Fate::Superseded);
 }

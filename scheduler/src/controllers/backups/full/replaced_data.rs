@@ -80,12 +80,12 @@ impl FullBackups {
             .unsaved()
             .filter_map(|it| Some((it, it.upload.as_ref()?)));
         let (data, upload) = uploads.find(|(_, it)| it.secret == secret)?;
-        let mut slots = state.slots.iter();
+        let mut slots = state.slots().iter();
         let (pod, slot) =
             slots.find(|(pod, _)| state.reservation_of(*pod) == Some(&upload.from))?;
         let replaced_by = match &data.replaced_by {
             Some(backup) => backup,
-            None if state.adopted.is_some() && state.restore().is_none() => {
+            None if state.adopted().is_some() && state.restore().is_none() => {
                 "unknown data (before the scheduler lost its state)"
             }
             None => "a member's data (a reseed or rollback)",

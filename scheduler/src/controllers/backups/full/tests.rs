@@ -219,7 +219,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     let manifest = Manifest {
         cluster_id: published
             .state
-            .cluster
+            .cluster()
             .incarnation()
             .unwrap()
             .cluster_id

@@ -9,7 +9,7 @@ use etcd_backup::store::ARCHIVE;
 use etcd_backup::{Keep, Store};
 use etcd_config::{BackupOptions, GivenOptions};
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::state::{RestoreSource, RestoreStage, SnapshotTaken};
+use etcd_planner::model::state::{RestoreSource, SnapshotTaken};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Repository;

@@ -46,7 +46,7 @@ impl Repository {
     }
 
     fn pin_facts(&self) -> PinFacts {
-        let adopted = self.context.published.borrow().state.adopted;
+        let adopted = self.context.published.borrow().state.adopted();
         PinFacts {
             volume_backups: self.context.volume_backups(),
             adopted_at_ms: adopted.map(|at| at.0),

@@ -154,7 +154,7 @@ fn without_data() -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.healthy.clear();
     published.probes.clear();
-    for pod in published.state.slots.values_mut() {
+    for pod in published.state.edit_slots().values_mut() {
         let member_id = pod.membership().member_id().unwrap();
         let why = "its disk was empty".to_owned();
         *pod.edit_membership() = Membership::Lost {
@@ -305,7 +305,7 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
         (&out_of_reach, Some(UserChoice::Backup), true),
     ] {
         let mut published = without_data();
-        published.state.authentication = true;
+        *published.state.edit_authentication() = true;
         for voter in published.serving.values_mut() {
             *voter = serving.clone();
         }

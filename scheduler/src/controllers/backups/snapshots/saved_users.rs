@@ -5,7 +5,6 @@ use std::sync::{MutexGuard, PoisonError};
 
 use etcd_backup::{BackupError, Store};
 use etcd_keys::auth::AuthData;
-use etcd_planner::model::state::Restore;
 use tracing::warn;
 
 use super::Snapshots;

@@ -73,7 +73,7 @@ impl Found {
             launch_config.program.adopt(&served.programs);
         }
         let target = store
-            .target(&state.target)?
+            .target(state.target())?
             .or_else(|| unreadable::target_of_members(&state, &started));
         let programs = target.as_ref().map(|it| it.target.program.clone());
         let mut programs = programs.unwrap_or_else(|| served.programs.clone());
@@ -166,7 +166,7 @@ impl Found {
         };
         let Some((old, old_given)) = self.stored_options() else {
             warn!(
-                target = self.state.target.0,
+                target = self.state.target().0,
                 "the stored options are missing and there is no member yet; the scheduler uses \
                  the options of this start"
             );
@@ -216,7 +216,7 @@ pub(crate) fn effective(
     started: &Started,
 ) -> Result<(Started, bool), StoreError> {
     let target = match store.load()? {
-        Some(stored) => store.target(&stored.state.target)?,
+        Some(stored) => store.target(stored.state.target())?,
         None => None,
     };
     let last = store.start_options()?;

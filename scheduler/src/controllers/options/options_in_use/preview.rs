@@ -94,6 +94,6 @@ pub(crate) fn affected(
             .position(|other| other == pod)
             .unwrap_or(order.len())
     });
-    let runs = |pod| model.state.slots.get(pod).is_some_and(Slot::runs);
+    let runs = |pod| model.state.slots().get(pod).is_some_and(Slot::runs);
     pods.into_iter().map(|pod| (pod, runs(pod))).collect()
 }

@@ -84,7 +84,7 @@ pub(crate) fn record_change(
 /// Whether the service has members, and they all run its target. A switch of TLS that waits for the clients counts,
 /// since they may have begun to rely on it.
 fn is_rolled_out(model: &Model) -> bool {
-    let slots = || model.state.slots.values();
+    let slots = || model.state.slots().values();
     let is_at = |stage| {
         slots().all(|slot| {
             slot.launched_config()
@@ -98,7 +98,7 @@ fn is_rolled_out(model: &Model) -> bool {
     {
         model.target.tls = stage;
     }
-    model.state.cluster.is_formed()
+    model.state.cluster().is_formed()
         && !slots().any(is_trying_new_options)
         && rollout::predict(&model).members.is_empty()
 }

@@ -21,11 +21,11 @@ pub(super) fn validate_change(
 /// Until the cluster has formed, or while its volumes are compared, the state does not say who votes.
 pub(super) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
     let mut surplus = state
-        .slots
+        .slots()
         .values()
         .filter(|slot| u64::from(slot.pod().0) >= count);
-    state.cluster.is_formed()
-        && !state.cluster.is_unknown()
+    state.cluster().is_formed()
+        && !state.cluster().is_unknown()
         && surplus.all(|slot| !slot.is_deployed() && !slot.membership().has_vote())
 }
 
@@ -46,7 +46,7 @@ mod tests {
         };
         let mut state = samples::formed_state();
         state
-            .slots
+            .edit_slots()
             .insert(etcd_launch::PodIndex(3), Slot::default());
         let shrink_to = |count, state| {
             validate_change(&with_count(5), &with_count(count), Asked::AtStart, state)

@@ -99,7 +99,7 @@ impl Service {
     /// What the API and the loop do with a change.
     fn put(&self, start: &Value, sent: &Value, replace: bool) -> Result<String, String> {
         let stored = self.store.load().unwrap().unwrap();
-        let present = self.store.target(&stored.state.target).unwrap().unwrap();
+        let present = self.store.target(stored.state.target()).unwrap().unwrap();
         let started = started(start);
         let sent = sent.to_string();
         let proposal = propose(&started, &present, sent.as_bytes(), replace)
@@ -107,9 +107,9 @@ impl Service {
         validate_hazards(&present, &proposal, &PersistedState::new(present.id()))
             .map_err(|why| why.to_string())?;
         let mut state = stored.state;
-        state.target = proposal.wanted.id();
+        *state.edit_target() = proposal.wanted.id();
         let wanted = &proposal.wanted;
-        self.store.put_target(&state.target, wanted).unwrap();
+        self.store.put_target(state.target(), wanted).unwrap();
         self.store.save(&state, stored.version).unwrap();
         self.store
             .put_start_options(&started.given.to_json())
@@ -126,7 +126,7 @@ fn check(beginning: &Beginning, expected: (u16, u64), errors: &[&str]) {
     let model = &beginning.model;
     let heartbeat = model.target.tuning.heartbeat_interval_ms;
     assert_eq!((model.target.members, heartbeat), expected);
-    assert_eq!(model.state.target, model.target_id);
+    assert_eq!(model.state.target(), &model.target_id);
     let found = &model.observed.target_errors;
     assert_eq!(found.len(), errors.len(), "{found:?}");
     for (found, expected) in found.iter().zip(errors) {
@@ -182,12 +182,12 @@ fn another_start_forgets_what_clients_were_ready_for() {
     let service = Service::new();
     let start = |tls: bool| service.start(&json!({"etcd": {"tls_enabled": tls}}));
     let mut state = start(true).model.state;
-    state.overrides.tls_approved = Some(state.target.clone());
+    state.edit_overrides().tls_approved = Some(state.target().clone());
     let version = start(true).version;
     service.store.save(&state, version).unwrap();
-    assert!(start(true).model.state.overrides.tls_approved.is_some());
+    assert!(start(true).model.state.overrides().tls_approved.is_some());
     start(false);
-    assert_eq!(start(true).model.state.overrides.tls_approved, None);
+    assert_eq!(start(true).model.state.overrides().tls_approved, None);
 }
 
 #[test]
@@ -310,12 +310,12 @@ fn a_permission_to_remove_members_counts_once() {
     // The release before has stored it.
     let stored = service.store.load().unwrap().unwrap();
     let mut state = stored.state;
-    let mut target = service.store.target(&state.target).unwrap().unwrap();
+    let mut target = service.store.target(state.target()).unwrap().unwrap();
     target.options["service"]["allow_scale_in"] = json!(true);
     target.given = Some(with_permission(3));
     target.defaults_revision = 0;
-    state.target = TargetId("old".into());
-    service.store.put_target(&state.target, &target).unwrap();
+    *state.edit_target() = TargetId("old".into());
+    service.store.put_target(state.target(), &target).unwrap();
     service.store.save(&state, stored.version).unwrap();
     refused(service.put(&start, &json!({"node": {"count": 1}}), false));
 }
@@ -326,7 +326,14 @@ fn a_quota_that_a_database_has_outgrown() {
     let service = Service::new();
     let start = file(3, 100);
     service.start(&start);
-    let stored = service.store.load().unwrap().unwrap().state.target;
+    let stored = service
+        .store
+        .load()
+        .unwrap()
+        .unwrap()
+        .state
+        .target()
+        .clone();
     let present = service.store.target(&stored).unwrap().unwrap();
     let check = |sent: Value, expected: &str| {
         let sent = sent.to_string();
@@ -431,13 +438,13 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
     // Members run it by now.
     let stored = service.store.load().unwrap().unwrap();
     let mut state = samples::formed_state();
-    state.target = stored.state.target;
+    *state.edit_target() = stored.state.target().clone();
     let launch_config = service
         .start_with(&options, &old)
         .model
         .target
         .launch_config(etcd_launch::TlsStage::Off);
-    let pods = state.slots.values_mut();
+    let pods = state.edit_slots().values_mut();
     pods.for_each(|pod| *pod.edit_launch_config() = Some(launch_config.clone()));
     service.store.save(&state, stored.version).unwrap();
 
@@ -745,7 +752,14 @@ fn a_takeover_is_no_change_of_options() {
     service
         .put(&first, &json!({"backup": {"keep_last": 9}}), false)
         .unwrap();
-    let changed = service.store.load().unwrap().unwrap().state.target;
+    let changed = service
+        .store
+        .load()
+        .unwrap()
+        .unwrap()
+        .state
+        .target()
+        .clone();
     service.store.note_change(&before, &changed).unwrap();
     let after = service.start(&second).model.target_id;
     assert_eq!(service.store.changes(&changed, &after).unwrap(), []);

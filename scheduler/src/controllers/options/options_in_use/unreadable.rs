@@ -133,14 +133,14 @@ pub(super) fn target_of_members(
 ) -> Option<StoredTarget> {
     // A member in the middle of an update may have options that do not work.
     let slot = state
-        .slots
+        .slots()
         .values()
         .filter(|slot| slot.launch_config().is_some() && slot.placement().is_some())
         .min_by_key(|slot| {
             slot.updating().is_some() || slot.update_failure().is_some()
         })?;
     let (launch_config, placement) = slot.launch_config().zip(slot.placement())?;
-    let highest_pod = state.slots.values().map(|slot| slot.pod().0).max()?;
+    let highest_pod = state.slots().values().map(|slot| slot.pod().0).max()?;
     let of_start = target(&started.options, launch_config.program.clone());
     let target = Target {
         members: highest_pod + 1,
@@ -151,8 +151,8 @@ pub(super) fn target_of_members(
             TlsStage::Off
         },
         stop_grace_ms: launch_config.stop_grace_ms,
-        authentication: state.authentication,
-        root_password: state.root_password.clone(),
+        authentication: state.is_authentication_enabled(),
+        root_password: state.root_password().map(str::to_owned),
         allow_scale_in: false,
         ..of_start.with_settings_of(placement)
     };

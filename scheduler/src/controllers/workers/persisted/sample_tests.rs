@@ -11,8 +11,8 @@ use crate::release_1_7_0::{
 fn model(state: &State) -> Model {
     let store = state.open();
     let persisted = store.load().unwrap().unwrap().state;
-    let target = store.target(&persisted.target).unwrap().unwrap().target;
-    Model::new(persisted.target.clone(), target, persisted)
+    let target = store.target(persisted.target()).unwrap().unwrap().target;
+    Model::new(persisted.target().clone(), target, persisted)
 }
 
 fn results(state: &State) -> Vec<SaveResult> {
@@ -94,8 +94,8 @@ fn a_save_that_1_7_0_has_not_finished_has_failed() {
     let state = State::with("entries/retained-volumes.saving.json");
     let mut model = model(&state);
     // The persisted state marks the volume during the save.
-    let volume = model.state.abandoned[1].placement.reservation_id.clone();
-    model.state.unread_volumes.insert(volume);
+    let volume = model.state.abandoned()[1].placement.reservation_id.clone();
+    model.state.edit_unread_volumes().insert(volume);
     retained::resume(&mut model, results(&state));
     let volume = &retained::volumes(&model)[1];
     assert_eq!(volume.pod.pod().0, 2);

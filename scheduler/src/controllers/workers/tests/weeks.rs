@@ -285,7 +285,7 @@ impl World {
             })
             .await;
         self.expect_kept(&self.newest_backup(), 13 * DAY, "it precedes an upgrade");
-        self.publish(|published| published.state.snapshot = Some(snapshot));
+        self.publish(|published| *published.state.edit_snapshot() = Some(snapshot));
     }
 
     /// Returns the backup or recovery point that `status` then advises to restore.

@@ -94,8 +94,8 @@ impl Installation {
             installation.kept = document;
         }
         let mut model = installation.begin().await;
-        // The simulated master assigns it.
-        model.state.framework_id = None;
+        // The simulated master assigns *it.
+        *model.state.edit_framework_id() = None;
         installation.restart_with(model);
         installation.world.roll_out().unwrap();
         installation

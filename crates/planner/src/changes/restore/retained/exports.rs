@@ -40,7 +40,7 @@ fn is_store_busy(draft: &Draft<'_>) -> bool {
     retained.any(|state| state.export().is_some())
         || draft
             .state
-            .replaced
+            .replaced()
             .iter()
             .any(|data| data.upload.is_some())
         || draft.effects.iter().any(asks_for_export)
@@ -67,7 +67,7 @@ pub(crate) fn record_upload(
 pub(crate) fn record_pass(model: &mut Model) {
     take_retained_volumes_out_of_ledger(model);
     for volume in known_volumes(model) {
-        if find(model, &volume).is_none() || model.state.uninstall.is_some() {
+        if find(model, &volume).is_none() || model.state.uninstall().is_some() {
             model.inventory.retained.remove(&volume);
             continue;
         }
@@ -94,7 +94,7 @@ fn take_retained_volumes_out_of_ledger(model: &mut Model) {
         .map(|former| former.placement.reservation_id.clone())
         .filter(|volume| {
             state
-                .replaced
+                .replaced()
                 .iter()
                 .any(|entry| entry.is_released_on(volume))
         })

@@ -86,7 +86,7 @@ pub fn volumes(model: &Model) -> Vec<RetainedVolume> {
             former_members: former.superseded.clone(),
         }
     };
-    model.state.abandoned.iter().map(describe).collect()
+    model.state.abandoned().iter().map(describe).collect()
 }
 
 /// Continues from the results of the previous scheduler. A volume counts as saved once its backups have been found.

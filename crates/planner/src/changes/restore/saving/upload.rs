@@ -10,9 +10,7 @@ use super::{pod_with, waits_for_space};
 use crate::changes::restore::jobs;
 use crate::model::Model;
 use crate::model::offer::ReservationId;
-use crate::model::state::{
-    Cluster, DataCopy, LedgerInput, PersistedState, ReplacedData, Upload,
-};
+use crate::model::state::{DataCopy, LedgerInput, PersistedState, ReplacedData, Upload};
 use crate::turn::draft::Draft;
 
 /// Executors report within seconds of their launch. Later, the copies that are known have to do.
@@ -21,10 +19,13 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 /// An export would slow the start of the new members, unless they wait for the space.
 pub(super) fn may_upload(draft: &Draft<'_>) -> bool {
     let state = &draft.state;
-    match state.cluster.phase() {
+    match state.cluster().phase() {
         ClusterPhase::Formed => {
-            let age = state.cluster.since().map(|since| draft.now().since(since));
-            state.staging.is_none()
+            let age = state
+                .cluster()
+                .since()
+                .map(|since| draft.now().since(since));
+            state.staging().is_none()
                 && (!state.is_restoring() || age >= Some(REPORTS_WITHIN))
         }
         ClusterPhase::Forming => waits_for_space(state),
@@ -44,9 +45,9 @@ pub(super) fn begin_upload(draft: &mut Draft<'_>, data: &mut ReplacedData) {
     if let Some(at) = data.failures.retry_at.filter(|at| *at > now) {
         return draft.wake_at(at);
     }
-    let born = draft.state.cluster.since();
+    let born = draft.state.cluster().since();
     // A member that joins late reports a copy that nobody knew of, and the others are asked only then.
-    let slots = draft.state.slots.values();
+    let slots = draft.state.slots().values();
     let steady =
         slots.filter(|slot| slot.failures().in_a_row == 0 && slot.updating().is_none());
     let joined =
@@ -150,7 +151,7 @@ pub(super) fn state<'m>(model: &'m Model, upload: &Upload) -> Option<&'m JobStat
 
 /// The upload that the executor on this volume has to do. The scheduler completes its URL.
 pub(crate) fn job(state: &PersistedState, id: &ReservationId) -> Option<Export> {
-    state.replaced.iter().find_map(|data| {
+    state.replaced().iter().find_map(|data| {
         let upload = data.upload.as_ref().filter(|it| it.from == *id)?;
         Some(Export {
             id: upload.since.0.to_string(),

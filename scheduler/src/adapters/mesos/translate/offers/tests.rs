@@ -228,7 +228,7 @@ fn reserver() -> Reserver {
 
 fn placement_in(offer: &Offer, network: Network) -> Placement {
     let mut state = samples::formed_state();
-    let pod = state.slots.remove(SlotName::of(0)).unwrap();
+    let pod = state.edit_slots().remove(SlotName::of(0)).unwrap();
     Placement {
         role: Some(offer.role.clone()),
         base: offer.base.clone(),

@@ -174,7 +174,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.list_agents(|agents| {
             agents.remove(1);
         });
-        let slot = scenario.model.state.slots.get_mut(POD).unwrap();
+        let slot = scenario.model.state.edit_slots().get_mut(POD).unwrap();
         slot.edit_placement().as_mut().unwrap().domain = Some(Domain {
             region: "north".into(),
             zone: "north-1".into(),
@@ -199,7 +199,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::VolumeUnread, |scenario| {
         let id = keep_former_volume(scenario);
-        scenario.model.state.unread_volumes.insert(id);
+        scenario.model.state.edit_unread_volumes().insert(id);
     }),
     (Code::OperationRefused, |scenario| {
         drop_reservations(scenario, 5)
@@ -227,7 +227,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         for pod in PODS {
             model
                 .state
-                .slots
+                .edit_slots()
                 .get_mut(pod)
                 .unwrap()
                 .edit_placement()
@@ -260,7 +260,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario
             .model
             .state
-            .volume_faults
+            .edit_volume_faults()
             .insert(id, VolumeFault::Unwritable);
     }),
     // A scheduler without persisted state.
@@ -350,8 +350,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         // After a minute without offers, pods without a member would leave their agents.
         scenario.subscribe();
         scenario.model.target.restore_from = Some("latest".into());
-        scenario.model.state.cluster = Cluster::default();
-        for slot in scenario.model.state.slots.values_mut() {
+        *scenario.model.state.edit_cluster() = Cluster::default();
+        for slot in scenario.model.state.edit_slots().values_mut() {
             (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
         }
         let why = "there is no complete backup".to_owned();
@@ -368,7 +368,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::ClientsRenew, |scenario| {
         enable_tls(scenario);
-        scenario.model.state.authority.rotation = Some(Rotation {
+        scenario.model.state.edit_authority().rotation = Some(Rotation {
             by: "alice".into(),
             since: scenario.model.clock,
             stage: RotationStage::Renew,
@@ -413,16 +413,20 @@ fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
     let id = ReservationId("former".into());
     let mut placement = placement(POD);
     placement.reservation_id = id.clone();
-    scenario.model.state.abandoned.push(AbandonedPlacement {
-        pod: POD.pod(),
-        placement,
-        since: scenario.model.clock,
-        why: "replaced".into(),
-        fate: Fate::KeepForOperator,
-        superseded: [].into(),
-        partial_since: None,
-        absent_since: None,
-    });
+    scenario
+        .model
+        .state
+        .edit_abandoned()
+        .push(AbandonedPlacement {
+            pod: POD.pod(),
+            placement,
+            since: scenario.model.clock,
+            why: "replaced".into(),
+            fate: Fate::KeepForOperator,
+            superseded: [].into(),
+            partial_since: None,
+            absent_since: None,
+        });
     id
 }
 
@@ -430,7 +434,7 @@ fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
 fn enable_tls(scenario: &mut Scenario) {
     let model = &mut scenario.model;
     model.target.tls = TlsStage::On;
-    for slot in model.state.slots.values_mut() {
+    for slot in model.state.edit_slots().values_mut() {
         *slot.edit_launch_config() = Some(model.target.launch_config(TlsStage::On));
     }
 }
@@ -499,7 +503,7 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
             "refused",
             Fate::GiveBack,
         );
-        scenario.model.state.abandoned.push(former);
+        scenario.model.state.edit_abandoned().push(former);
     });
     let refused = conditions
         .iter()

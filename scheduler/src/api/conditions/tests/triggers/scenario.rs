@@ -33,7 +33,7 @@ impl Scenario {
         };
         scenario.subscribe();
         let members = PODS.map(|pod| {
-            let member = scenario.model.state.slots[pod]
+            let member = scenario.model.state.slots()[pod]
                 .membership()
                 .enrolled()
                 .unwrap();
@@ -86,7 +86,7 @@ impl Scenario {
         self.apply(Event::HealthReported(HealthReport {
             format: FORMAT,
             pod,
-            generation: samples::formed_state().slots[pod].generation(),
+            generation: samples::formed_state().slots()[pod].generation(),
             links: Default::default(),
             is_data_deleted: false,
             diagnostics,
@@ -160,7 +160,7 @@ impl Scenario {
         end: TaskEnd,
         refusal: Option<Refusal>,
     ) {
-        let launch = self.model.state.slots[pod].launch().cloned().unwrap();
+        let launch = self.model.state.slots()[pod].launch().cloned().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id,
             agent_id: Some(launch.agent_id),
@@ -174,7 +174,7 @@ impl Scenario {
 
     /// The executor reports that etcd has exited once more.
     pub(super) fn crash(&mut self, pod: SlotName, crashes: u32) {
-        let launch = self.model.state.slots[pod].launch().cloned().unwrap();
+        let launch = self.model.state.slots()[pod].launch().cloned().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
             task_id: launch.task_id,
             agent_id: Some(launch.agent_id),
@@ -207,7 +207,7 @@ impl Scenario {
         if self
             .model
             .state
-            .slots
+            .slots()
             .get(pod)
             .is_some_and(|slot| slot.running().is_none())
         {
@@ -239,7 +239,7 @@ impl Scenario {
 
 /// Where the pod is in the healthy model.
 pub(super) fn placement(pod: SlotName) -> Placement {
-    samples::formed_state().slots[pod]
+    samples::formed_state().slots()[pod]
         .placement()
         .cloned()
         .unwrap()

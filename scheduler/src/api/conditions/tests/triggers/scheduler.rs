@@ -159,8 +159,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             Router::new().fallback(async move || (headers, [0_u8, 0, 0, 0, 2, 0x0a, 0])),
         );
         let mut published = Published::clone(&scheduler.state.published());
-        published.state.authentication = true;
-        for slot in published.state.slots.values_mut() {
+        *published.state.edit_authentication() = true;
+        for slot in published.state.edit_slots().values_mut() {
             let placement = slot.edit_placement().as_mut().unwrap();
             placement.address = Ipv4Addr::LOCALHOST.to_string();
             placement.needs.client_port = port;

@@ -141,7 +141,7 @@ fn a_switch_of_tls_that_waits_for_clients_is_not_undone() {
         let mut model = samples::healthy_model();
         model.target.tls = TlsStage::On;
         let launch_config = model.target.launch_config(stage);
-        for slot in model.state.slots.values_mut() {
+        for slot in model.state.edit_slots().values_mut() {
             *slot.edit_launch_config() = Some(launch_config.clone());
         }
         assert_eq!(is_rolled_out(&model), expected, "{stage:?}");

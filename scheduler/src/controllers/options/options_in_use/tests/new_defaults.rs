@@ -57,7 +57,7 @@ impl Service {
     }
 
     fn current_target(&self) -> (TargetId, StoredTarget) {
-        let id = self.store.load().unwrap().unwrap().state.target;
+        let id = self.store.load().unwrap().unwrap().state.target().clone();
         let stored = self.store.target(&id).unwrap().unwrap();
         (id, stored)
     }

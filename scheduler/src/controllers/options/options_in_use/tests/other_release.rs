@@ -6,7 +6,7 @@ use super::*;
 
 impl Service {
     fn current(&self) -> StoredTarget {
-        let id = self.store.load().unwrap().unwrap().state.target;
+        let id = self.store.load().unwrap().unwrap().state.target().clone();
         self.store.target(&id).unwrap().unwrap()
     }
 
@@ -17,7 +17,7 @@ impl Service {
         target.given = target.given.map(|given| merged(given, patch));
         self.store.put_target(&target.id(), &target).unwrap();
         let mut stored = self.store.load().unwrap().unwrap();
-        stored.state.target = target.id();
+        *stored.state.edit_target() = target.id();
         self.store.save(&stored.state, stored.version).unwrap();
         let last = self.store.start_options().unwrap().unwrap();
         self.store.put_start_options(&merged(last, patch)).unwrap();

@@ -55,9 +55,9 @@ impl World {
     pub(super) async fn save_retained_volume(&mut self) -> String {
         let mut model = samples::healthy_model();
         let pod = etcd_launch::SlotName::of(0);
-        let slot = model.state.slots.get_mut(pod).unwrap();
+        let slot = model.state.edit_slots().get_mut(pod).unwrap();
         let placement = slot.edit_placement().take().unwrap();
-        model.state.abandoned.push(AbandonedPlacement {
+        model.state.edit_abandoned().push(AbandonedPlacement {
             pod: pod.pod(),
             placement,
             since: self.now(),
@@ -96,7 +96,7 @@ impl World {
         let (backups, since) = (self.backups(), self.now());
         let set_stage = |world: &World, stage| {
             world.publish(|published| {
-                published.state.cluster.set_restore(Some(Restore {
+                published.state.edit_cluster().set_restore(Some(Restore {
                     what: source.to_owned(),
                     by: Initiator::Operator("alice".to_owned()),
                     number: 1,
@@ -157,10 +157,10 @@ impl World {
         let now = self.now();
         self.publish(|published| {
             let state = &mut published.state;
-            state.snapshot = None;
-            state.cluster.set_restore(None);
-            state.adopted = Some(now);
-            let cluster = state.cluster.edit_incarnation();
+            *state.edit_snapshot() = None;
+            state.edit_cluster().set_restore(None);
+            *state.edit_adopted() = Some(now);
+            let cluster = state.edit_cluster().edit_incarnation();
             cluster.since = now;
         });
         self.change_volumes(|volumes| {

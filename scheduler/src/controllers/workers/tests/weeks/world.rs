@@ -286,8 +286,8 @@ impl World {
         let member_id = MemberId(etcd.client.status().await.unwrap().member_id);
         self.etcd = Some(etcd);
         self.publish(|published| {
-            let cluster = restored.state.cluster.incarnation().unwrap().clone();
-            published.state.cluster =
+            let cluster = restored.state.cluster().incarnation().unwrap().clone();
+            *published.state.edit_cluster() =
                 match published.state.restore().filter(|it| it.is_under_way()) {
                     Some(restore) => Cluster::joining(cluster, restore.clone()),
                     None => Cluster::formed(cluster),
@@ -523,7 +523,7 @@ impl World {
                 );
             }
         }
-        if let Some(snapshot) = &self.site.published.borrow().state.snapshot {
+        if let Some(snapshot) = self.site.published.borrow().state.snapshot() {
             let exists = std::path::Path::new(&snapshot.path).exists();
             assert_eq!(
                 backups.repository.lacks(snapshot),

@@ -1,0 +1,184 @@
+//! The changes of the state. The cluster and each slot have transitions of their own.
+
+use super::*;
+use crate::model::adoption::Found;
+
+/// What a scheduler does at its start, before the planner runs.
+impl PersistedState {
+    /// Chooses the ID under which the framework subscribes.
+    pub fn set_framework(&mut self, id: FrameworkId) {
+        self.framework_id = Some(id);
+    }
+
+    /// Continues as another framework, since Mesos does not let a framework change its user.
+    pub fn change_framework_user(&mut self, id: FrameworkId, user: String) {
+        self.framework_user = Some(user);
+        self.set_framework(id);
+    }
+
+    /// Continues as another framework, since Mesos has removed this one. The reservations keep its ID in their labels.
+    pub fn replace_framework(&mut self, id: FrameworkId) {
+        let removed = self.framework_id.replace(id);
+        self.reserved_as = self.reserved_as.take().or(removed);
+    }
+
+    /// Makes this the current target. Operators' commands to the plans of the previous one end.
+    pub fn change_target(&mut self, target: TargetId, switches_tls: bool) {
+        self.overrides.target_changed(switches_tls);
+        self.target = target;
+    }
+
+    /// Gives the framework and each reservation without a user this one. A new state has none, and neither has a volume
+    /// that was adopted without a running task.
+    pub fn name_users(&mut self, user: &str) {
+        self.framework_user.get_or_insert_with(|| user.to_owned());
+        for placement in self.placements_mut() {
+            placement.user.get_or_insert_with(|| user.to_owned());
+        }
+    }
+
+    /// Gives the target another id. This happens when a new release stores more fields in
+    /// the target than the previous one.
+    pub fn rename_target(&mut self, to: &TargetId) {
+        let from = std::mem::replace(&mut self.target, to.clone());
+        let slots = self.slots.values_mut();
+        let failed =
+            slots.filter_map(|slot| Some(&mut slot.update_failure.as_mut()?.target));
+        let snapshot = self.snapshot.as_mut().map(|taken| &mut taken.target);
+        let overrides = &mut self.overrides;
+        let approved = overrides.update_approved.as_mut();
+        let approved = approved.into_iter().chain(overrides.tls_approved.as_mut());
+        for target in failed.chain(snapshot).chain(approved) {
+            if *target == from {
+                target.clone_from(to);
+            }
+        }
+    }
+}
+
+impl PersistedState {
+    /// The state of a service that was found without one. No member is known yet.
+    pub(crate) fn adopting(target: TargetId, found: &Found, now: Timestamp) -> Self {
+        let mut state = PersistedState {
+            framework_id: Some(found.framework_id.clone()),
+            framework_user: Some(found.framework_user.clone()),
+            reserved_as: found.reserved_as.clone(),
+            adopted: Some(now),
+            ..PersistedState::new(target)
+        };
+        state.cluster.apply(ClusterInput::VolumesFound(now));
+        state
+    }
+
+    /// Takes over the state of a service that was found. The target and the CAs stay those of this scheduler.
+    pub(crate) fn adopt(&mut self, found: PersistedState) {
+        let own = std::mem::replace(self, found);
+        self.target = own.target;
+        self.authority = own.authority;
+    }
+
+    /// See [`PersistedState::may_adopt_minority`].
+    pub(crate) fn allow_minority_adoption(&mut self, now: Timestamp) {
+        self.adopted = Some(now);
+    }
+
+    pub(crate) fn show_as_left(
+        &mut self,
+        reservations: impl IntoIterator<Item = ReservationId>,
+    ) {
+        self.shown_as_left.extend(reservations);
+    }
+
+    pub(crate) fn record_subscription(&mut self, id: FrameworkId) {
+        self.set_framework(id);
+        self.shown_as_left.clear();
+    }
+
+    pub(crate) fn record_snapshot(&mut self, taken: SnapshotTaken) {
+        self.snapshot = Some(taken);
+    }
+
+    pub(crate) fn record_authentication(&mut self, is_enabled: bool) {
+        self.authentication = is_enabled;
+        self.authentication_in_doubt = false;
+    }
+
+    /// Authentication may have been enabled or disabled, so etcd has to be asked.
+    pub(crate) fn doubt_authentication(&mut self) {
+        self.authentication_in_doubt = true;
+    }
+
+    pub(crate) fn set_root_password(&mut self, source: Option<String>) {
+        self.root_password = source;
+    }
+
+    pub(crate) fn set_client_addresses(&mut self, addresses: BTreeSet<String>) {
+        self.client_addresses = addresses;
+    }
+
+    pub(crate) fn set_unmanaged(&mut self, members: Vec<UnmanagedMember>) {
+        self.unmanaged = members;
+    }
+
+    pub(crate) fn begin_staging(&mut self, staging: Staging) {
+        self.staging = Some(staging);
+    }
+
+    pub(crate) fn end_staging(&mut self) -> Option<Staging> {
+        self.staging.take()
+    }
+
+    pub(crate) fn placements_mut(&mut self) -> impl Iterator<Item = &mut Placement> {
+        let former = self
+            .abandoned
+            .iter_mut()
+            .map(|former| &mut former.placement);
+        self.slots
+            .values_mut()
+            .filter_map(Slot::placement_mut)
+            .chain(former)
+    }
+}
+
+/// The parts of the state that have their own transitions, or one procedure that owns them.
+impl PersistedState {
+    pub(crate) fn cluster_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
+    pub(crate) fn slots_mut(&mut self) -> &mut Slots {
+        &mut self.slots
+    }
+
+    pub(crate) fn abandoned_mut(&mut self) -> &mut Vec<AbandonedPlacement> {
+        &mut self.abandoned
+    }
+
+    pub(crate) fn avoided_mut(&mut self) -> &mut BTreeMap<AgentId, AvoidedAgent> {
+        &mut self.avoided
+    }
+
+    pub(crate) fn overrides_mut(&mut self) -> &mut Overrides {
+        &mut self.overrides
+    }
+
+    pub(crate) fn rolling_restart_mut(&mut self) -> &mut Option<RollingRestart> {
+        &mut self.rolling_restart
+    }
+
+    pub(crate) fn maintenance_mut(&mut self) -> &mut Maintenance {
+        &mut self.maintenance
+    }
+
+    pub(crate) fn replaced_mut(&mut self) -> &mut Vec<ReplacedData> {
+        &mut self.replaced
+    }
+
+    pub(crate) fn authority_mut(&mut self) -> &mut Authority {
+        &mut self.authority
+    }
+
+    pub(crate) fn uninstall_mut(&mut self) -> &mut Option<Uninstall> {
+        &mut self.uninstall
+    }
+}
