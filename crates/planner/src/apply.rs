@@ -21,7 +21,9 @@ use crate::model::event::{Event, OperationStatus, OperationVerdict};
 use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::retries::Call;
-use crate::model::state::{ReplaceCause, Resize, ResizeStage, Slot, TargetId};
+use crate::model::state::{
+    PreviousTargets, ReplaceCause, Resize, ResizeStage, Slot, TargetId,
+};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::places::{amounts, giving_back};
@@ -196,7 +198,11 @@ impl Model {
                 restore::retained::release::discard(self, pod);
             }
             Event::KeptDataDiscarded => restore::saving::discard(&mut self.state),
-            Event::TargetChanged { id, target } => self.change_target(id, *target),
+            Event::TargetChanged {
+                id,
+                target,
+                previous,
+            } => self.change_target(id, *target, previous),
         }
         self.update_derived_state(now);
     }
@@ -286,10 +292,10 @@ impl Model {
     }
 
     /// Switches to another target. Errors of a refused target are dropped.
-    fn change_target(&mut self, id: TargetId, target: Target) {
+    fn change_target(&mut self, id: TargetId, target: Target, previous: PreviousTargets) {
         self.observed.target_since = self.clock;
         let switches_tls = self.target.tls != target.tls;
-        self.state.change_target(id.clone(), switches_tls);
+        self.state.change_target(id.clone(), previous, switches_tls);
         self.target_id = id;
         self.target = target;
         self.observed.target_errors.clear();

@@ -14,6 +14,7 @@ use etcd_config::{GivenOptions, Options};
 use etcd_planner::model::state::{SnapshotTaken, TargetId};
 use tokio::sync::watch;
 
+use crate::adapters::store::Entry;
 use crate::adapters::store::Store;
 use crate::adapters::store::option_keys;
 use crate::controllers::backups::full::{BackupRequest, FullBackups};
@@ -62,7 +63,7 @@ pub(crate) struct Backups {
     reconfiguring: tokio::sync::Mutex<()>,
     /// The target whose options are in effect.
     applied_target: watch::Sender<TargetId>,
-    persisted: Option<persisted::Entries>,
+    persisted: Option<Entry<persisted::Persisted>>,
 }
 
 impl Backups {

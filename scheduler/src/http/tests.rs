@@ -59,7 +59,7 @@ const WRITE: &str = "Bearer write-write-write";
 pub(crate) struct Service {
     pub(crate) state: ApiState,
     commands: mpsc::Receiver<Order>,
-    _published: watch::Sender<Arc<Published>>,
+    publisher: watch::Sender<Arc<Published>>,
     _directory: TempDir,
 }
 
@@ -136,7 +136,7 @@ impl Service {
                 }),
             },
             commands: received,
-            _published: sender,
+            publisher: sender,
             _directory: directory,
         }
     }

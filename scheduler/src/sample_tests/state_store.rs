@@ -217,20 +217,41 @@ fn the_start_options_lack_later_updates() {
 fn the_last_change_can_be_cancelled() {
     let state = State::with("entries/last-change.json");
     let store = state.open();
-    let [.., previous, current] = targets();
-    let before = store.options_before(&current).unwrap().unwrap();
+    let state = store.load().unwrap().unwrap().state;
+    let before = store.options_before(&state).unwrap().unwrap();
     assert_eq!(before["backup"]["store"], FIRST_STORE);
     assert_eq!(before["node"]["count"], 1);
-    assert_eq!(store.options_before(&previous).unwrap(), None);
+    let [.., previous, _] = targets();
+    assert_eq!(state.previous_targets().before_last_change, Some(previous));
+}
+
+#[test]
+fn a_last_change_that_is_outdated_or_damaged_is_dropped() {
+    let state = State::with("entries/last-change.json");
+    let store = state.open();
+    for entry in [r#"{"before":{},"after":{"node":{"count":9}}}"#, "7"] {
+        store.put_sample("last-change", entry);
+        let state = store.load().unwrap().unwrap().state;
+        assert_eq!(store.options_before(&state).unwrap(), None, "{entry}");
+    }
 }
 
 #[test]
 fn the_rollback_point_holds_for_the_current_target() {
     let state = State::with("entries/rollback-point.json");
     let store = state.open();
-    let [.., previous, current] = targets();
-    assert_eq!(store.rollback_point(&previous).unwrap(), None);
-    assert_eq!(store.rollback_point(&current).unwrap(), Some(previous));
+    let point = || {
+        let state = store.load().unwrap().unwrap().state;
+        state.previous_targets().rollback_point.clone()
+    };
+    let [.., previous, _] = targets();
+    assert_eq!(point(), Some(previous));
+
+    let of_another_target = r#"{"format":1,"value":{"target":"a","valid_for":"b"}}"#;
+    for entry in [of_another_target, r#"{"format":2}"#, "[]"] {
+        store.put_sample("rollback-point", entry);
+        assert_eq!(point(), None, "{entry}");
+    }
 }
 
 #[test]

@@ -168,12 +168,7 @@ pub(super) async fn build(
         started: Arc::new(started),
     };
     let model = &beginning.model;
-    api.set_rollback(&rollback::advice(
-        &api.store,
-        &api.started,
-        &model.target_id,
-        &model.state,
-    ));
+    api.set_rollback(&rollback::advice(&api.store, &api.started, &model.state));
     Ok(Components {
         owners: state_owners(&api)?,
         past: keeper(&api),

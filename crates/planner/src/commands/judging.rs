@@ -22,7 +22,7 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, ReplaceCause, ReplaceOptions, TargetId,
+    MaintenanceRequest, NewPlace, PreviousTargets, ReplaceCause, ReplaceOptions, TargetId,
 };
 use crate::model::target::Target;
 use crate::words::WouldLoseQuorum;
@@ -140,6 +140,8 @@ pub enum Command {
         id: TargetId,
         /// What is wanted from now on.
         target: Box<Target>,
+        /// What `update cancel` returns to from then on.
+        previous: PreviousTargets,
     },
     /// Restart a pod, even if only executors see the quorum.
     ForceRestartPod {
@@ -276,9 +278,16 @@ impl Command {
                 by,
                 skip_lost_agents,
             },
-            Command::ChangeTarget { id, target, .. } => {
-                Event::TargetChanged { id, target }
-            }
+            Command::ChangeTarget {
+                id,
+                target,
+                previous,
+                ..
+            } => Event::TargetChanged {
+                id,
+                target,
+                previous,
+            },
         }
     }
 }

@@ -15,8 +15,8 @@ use crate::model::offer::{
 use crate::model::plan_command::PlanCommand;
 use crate::model::programs::Programs;
 use crate::model::state::{
-    MaintenanceRequest, PersistedState, ReplaceOptions, RestoreSource, SnapshotTaken,
-    TargetId,
+    MaintenanceRequest, PersistedState, PreviousTargets, ReplaceOptions, RestoreSource,
+    SnapshotTaken, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -176,6 +176,8 @@ pub enum Event {
         id: TargetId,
         /// The new target.
         target: Box<Target>,
+        /// What `update cancel` returns to from then on.
+        previous: PreviousTargets,
     },
     /// A complete, checked snapshot is on the scheduler's disk.
     SnapshotTaken(SnapshotTaken),

@@ -1,10 +1,10 @@
 //! What must survive a crash of the scheduler.
 //!
-//! ## What is stored
+//! That is the framework ID, the cluster's IDs and lifecycle, and each member slot with its reservation, member, newest
+//! launch and failures. Offers, task states and the members' responses are observed again after a restart.
 //!
-//! The framework id, the cluster's ids and stage, and for every pod its place, member,
-//! newest launch and failures. Everything else (offers, task states, members' answers) is
-//! observed again after a restart.
+//! The fields are private. `view.rs` reads them, and `edits.rs` changes them. The cluster and each slot have their own
+//! transitions.
 //!
 //! The state is one value. It is replaced as a whole by compare-and-swap, and kept
 //! small: [`STATE_LIMIT_BYTES`].
@@ -29,6 +29,7 @@ mod maintenance;
 mod membership;
 mod placement;
 mod pods;
+mod previous_targets;
 mod reclaim;
 mod replaced;
 mod replacement;
@@ -41,6 +42,7 @@ mod transition;
 mod update;
 mod view;
 mod volume_fault;
+mod volume_save;
 
 pub use authority::{Authority, Rotation, RotationStage};
 pub use cluster::{Cluster, ClusterPhase, Incarnation};
@@ -59,6 +61,7 @@ pub use placement::{
     Resize, ResizeStage,
 };
 pub use pods::{SlotId, Slots};
+pub use previous_targets::PreviousTargets;
 pub use reclaim::{AutomaticRound, Compaction, Reclaim};
 pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
 pub(crate) use replacement::ReplaceInput;
@@ -73,8 +76,9 @@ pub(crate) use transition::{ClusterInput, RestoreRequest};
 pub use update::{FailureCause, FailureOutcome, Update, UpdateAttempt, UpdateFailure};
 pub(crate) use update::{UpdateInput, UpdatePermit, UpdateRestart, UpdateStage};
 pub use volume_fault::VolumeFault;
+pub(crate) use volume_save::VolumeSave;
 
-/// The format of the record that this release writes. The scheduler's state store converts the earlier ones.
+/// The format of the state that this release writes. The scheduler's state store converts the earlier ones.
 pub const STATE_FORMAT: u32 = 5;
 
 /// ZooKeeper, where the state can be stored, refuses values of 1 MB. A quarter of that
@@ -89,6 +93,7 @@ pub struct PersistedState {
     framework_id: Option<FrameworkId>,
     framework_user: Option<String>,
     target: TargetId,
+    previous_targets: PreviousTargets,
     cluster: Cluster,
     slots: Slots,
     abandoned: Vec<AbandonedPlacement>,
@@ -125,6 +130,8 @@ pub struct PersistedState {
     /// Volumes that may have data of a replaced cluster, and that no executor has read since.
     #[serde(default)]
     unread_volumes: BTreeSet<ReservationId>,
+    /// The retained volumes whose save was requested.
+    volume_saves: BTreeMap<ReservationId, VolumeSave>,
 }
 
 impl PersistedState {
@@ -135,6 +142,7 @@ impl PersistedState {
             framework_id: None,
             framework_user: None,
             target,
+            previous_targets: PreviousTargets::default(),
             cluster: Cluster::default(),
             slots: Slots::default(),
             abandoned: Vec::new(),
@@ -157,6 +165,7 @@ impl PersistedState {
             unmanaged: Vec::new(),
             unread_volumes: BTreeSet::new(),
             volume_faults: BTreeMap::new(),
+            volume_saves: BTreeMap::new(),
         }
     }
 }

@@ -243,7 +243,14 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     let sha256 = "0".repeat(64).parse().unwrap();
     target.program.executor = Some(ExecutorProgram { sha256, uri });
     let id = TargetId("other".into());
-    model.apply(Event::TargetChanged { id, target }, NOW);
+    model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        },
+        NOW,
+    );
     let decision = plan(&model, &turn_at(NOW));
     assert!(decision.to_string().contains(kill), "{decision}");
     let launch_config = decision.state.slots()[SlotName::of(2)]

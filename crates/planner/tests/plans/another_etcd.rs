@@ -31,7 +31,14 @@ fn wanting(version: &str, running: [&str; 3]) -> Model {
     let mut target = Box::new(model.target.clone());
     target.program = etcd(version);
     let id = TargetId("t2".into());
-    model.apply(Event::TargetChanged { id, target }, NOW);
+    model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        },
+        NOW,
+    );
     settle(&mut model);
     taken_by_all(&mut model);
     model

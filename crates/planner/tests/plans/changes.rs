@@ -38,7 +38,14 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
     target.tuning.heartbeat_interval_ms = 150;
     target.update_strategy = update_strategy;
     let id = TargetId("t2".into());
-    model.apply(Event::TargetChanged { id, target }, NOW);
+    model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        },
+        NOW,
+    );
     settle(&mut model);
     model
 }
@@ -149,7 +156,14 @@ fn a_change_supersedes_the_last_one() {
     let mut target = Box::new(model.target.clone());
     target.tuning.heartbeat_interval_ms = 200;
     let id = TargetId("t3".into());
-    model.apply(Event::TargetChanged { id, target }, NOW);
+    model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        },
+        NOW,
+    );
     check(
         model,
         "interrupt update",
@@ -394,7 +408,14 @@ fn members_that_are_not_wanted_leave_the_last_first() {
         let mut target = Box::new(model.target.clone());
         target.members = 1;
         let id = TargetId("t2".into());
-        model.apply(Event::TargetChanged { id, target }, NOW);
+        model.apply(
+            Event::TargetChanged {
+                id,
+                target,
+                previous: Default::default(),
+            },
+            NOW,
+        );
         settle(&mut model);
         drained(&mut model, SlotName::of(2));
         model

@@ -231,7 +231,14 @@ fn what_comes_first() {
             let mut target = Box::new(cared.model.target.clone());
             target.tuning.heartbeat_interval_ms = 150;
             let id = TargetId("t2".into());
-            cared.model.apply(Event::TargetChanged { id, target }, NOW);
+            cared.model.apply(
+                Event::TargetChanged {
+                    id,
+                    target,
+                    previous: Default::default(),
+                },
+                NOW,
+            );
         },
         "etcd-1: trying_options",
     );
@@ -385,7 +392,14 @@ fn a_smaller_quota_waits_for_a_smaller_database() {
     let mut target = Box::new(cared.model.target.clone());
     target.tuning.quota_backend_bytes = 128 * MIB;
     let id = TargetId("t2".into());
-    cared.model.apply(Event::TargetChanged { id, target }, NOW);
+    cared.model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        },
+        NOW,
+    );
     changes::taken_by_all(&mut cared.model);
     cared.all_say(|answer| answer.db_size_bytes = 128 * MIB);
     let said = cared.turn();

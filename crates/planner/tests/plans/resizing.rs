@@ -61,7 +61,11 @@ impl Run {
         let mut target = Box::new(self.model.target.clone());
         change(&mut target);
         let id = TargetId(format!("{}+", self.model.target_id.0));
-        let event = Event::TargetChanged { id, target };
+        let event = Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        };
         self.model.apply(event, self.now);
     }
 

@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SlotName;
-use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveError};
+use etcd_planner::changes::restore::retained::{self, SaveError};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -86,13 +86,11 @@ fn check_backup(hosts: &mut Hosts, result: Result<(), &str>) {
     hosts.pass(1);
 }
 
-/// The next scheduler gets the state and the stored results.
+/// The next scheduler gets only the persisted state.
 fn restart_scheduler(before: &Hosts) -> Hosts {
-    let volumes = retained::volumes(&before.run.model);
-    let results = volumes.iter().filter_map(RetainedVolume::result).collect();
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.run.model.state = before.run.model.state.clone();
-    retained::resume(&mut hosts.run.model, results);
+    retained::resume(&mut hosts.run.model);
     hosts.pass(5);
     hosts
 }

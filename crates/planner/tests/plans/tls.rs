@@ -17,7 +17,14 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     let mut target = Box::new(model.target.clone());
     target.tls = goal;
     let id = TargetId("t2".into());
-    model.apply(Event::TargetChanged { id, target }, NOW);
+    model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        },
+        NOW,
+    );
     for (pod, stage) in model.state.edit_slots().values_mut().zip(stages) {
         pod.edit_launch_config().as_mut().unwrap().tls = stage;
         let Membership::Voter(enrolled) = pod.edit_membership() else {

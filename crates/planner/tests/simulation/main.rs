@@ -689,6 +689,7 @@ fn rollouts_are_predicted() {
             let id = TargetId("t2".into());
             world.model.apply(
                 Event::TargetChanged {
+                    previous: Default::default(),
                     id,
                     target: Box::new(target),
                 },

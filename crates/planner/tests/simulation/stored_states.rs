@@ -19,7 +19,13 @@ fn parse<Sample: DeserializeOwned>(line: &str) -> Sample {
     let mut sample: Value = serde_json::from_str(line).unwrap();
     let id = String::deserialize(&sample["record"]["target"]).unwrap();
     let targets = [(id, Target::deserialize(&sample["target"]).unwrap())].into();
-    let state = migration::convert(&sample["record"], &targets, None).unwrap();
+    let state = migration::convert(
+        &sample["record"],
+        migration::Entries::default(),
+        &targets,
+        None,
+    )
+    .unwrap();
     sample["record"] = serde_json::to_value(state).unwrap();
     serde_json::from_value(sample).unwrap()
 }

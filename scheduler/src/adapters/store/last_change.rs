@@ -1,28 +1,15 @@
 //! The options before the last change, so that an operator can go back to them.
 
-use etcd_config::{Change, OptionRow, Options, find_option, merged, option_table};
+use etcd_config::{Change, OptionRow, Options, find_option, option_table};
+use etcd_planner::PersistedState;
 use etcd_planner::model::state::TargetId;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Store, StoreError, TARGET_LIMIT_BYTES, option_keys};
-
-const LAST_CHANGE_KEY: &str = "last-change";
-const WHAT: &str = "the last change of options";
-
-/// Both as an options file has them.
-#[derive(Default, Serialize, Deserialize)]
-struct LastChange {
-    before: Value,
-    after: Value,
-    /// The earlier values of those changed options that only a start of the scheduler sets.
-    #[serde(default)]
-    before_start: Option<Value>,
-}
+use super::{Store, StoreError, option_keys};
 
 /// Each host may keep etcd elsewhere, and no step back changes the binaries.
 /// Nor does it change options that this release does not know.
-fn revertible(options: &Value) -> Value {
+pub(super) fn revertible(options: &Value) -> Value {
     let mut options = option_keys::known(options);
     if let Some(Value::Object(scheduler)) = options.get_mut("scheduler") {
         scheduler.remove("etcd_dir");
@@ -42,76 +29,76 @@ fn is_set_at_start(change: &Change) -> bool {
     option_table().any(|row| row.name == change.option && row.change.only_at_start)
 }
 
-/// The values that these options have in a target, as an options file.
-fn values(changes: &[&Change], options: &Options) -> Option<Value> {
-    let (all, mut file) = (serde_json::to_value(options).ok()?, None::<Value>);
-    for (section, key) in changes.iter().filter_map(|it| it.option.split_once('.')) {
-        file.get_or_insert_default()[section][key] = all[section][key].clone();
-    }
-    file
-}
-
 impl Store {
-    /// The options that somebody had given before the last change led to this target. None if they
-    /// are not known, and after the way back.
-    ///
-    /// # Errors
-    ///
-    /// When they cannot be read.
+    /// The options that `update cancel` returns to unless the update has failed, as an options file has them.
     pub(crate) fn options_before(
         &self,
-        present: &TargetId,
+        state: &PersistedState,
     ) -> Result<Option<Value>, StoreError> {
-        let Some(last) = self.value::<LastChange>(LAST_CHANGE_KEY, WHAT)? else {
-            return Ok(None);
-        };
-        // A crash, or an earlier release, may have left another change unnoted.
-        let is_present = self.given(present)? == Some(revertible(&last.after));
-        Ok(is_present.then(|| {
-            last.before_start
-                .iter()
-                .map(option_keys::known)
-                .fold(revertible(&last.before), |options, at_start| {
-                    merged(options, &at_start)
-                })
-        }))
+        match &state.previous_targets().before_last_change {
+            Some(before) => self.options_to_return(before, state.target()),
+            None => Ok(None),
+        }
     }
 
-    /// Notes that the service was brought from one target to another. The way back does not count as
-    /// a change. Otherwise, an operator who goes back twice would be where they began.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be written.
-    pub(crate) fn note_change(
+    /// The options file that leads back from the target `current` to the target `earlier`.
+    pub(super) fn options_to_return(
         &self,
-        from: &TargetId,
-        to: &TargetId,
-    ) -> Result<(), StoreError> {
-        let (Some(before), Some(after)) = (self.given(from)?, self.given(to)?) else {
-            return Ok(());
+        earlier: &TargetId,
+        current: &TargetId,
+    ) -> Result<Option<Value>, StoreError> {
+        self.options_file(earlier, &self.changes(earlier, current)?)
+    }
+
+    /// The options that were given for a target, and its values of those changed options that only a start of the
+    /// scheduler sets.
+    fn options_file(
+        &self,
+        id: &TargetId,
+        changes: &[Change],
+    ) -> Result<Option<Value>, StoreError> {
+        let Some(mut file) = self.given(id)? else {
+            return Ok(None);
         };
-        let changes = self.changes(from, to)?;
-        let at_start: Vec<_> = changes.iter().filter(|it| is_set_at_start(it)).collect();
-        // Other binaries come with a package version, which no option takes back.
-        let has_other_binaries = changes.iter().any(names_a_binary);
-        if before == after && at_start.is_empty() && !has_other_binaries {
-            return Ok(());
+        let values = self.options(id)?.map(|options| options.to_json());
+        for change in changes.iter().filter(|change| is_set_at_start(change)) {
+            if let (Some(values), Some((section, key))) =
+                (&values, change.option.split_once('.'))
+            {
+                file[section][key] = values[section][key].clone();
+            }
         }
-        let before_start = self.options(from)?.and_then(|it| values(&at_start, &it));
-        let after_start = self.options(to)?.and_then(|it| values(&at_start, &it));
-        let is_way_back = self.options_before(from)?
-            == Some(after_start.iter().fold(after.clone(), merged));
-        let change = match is_way_back || has_other_binaries {
-            true => LastChange::default(),
-            false => LastChange {
-                before,
-                after,
-                before_start,
-            },
+        Ok(Some(file))
+    }
+
+    /// The target before the last change of options, once `new` has replaced `old`. `earlier` is that target while `old`
+    /// is the current one.
+    ///
+    /// A rollback does not count as a change. Otherwise, an operator who cancels twice would be where they began.
+    pub(crate) fn before_last_change(
+        &self,
+        earlier: Option<&TargetId>,
+        old: &TargetId,
+        new: &TargetId,
+    ) -> Result<Option<TargetId>, StoreError> {
+        let changes = self.changes(old, new)?;
+        let (Some(old_options), Some(new_options)) =
+            (self.given(old)?, self.options_file(new, &changes)?)
+        else {
+            return Ok(None);
         };
-        // Two targets are in it.
-        self.put_value(LAST_CHANGE_KEY, WHAT, &change, 2 * TARGET_LIMIT_BYTES)
+        // Other binaries come with a package version, which no option takes back.
+        if changes.iter().any(names_a_binary) {
+            return Ok(None);
+        }
+        if old_options == new_options {
+            return Ok(earlier.cloned());
+        }
+        let is_rollback = match earlier {
+            Some(earlier) => self.options_to_return(earlier, old)? == Some(new_options),
+            None => false,
+        };
+        Ok((!is_rollback).then(|| old.clone()))
     }
 
     /// The options that an operator has changed between two targets.
@@ -144,7 +131,7 @@ impl Store {
             .and_then(|stored| option_keys::read(&stored.options).ok()))
     }
 
-    fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
+    pub(super) fn given(&self, id: &TargetId) -> Result<Option<Value>, StoreError> {
         Ok(self
             .target(id)?
             .and_then(|it| it.given.as_ref().map(revertible)))
@@ -183,11 +170,13 @@ mod tests {
             let store = store_with_targets(&directory);
             let ids: Vec<TargetId> =
                 way.split(' ').map(|name| TargetId(name.into())).collect();
+            let mut before = None;
             for step in ids.windows(2) {
-                store.note_change(&step[0], &step[1]).unwrap();
+                before = store
+                    .before_last_change(before.as_ref(), &step[0], &step[1])
+                    .unwrap();
             }
-            let before = store.options_before(ids.last().unwrap()).unwrap();
-            assert_eq!(before, expected.map(|name| json!(name)), "{way}");
+            assert_eq!(before, expected.map(|name| TargetId(name.into())), "{way}");
         }
         check("a", None);
         check("a b", Some("a"));
@@ -198,14 +187,5 @@ mod tests {
         check("a b a c", Some("a"));
         check("a b c b", None);
         check("old b", None);
-    }
-
-    #[test]
-    fn a_change_that_was_not_noted_is_not_skipped() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = store_with_targets(&directory);
-        let [a, b, c] = ["a", "b", "c"].map(|name| TargetId(name.to_owned()));
-        store.note_change(&a, &b).unwrap();
-        assert_eq!(store.options_before(&c).unwrap(), None);
     }
 }

@@ -34,7 +34,7 @@ mod migration;
 pub(crate) mod option_keys;
 mod partial_restore;
 mod past;
-mod rollback_point;
+
 mod sealed;
 pub(crate) mod stable_uuid;
 mod upgrade;

@@ -11,6 +11,7 @@ mod backup_state;
 mod defaults;
 mod executors;
 mod partial_restore;
+mod previous_targets;
 mod secret_digests;
 mod state;
 mod stored_state;
@@ -55,11 +56,11 @@ impl Store {
 }
 
 /// A scheduler starts without an optional entry that it cannot read, so such an entry does not prevent the upgrade.
-fn skip_if_damaged(step: Result<(), StoreError>) -> Result<(), StoreError> {
+fn skip_if_damaged<T: Default>(step: Result<T, StoreError>) -> Result<T, StoreError> {
     match step {
         Err(error @ (StoreError::Damaged { .. } | StoreError::Newer { .. })) => {
             warn!(%error, "the upgrade drops an entry of the state store that it cannot read");
-            Ok(())
+            Ok(T::default())
         }
         result => result,
     }

@@ -20,10 +20,11 @@ use etcd_config::{
 };
 
 use etcd_planner::Model;
+use etcd_planner::PersistedState;
 use etcd_planner::model::state::TargetId;
 
 use super::preview;
-use crate::adapters::store::{Store, StoredTarget, option_keys};
+use crate::adapters::store::{StoredTarget, option_keys};
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, answer, asking, conditions, from_store};
 use crate::controllers::options::options_in_use::rollback::{self, Rollback};
@@ -324,9 +325,9 @@ pub(crate) async fn previous_options(
     state: &ApiState,
     published: &Published,
 ) -> Result<serde_json::Value, Refused> {
-    let id = published.target_id.clone();
+    let persisted = published.state.clone();
     if conditions::has_failed_update(published) {
-        return match find_rollback(state, id, published).await? {
+        return match find_rollback(state, persisted).await? {
             Rollback::Cancel(options) => Ok(options),
             other => {
                 let advice = other.alternative().map(|remedy| remedy.text);
@@ -345,18 +346,18 @@ pub(crate) async fn previous_options(
         // The last change was refused at the start. The stored one is an earlier change.
         return Err(no_previous(NOTHING_BEFORE));
     }
-    let options = from_store(state, move |store| store.options_before(&id)).await?;
+    let options =
+        from_store(state, move |store| store.options_before(&persisted)).await?;
     options.ok_or_else(|| no_previous(NOTHING_BEFORE))
 }
 
 async fn find_rollback(
     state: &ApiState,
-    target: TargetId,
-    published: &Published,
+    persisted: PersistedState,
 ) -> Result<Rollback, Refusal> {
-    let (started, persisted) = (Arc::clone(&state.started), published.state.clone());
+    let started = Arc::clone(&state.started);
     from_store(state, move |store| {
-        rollback::after_failure(store, &started, &target, &persisted)
+        rollback::after_failure(store, &started, &persisted)
     })
     .await
 }
@@ -459,13 +460,28 @@ pub(crate) async fn take(
         return Ok(None);
     }
     let target = Box::new(wanted.target.clone());
-    let to = id.clone();
+    let before = Model::new(
+        published.target_id.clone(),
+        published.target.clone(),
+        published.state.clone(),
+    );
     let key = id.clone();
-    from_store(state, move |store| store.put_target(&key, &wanted)).await?;
+    let previous = from_store(state, move |store| {
+        store.put_target(&key, &wanted)?;
+        rollback::previous_targets(store, &before, &key)
+    })
+    .await?;
+    let mut changed = published.state.clone();
+    changed.change_target(
+        id.clone(),
+        previous.clone(),
+        published.target.tls != target.tls,
+    );
     let command = Command::ChangeTarget {
         from: published.target_id.clone(),
         id,
         target,
+        previous,
     };
     match asking::ask_loop(state, by.clone(), command).await {
         Err(Refusal::Command(CommandRefusal::OtherTarget(present))) => {
@@ -482,18 +498,8 @@ pub(crate) async fn take(
         .await;
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();
-    let before = Model::new(
-        published.target_id.clone(),
-        published.target.clone(),
-        published.state.clone(),
-    );
-    let current = to.clone();
-    let note = move |store: &Store| {
-        rollback::record_change(store, &before, &to)?;
-        store.put_start_options(&given)
-    };
-    from_store(state, note).await?;
-    let rollback = find_rollback(state, current, published).await;
+    from_store(state, move |store| store.put_start_options(&given)).await?;
+    let rollback = find_rollback(state, changed).await;
     state.set_rollback(&rollback.unwrap_or(Rollback::Unknown));
     Ok(None)
 }

@@ -21,7 +21,7 @@
 use etcd_config::load::Loaded;
 use etcd_config::{Change, GivenOptions, Options, Refusal};
 use etcd_planner::model::offer::FrameworkId;
-use etcd_planner::model::state::TargetId;
+use etcd_planner::model::state::{PreviousTargets, TargetId};
 use etcd_planner::{Model, PersistedState};
 
 use crate::adapters::store::{Store, StoreError, StoredTarget};
@@ -148,19 +148,19 @@ pub(crate) fn begin(
         && so_far.is_some()
         && found.programs == held.programs;
     let (id, wanted) = store_target(store, &held.options, &held.given, held.programs)?;
+    let mut previous = PreviousTargets::default();
     if let Some(so_far) = &so_far {
         let mut target = so_far.target.clone();
         target.program = found.programs.clone();
         let before = new_model(state.target().clone(), target, state.clone());
-        rollback::record_change(store, &before, &id)?;
+        previous = rollback::previous_targets(store, &before, &id)?;
     }
     if is_as_before {
-        state.rename_target(&id);
-    }
-    if *state.target() != id {
+        state.rename_target(&id, previous);
+    } else if *state.target() != id {
         let tls_so_far = so_far.map(|it| it.target.tls);
         let switches_tls = tls_so_far != Some(wanted.target.tls);
-        state.change_target(id.clone(), switches_tls);
+        state.change_target(id.clone(), previous, switches_tls);
     }
     let user = &held.options.service.user;
     let is_unused = !state.has_begun() && state.placements().next().is_none();
@@ -170,7 +170,7 @@ pub(crate) fn begin(
         let id = FrameworkId(uuid::Uuid::new_v4().to_string());
         state.change_framework_user(id, user.clone());
     }
-    // For records that name no user yet.
+    // For states that name no user yet.
     state.name_users(&held.options.service.user);
 
     let version = match state == found.stored.state {

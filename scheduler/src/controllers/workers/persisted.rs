@@ -8,7 +8,7 @@ use etcd_api::backups::{Backup, BackupState, VerifiedMoment};
 use etcd_backup::catalog::TimelineInfo;
 use etcd_config::Options;
 use etcd_planner::Model;
-use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveResult};
+use etcd_planner::changes::restore::retained;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -22,9 +22,6 @@ use crate::controllers::backups::sandboxes::SandboxStore;
 use crate::controllers::context::Context;
 
 const KEY: &str = "backup-state";
-
-/// How the saves of retained volumes have ended. Releases before 1.7.0 leave it as it is.
-const VOLUMES_KEY: &str = "retained-volumes";
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -67,13 +64,6 @@ struct Continuous {
     progress: Progress,
 }
 
-pub(super) struct Entries {
-    state: Entry<Persisted>,
-    volumes: Entry<Vec<SaveResult>>,
-    /// The results that the previous scheduler has left.
-    earlier_saves: Vec<SaveResult>,
-}
-
 impl Backups {
     /// Continues from the previous scheduler, and writes only while this one holds the lock.
     pub(crate) fn open(
@@ -82,7 +72,7 @@ impl Backups {
         store: &Arc<Store>,
     ) -> Result<Self, StoreError> {
         let (entry, mut saved) = Entry::<Persisted>::open(store, KEY)?;
-        let (volumes, earlier_saves) = Entry::open(store, VOLUMES_KEY)?;
+
         let target_id = context.published.borrow().target_id.clone();
         let given = store
             .target(&target_id)?
@@ -93,11 +83,7 @@ impl Backups {
             findings.is_migration_incomplete = saved.is_migration_incomplete
         });
         let backups = Backups {
-            persisted: Some(Entries {
-                state: entry,
-                volumes,
-                earlier_saves,
-            }),
+            persisted: Some(entry),
             ..Backups::with_context(options, &given, context)
         };
         if saved.store != backups.repository.config().url {
@@ -138,9 +124,7 @@ impl Backups {
 
     /// Gives the planner the results of earlier saves. That has to precede any retention, since it pins their backups.
     pub(crate) fn resume_saves(&self, model: &mut Model) {
-        if let Some(entries) = &self.persisted {
-            retained::resume(model, entries.earlier_saves.clone());
-        }
+        retained::resume(model);
         self.context
             .retained_volumes
             .send_replace(retained::volumes(model));
@@ -158,14 +142,8 @@ impl Backups {
     }
 
     pub(crate) async fn persist(&self) {
-        if let Some(entries) = &self.persisted {
-            tokio::join!(
-                entries.state.save(|| self.to_persisted()),
-                entries.volumes.save(|| {
-                    let volumes = self.context.retained_volumes.borrow();
-                    volumes.iter().filter_map(RetainedVolume::result).collect()
-                })
-            );
+        if let Some(entry) = &self.persisted {
+            entry.save(|| self.to_persisted()).await;
         }
     }
 

@@ -52,7 +52,7 @@ impl Changing {
         let Service {
             mut state,
             mut commands,
-            _published: sender,
+            publisher: sender,
             _directory,
         } = Service::of(&model);
         let mut wanted = first_target(state.artifacts.served().clone());
@@ -191,13 +191,26 @@ impl Changing {
 
 /// As the event loop does.
 fn judge(model: &mut Model, command: Command) -> Result<(), CommandRefusal> {
-    let Command::ChangeTarget { from, id, target } = command else {
+    let Command::ChangeTarget {
+        from,
+        id,
+        target,
+        previous,
+    } = command
+    else {
         panic!("not asked for here: {command}");
     };
     if from != model.target_id {
         return Err(CommandRefusal::OtherTarget(model.target_id.clone()));
     }
-    model.apply(Event::TargetChanged { id, target }, samples::NOW);
+    model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous,
+        },
+        samples::NOW,
+    );
     Ok(())
 }
 

@@ -386,7 +386,10 @@ fn note_a_change(service: &Service) {
         };
         service.state.store.put_target(id, &stored).unwrap();
     }
-    service.state.store.note_change(&before, &present).unwrap();
+    let mut published = Published::clone(&service.state.published());
+    *published.state.edit_target() = present;
+    published.state.edit_previous_targets().before_last_change = Some(before);
+    service.publisher.send_replace(Arc::new(published));
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use etcd_launch::volume_jobs::KeptData;
 pub(crate) use self::exports::{job, record_issued, record_pass, record_upload};
 pub use self::release::ReleaseError;
 pub(crate) use self::results::progress;
-pub use self::results::{RetainedVolume, SaveResult, resume, volumes};
+pub use self::results::{RetainedVolume, resume, volumes};
 use crate::changes::lifecycle::selection;
 use crate::health::quorum;
 use crate::model::Model;
@@ -177,9 +177,10 @@ fn step(model: &mut Model, volume: &ReservationId, input: Input<'_>) {
     }
 }
 
-/// Sets a state, and the protection in the record that follows from it.
+/// Sets a state, and the protection in the persisted state that follows from it.
 fn enter(model: &mut Model, volume: &ReservationId, state: VolumeState) {
     let persisted = &mut model.state;
+    persisted.record_volume_state(volume, &state);
     match state {
         VolumeState::Unread => {
             model.inventory.retained.remove(volume);

@@ -23,9 +23,15 @@ impl PersistedState {
     }
 
     /// Makes this the current target. Operators' commands to the plans of the previous one end.
-    pub fn change_target(&mut self, target: TargetId, switches_tls: bool) {
+    pub fn change_target(
+        &mut self,
+        target: TargetId,
+        previous: PreviousTargets,
+        switches_tls: bool,
+    ) {
         self.overrides.target_changed(switches_tls);
         self.target = target;
+        self.previous_targets = previous;
     }
 
     /// Gives the framework and each reservation without a user this one. A new state has none, and neither has a volume
@@ -39,7 +45,8 @@ impl PersistedState {
 
     /// Gives the target another id. This happens when a new release stores more fields in
     /// the target than the previous one.
-    pub fn rename_target(&mut self, to: &TargetId) {
+    pub fn rename_target(&mut self, to: &TargetId, previous: PreviousTargets) {
+        self.previous_targets = previous;
         let from = std::mem::replace(&mut self.target, to.clone());
         let slots = self.slots.values_mut();
         let failed =
@@ -74,6 +81,7 @@ impl PersistedState {
     pub(crate) fn adopt(&mut self, found: PersistedState) {
         let own = std::mem::replace(self, found);
         self.target = own.target;
+        self.previous_targets = own.previous_targets;
         self.authority = own.authority;
     }
 

@@ -17,6 +17,7 @@ editable!(PersistedState {
     edit_framework_id => framework_id: Option<FrameworkId>,
     edit_framework_user => framework_user: Option<String>,
     edit_target => target: TargetId,
+    edit_previous_targets => previous_targets: PreviousTargets,
     edit_cluster => cluster: Cluster,
     edit_slots => slots: Slots,
     edit_abandoned => abandoned: Vec<AbandonedPlacement>,

@@ -19,6 +19,11 @@ impl PersistedState {
         &self.target
     }
 
+    /// The targets to which `update cancel` returns.
+    pub fn previous_targets(&self) -> &PreviousTargets {
+        &self.previous_targets
+    }
+
     /// The cluster, with its newest restore.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster

@@ -469,7 +469,11 @@ impl World {
         };
         self.note(|| format!("target: TLS {:?}", target.tls));
         let id = TargetId(format!("{}-{:?}", self.model.target_id.0, target.tls));
-        self.inbox.push(Event::TargetChanged { id, target });
+        self.inbox.push(Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        });
     }
 
     /// Another user, whose members need volumes of their own.
@@ -479,7 +483,11 @@ impl World {
         let mut target = Box::new(self.model.target.clone());
         target.user = user.into();
         let id = TargetId(format!("{}-{user}", self.model.target_id.0));
-        self.inbox.push(Event::TargetChanged { id, target });
+        self.inbox.push(Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        });
     }
 
     /// Another etcd, or one before.
@@ -495,7 +503,11 @@ impl World {
         let heartbeat = [100, 100, 150, NEVER_STARTS][self.pick(4)];
         target.tuning.heartbeat_interval_ms = heartbeat;
         let id = TargetId(format!("{version}-{heartbeat}"));
-        self.inbox.push(Event::TargetChanged { id, target });
+        self.inbox.push(Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        });
     }
 
     /// What the scheduler asks when it starts: whether what is wanted may come after
@@ -531,7 +543,11 @@ impl World {
         target.program.clone_from(&newest.program);
         self.note(|| format!("target: the newest etcd, {:?}", target.program.version));
         let id = TargetId(format!("newest-{}", self.tick));
-        self.inbox.push(Event::TargetChanged { id, target });
+        self.inbox.push(Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        });
     }
 
     /// Members are to have more memory or less, or another port; more than any agent
@@ -568,7 +584,11 @@ impl World {
             "{}-{mem}-{client_port}-{volume}",
             self.model.target_id.0
         ));
-        self.inbox.push(Event::TargetChanged { id, target });
+        self.inbox.push(Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        });
     }
 
     pub(super) fn set_target(&mut self, members: u16, heartbeat: u64) {
@@ -577,7 +597,11 @@ impl World {
         target.members = members;
         target.tuning.heartbeat_interval_ms = heartbeat;
         let id = TargetId(format!("t-{members}-{heartbeat}"));
-        self.inbox.push(Event::TargetChanged { id, target });
+        self.inbox.push(Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        });
     }
 
     /// Somebody with a shell: pauses a pod, lets it go on, or changes the members

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{SlotName, SupersededIdentity};
-use etcd_planner::changes::restore::retained::{self, RetainedVolume, SaveResult};
+use etcd_planner::changes::restore::retained;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::retained::{BackupChecks, VolumeBackup, VolumeState};
@@ -30,8 +30,7 @@ pub(super) struct Saves {
     next_id: u64,
     /// Uploads that are being read back: until which tick, their secrets, and what they have.
     uploads: Vec<(u64, String, Option<Backup>)>,
-    /// The entry of the state store.
-    stored: Vec<SaveResult>,
+
     /// The volumes whose data is too damaged for any backup.
     unreadable: BTreeSet<ReservationId>,
     /// The kinds of results that the checks have seen.
@@ -98,10 +97,7 @@ impl World {
     /// A scheduler starts, and has only what the state store has.
     pub(super) fn resume_saves(&mut self) {
         self.saves.uploads.clear();
-        if !self.stored.has_begun() {
-            self.saves.stored.clear();
-        }
-        retained::resume(&mut self.model, self.saves.stored.clone());
+        retained::resume(&mut self.model);
     }
 
     /// What the operator, the scheduler's backup workers and the store do in one tick.
@@ -135,7 +131,7 @@ impl World {
             (id.clone(), result)
         };
         let checks: BackupChecks = pinned.into_iter().map(check).collect();
-        self.saves.stored = volumes.iter().filter_map(RetainedVolume::result).collect();
+
         if !checks.is_empty() {
             self.observe(Observation::VolumeBackups(checks));
         }

@@ -104,8 +104,14 @@ impl World {
         }
         let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
         let target = Box::new(target);
-        self.model
-            .apply(Event::TargetChanged { id, target }, self.now);
+        self.model.apply(
+            Event::TargetChanged {
+                id,
+                target,
+                previous: Default::default(),
+            },
+            self.now,
+        );
     }
 
     /// Runs until the member slots have changed so many times. Returns whether the update has ended before.

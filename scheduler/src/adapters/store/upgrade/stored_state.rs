@@ -1,11 +1,11 @@
-//! Reads the state of an earlier release, together with the targets that its conversion needs.
+//! Reads the state of an earlier release, together with the entries and targets that its conversion needs.
 
 use etcd_planner::model::state::TargetId;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::state::{self, Targets};
-use crate::adapters::store::{Store, StoreError, StoredState};
+use super::state::{self, Entries, SaveResult, Targets};
+use crate::adapters::store::{Entry, Store, StoreError, StoredState};
 
 #[derive(Deserialize)]
 struct EarlierEntry {
@@ -19,6 +19,7 @@ impl Store {
         json: &[u8],
     ) -> Result<StoredState, StoreError> {
         let what = "the persisted state";
+        let damaged = |error| self.damaged(format!("{what} cannot be parsed: {error}"));
         let entry: EarlierEntry = self.parse(what, json)?;
         let mut targets = Targets::new();
         for id in self.targets()? {
@@ -26,11 +27,19 @@ impl Store {
                 targets.insert(id.0, stored.target);
             }
         }
-        let current = TargetId::deserialize(&entry.record["target"]).ok();
-        let options = current.map(|id| self.options(&id)).transpose()?.flatten();
-        let role = options.map(|options| options.service.role());
-        let state = state::convert(&entry.record, &targets, role.as_deref())
-            .map_err(|error| self.damaged(format!("{what} cannot be parsed: {error}")))?;
+        let current = TargetId::deserialize(&entry.record["target"]).map_err(damaged)?;
+        let role = self
+            .options(&current)?
+            .map(|options| options.service.role());
+        let entries = Entries {
+            previous_targets: self.convert_previous_targets(&current)?,
+            retained_volumes: Entry::<Vec<SaveResult>>::read_or_default(
+                self,
+                "retained-volumes",
+            )?,
+        };
+        let state = state::convert(&entry.record, entries, &targets, role.as_deref())
+            .map_err(damaged)?;
 
         Ok(StoredState {
             version: entry.version,

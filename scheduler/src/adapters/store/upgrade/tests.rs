@@ -250,7 +250,9 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
     let entry: Value =
         serde_json::from_slice(&release::read("entries/current.json")).unwrap();
     let mut stored = entry["record"].clone();
-    let intact = super::state::convert(&stored, &Default::default(), None).unwrap();
+    let intact =
+        super::state::convert(&stored, Default::default(), &Default::default(), None)
+            .unwrap();
     let cluster_id = stored["cluster"]["Formed"]["cluster_id"].clone();
     for slot in stored["pods"].as_object_mut().unwrap().values_mut() {
         let member_id = slot["launch"]["member_id"].clone();
@@ -258,7 +260,9 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
         slot["superseded"] = json!([{"cluster_id": cluster_id, "member_id": member_id}]);
     }
 
-    let repaired = super::state::convert(&stored, &Default::default(), None).unwrap();
+    let repaired =
+        super::state::convert(&stored, Default::default(), &Default::default(), None)
+            .unwrap();
     assert_eq!(repaired.slots().values().count(), 3);
     for (name, slot) in repaired.slots().iter() {
         let member = intact.slots()[name].membership().enrolled().unwrap();
@@ -274,6 +278,8 @@ fn a_volume_that_was_due_for_release_needs_a_quorum() {
     let mut stored = entry["record"].clone();
     stored["abandoned"][0]["awaits_approval"] = json!(false);
     stored["abandoned"][0]["can_be_missed"] = json!(true);
-    let state = super::state::convert(&stored, &Default::default(), None).unwrap();
+    let state =
+        super::state::convert(&stored, Default::default(), &Default::default(), None)
+            .unwrap();
     assert_eq!(state.abandoned()[0].fate, Fate::Superseded);
 }

@@ -10,7 +10,7 @@ use etcd_config::{
 };
 use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout;
-use etcd_planner::model::state::{Slot, TargetId};
+use etcd_planner::model::state::{PreviousTargets, Slot, TargetId};
 use etcd_planner::{Model, PersistedState, has_failed_update};
 use serde_json::Value;
 
@@ -57,28 +57,31 @@ impl Rollback {
     }
 }
 
-/// Records that the target of `before` is replaced by `new`, so that `update cancel` can undo that.
-pub(crate) fn record_change(
+/// What `update cancel` returns to once `new` has replaced the target of `before`.
+pub(crate) fn previous_targets(
     store: &Store,
     before: &Model,
     new: &TargetId,
-) -> Result<(), StoreError> {
-    let old = &before.target_id;
+) -> Result<PreviousTargets, StoreError> {
+    let (old, previous) = (&before.target_id, before.state.previous_targets());
     if old == new {
-        return Ok(());
+        return Ok(previous.clone());
     }
     let has_failed = has_failed_update(before);
-    let point = if !has_failed && is_rolled_out(before) {
+    let rollback_point = if !has_failed && is_rolled_out(before) {
         Some(old.clone())
     } else {
-        store.rollback_point(old)?
+        previous.rollback_point.clone()
     };
-    let Some(point) = point else {
-        return store.note_change(old, new);
+    let before_last_change = match &rollback_point {
+        // Options that have failed are nothing to return to.
+        Some(point) if has_failed => store.before_last_change(None, point, new)?,
+        _ => store.before_last_change(previous.before_last_change.as_ref(), old, new)?,
     };
-    store.put_rollback_point(new, &point)?;
-    // Options that have failed are nothing to return to.
-    store.note_change(if has_failed { &point } else { old }, new)
+    Ok(PreviousTargets {
+        rollback_point,
+        before_last_change,
+    })
 }
 
 /// Whether the service has members, and they all run its target. A switch of TLS that waits for the clients counts,
@@ -116,29 +119,27 @@ fn is_trying_new_options(slot: &Slot) -> bool {
 pub(crate) fn advice(
     store: &Store,
     started: &Started,
-    current: &TargetId,
     state: &PersistedState,
 ) -> Rollback {
-    after_failure(store, started, current, state).unwrap_or_else(|error| {
+    after_failure(store, started, state).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the previous options");
         Rollback::Unknown
     })
 }
 
-/// How to undo the update to the target `current`, if it fails.
+/// How to undo the update to the current target, if it fails.
 pub(crate) fn after_failure(
     store: &Store,
     started: &Started,
-    current: &TargetId,
     state: &PersistedState,
 ) -> Result<Rollback, StoreError> {
-    let previous = match store.rollback_point(current)? {
-        Some(point) => store.target(&point)?,
+    let previous = match &state.previous_targets().rollback_point {
+        Some(point) => store.target(point)?,
         None => None,
     };
-    let Some((previous, failed)) = previous.zip(store.target(current)?) else {
-        // A release before 1.7.0 has stored only the last change.
-        let options = store.options_before(current)?;
+    let Some((previous, failed)) = previous.zip(store.target(state.target())?) else {
+        // The members have not all run the same target yet, or did so before 1.7.0.
+        let options = store.options_before(state)?;
         return Ok(options.map_or(Rollback::Unknown, Rollback::Cancel));
     };
     Ok(choose(started, &failed, &previous, state))

@@ -106,10 +106,12 @@ impl Service {
             .map_err(|why| why.to_string())?;
         validate_hazards(&present, &proposal, &PersistedState::new(present.id()))
             .map_err(|why| why.to_string())?;
+        let id = proposal.wanted.id();
+        self.store.put_target(&id, &proposal.wanted).unwrap();
         let mut state = stored.state;
-        *state.edit_target() = proposal.wanted.id();
-        let wanted = &proposal.wanted;
-        self.store.put_target(state.target(), wanted).unwrap();
+        let before = Model::new(state.target().clone(), present.target, state.clone());
+        let previous = rollback::previous_targets(&self.store, &before, &id).unwrap();
+        state.change_target(id, previous, false);
         self.store.save(&state, stored.version).unwrap();
         self.store
             .put_start_options(&started.given.to_json())
@@ -564,12 +566,12 @@ fn cancel_takes_back_the_last_change_also_if_a_start_made_it() {
         etcd_config::merged(tuned.clone(), &json!({"backup": {"schedule": "0 4 * * *"}}));
     service.start(&json!({}));
     service.start(&tuned);
-    let id = service.start(&scheduled).model.target_id;
-    let before = service.store.options_before(&id).unwrap().unwrap();
+    let state = service.start(&scheduled).model.state;
+    let before = service.store.options_before(&state).unwrap().unwrap();
     assert_eq!(before["etcd"], tuned["etcd"]);
     assert_eq!(before["backup"]["schedule"], Value::Null);
-    let id = service.start(&tuned).model.target_id;
-    assert_eq!(service.store.options_before(&id).unwrap(), None);
+    let state = service.start(&tuned).model.state;
+    assert_eq!(service.store.options_before(&state).unwrap(), None);
 }
 
 #[test]
@@ -748,7 +750,7 @@ fn a_takeover_is_no_change_of_options() {
     };
     let (first, second) = (host("a", "10.0.0.1:8081"), host("b", "10.0.0.2:8081"));
     let service = Service::new();
-    let before = service.start(&first).model.target_id;
+    service.start(&first);
     service
         .put(&first, &json!({"backup": {"keep_last": 9}}), false)
         .unwrap();
@@ -760,9 +762,8 @@ fn a_takeover_is_no_change_of_options() {
         .state
         .target()
         .clone();
-    service.store.note_change(&before, &changed).unwrap();
-    let after = service.start(&second).model.target_id;
-    assert_eq!(service.store.changes(&changed, &after).unwrap(), []);
+    let after = service.start(&second).model.state;
+    assert_eq!(service.store.changes(&changed, after.target()).unwrap(), []);
     let previous = service.store.options_before(&after).unwrap().unwrap();
     assert_eq!(
         service.put(&second, &previous, true).unwrap(),

@@ -15,10 +15,6 @@ fn model(state: &State) -> Model {
     Model::new(persisted.target().clone(), target, persisted)
 }
 
-fn results(state: &State) -> Vec<SaveResult> {
-    Entry::<Vec<SaveResult>>::read(&state.open(), VOLUMES_KEY).unwrap()
-}
-
 #[test]
 fn the_backup_state_of_1_7_0() {
     let state = State::with("entries/backup-state.json");
@@ -78,7 +74,7 @@ fn a_backup_that_1_7_0_has_begun() {
 fn a_volume_that_1_7_0_has_saved_keeps_its_backup() {
     let state = State::with("entries/retained-volumes.json");
     let mut model = model(&state);
-    retained::resume(&mut model, results(&state));
+    retained::resume(&mut model);
 
     let mut backups = Vec::new();
     for volume in retained::volumes(&model) {
@@ -96,7 +92,7 @@ fn a_save_that_1_7_0_has_not_finished_has_failed() {
     // The persisted state marks the volume during the save.
     let volume = model.state.abandoned()[1].placement.reservation_id.clone();
     model.state.edit_unread_volumes().insert(volume);
-    retained::resume(&mut model, results(&state));
+    retained::resume(&mut model);
     let volume = &retained::volumes(&model)[1];
     assert_eq!(volume.pod.pod().0, 2);
     assert!(matches!(volume.state, VolumeState::Failed(_)), "{volume:?}");

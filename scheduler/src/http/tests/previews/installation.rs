@@ -187,7 +187,7 @@ impl Installation {
         let (agents, totals) = world.agents_with_totals();
         let list = AgentList { agents, totals };
         self.service.state.agent_list.set_latest(list);
-        self.service._published.send_replace(Arc::new(published));
+        self.service.publisher.send_replace(Arc::new(published));
         let event_loop = async {
             while let Some(order) = orders.recv().await {
                 let (event, _) =

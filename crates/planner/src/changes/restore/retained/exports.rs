@@ -2,7 +2,7 @@
 
 use etcd_launch::volume_jobs::{Export, JobState};
 
-use super::{find, is_agent_listed, known_volumes, step};
+use super::{enter, find, is_agent_listed, known_volumes, step};
 use crate::copies::{READ_WITHIN, READER_ATTEMPTS};
 use crate::model::Model;
 use crate::model::effect::Effect;
@@ -68,7 +68,7 @@ pub(crate) fn record_pass(model: &mut Model) {
     take_retained_volumes_out_of_ledger(model);
     for volume in known_volumes(model) {
         if find(model, &volume).is_none() || model.state.uninstall().is_some() {
-            model.inventory.retained.remove(&volume);
+            enter(model, &volume, VolumeState::Unread);
             continue;
         }
         if let Some(cause) = reader_failure(model, &volume) {

@@ -1,17 +1,14 @@
-//! The states of the retained volumes for the scheduler, which reports them, pins their backups and stores the results.
+//! The states of the retained volumes for the scheduler, which reports them and pins their backups.
 
-use std::collections::BTreeSet;
-
+use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::JobState;
-use etcd_launch::{SlotName, SupersededIdentity};
-use serde::{Deserialize, Serialize};
 
 use super::exports::export_state;
 use super::{enter, find, state};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
-use crate::model::retained::{Saving, VolumeBackup, VolumeState};
-use crate::model::state::AbandonedPlacement;
+use crate::model::retained::{Saving, VolumeState};
+use crate::model::state::{AbandonedPlacement, VolumeSave};
 
 /// A volume that a pod has left, and that has not been deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,47 +23,6 @@ pub struct RetainedVolume {
     pub state: VolumeState,
     /// What its save waits for, or why that has failed.
     pub detail: Option<String>,
-    former_members: BTreeSet<SupersededIdentity>,
-}
-
-/// How the save of a volume has ended. The state store keeps it for the next scheduler, so fields can only be added.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SaveResult {
-    reservation_id: ReservationId,
-    /// With other ones, a member has used the volume since, under a release that does not know this entry.
-    former_members: BTreeSet<SupersededIdentity>,
-    outcome: Outcome,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Outcome {
-    Empty,
-    Saved(Vec<VolumeBackup>),
-    Failed(String),
-}
-
-impl RetainedVolume {
-    /// What a scheduler that starts now should know of the volume. `None` if no save was requested.
-    #[must_use]
-    pub fn result(&self) -> Option<SaveResult> {
-        let outcome = match &self.state {
-            VolumeState::Unread | VolumeState::Released => return None,
-            VolumeState::Empty => Outcome::Empty,
-            state if state.needs_reader() => {
-                Outcome::Failed("the scheduler has restarted during the save".to_owned())
-            }
-            VolumeState::Failed(failure) if failure.unusable.is_empty() => {
-                Outcome::Failed(failure.cause.clone())
-            }
-            state => Outcome::Saved(state.backups().to_vec()),
-        };
-        Some(SaveResult {
-            reservation_id: self.reservation_id.clone(),
-            former_members: self.former_members.clone(),
-            outcome,
-        })
-    }
 }
 
 /// All retained volumes.
@@ -83,32 +39,32 @@ pub fn volumes(model: &Model) -> Vec<RetainedVolume> {
                 _ => progress(model, former),
             },
             state: state.clone(),
-            former_members: former.superseded.clone(),
         }
     };
     model.state.abandoned().iter().map(describe).collect()
 }
 
 /// Continues from the results of the previous scheduler. A volume counts as saved once its backups have been found.
-pub fn resume(model: &mut Model, results: Vec<SaveResult>) {
-    for result in results {
-        let volume = &result.reservation_id;
-        let Some(former) = find(model, volume) else {
-            continue;
-        };
-        let is_unread = model.state.is_unread(volume);
-        let state = match result.outcome {
-            _ if former.superseded != result.former_members => continue,
-            Outcome::Saved(done) => VolumeState::Saving(Saving {
+pub fn resume(model: &mut Model) {
+    for (volume, save) in model.state.volume_saves() {
+        let is_unread = model.state.is_unread(&volume);
+        let state = match save {
+            _ if find(model, &volume).is_none() => VolumeState::Unread,
+            VolumeSave::Stored(done) => VolumeState::Saving(Saving {
                 done,
                 ..Saving::default()
             }),
-            Outcome::Empty if !is_unread => VolumeState::Empty,
-            Outcome::Failed(cause) if is_unread => VolumeState::failed(&cause),
-            // The state is newer than this result.
-            Outcome::Empty | Outcome::Failed(_) => continue,
+            VolumeSave::Empty if !is_unread => VolumeState::Empty,
+            VolumeSave::InProgress if is_unread => {
+                VolumeState::failed("the scheduler has restarted during the save")
+            }
+            VolumeSave::Failed(cause) if is_unread => VolumeState::failed(&cause),
+            // A restore or an operator has since changed whether the volume is protected.
+            VolumeSave::Empty | VolumeSave::InProgress | VolumeSave::Failed(_) => {
+                VolumeState::Unread
+            }
         };
-        enter(model, volume, state);
+        enter(model, &volume, state);
     }
 }
 

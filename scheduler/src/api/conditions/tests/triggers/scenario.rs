@@ -150,7 +150,11 @@ impl Scenario {
         let mut target = Box::new(self.model.target.clone());
         change(&mut target);
         let id = TargetId(format!("{}+", self.model.target_id.0));
-        self.apply(Event::TargetChanged { id, target });
+        self.apply(Event::TargetChanged {
+            id,
+            target,
+            previous: Default::default(),
+        });
     }
 
     /// The pod's task ends, with the executor's reason if it has refused to start etcd.

@@ -53,10 +53,8 @@ fn known_keys_stay_in_force_and_unknown_ones_are_dropped() {
     );
     check(&service.start(&with_tls(5)), (5, 150), &[]);
 
-    let before = service.current().id();
     service.put(&with_tls(5), &file(5, 200), false).unwrap();
-    let after = service.current().id();
-    service.store.note_change(&before, &after).unwrap();
+    let after = service.store.load().unwrap().unwrap().state;
     let previous = service.store.options_before(&after).unwrap().unwrap();
     service.put(&with_tls(5), &previous, true).unwrap();
     check(&service.start(&with_tls(7)), (7, 150), &[]);

@@ -1,0 +1,16 @@
+//! The targets to which `update cancel` returns.
+
+use serde::{Deserialize, Serialize};
+
+use super::TargetId;
+
+/// What preceded the current target. The scheduler derives it from the stored options, and it changes in the same write
+/// as the target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousTargets {
+    /// The last target that all members ran. A failed update is rolled back to it.
+    pub rollback_point: Option<TargetId>,
+    /// The target before the last change of options. `None` if that change was itself a rollback, or brought other
+    /// binaries.
+    pub before_last_change: Option<TargetId>,
+}
