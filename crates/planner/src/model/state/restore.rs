@@ -147,13 +147,6 @@ impl Restore {
         };
         u64::from(self.number) * NEW_REVISIONS + newer
     }
-
-    pub(super) fn set_error(&mut self, error: String) {
-        self.error = Some(error);
-        if let Some(member) = self.member() {
-            self.stage = RestoreStage::Restoring(RestoreSource::Rollback(member));
-        }
-    }
 }
 
 /// What is learned during a restore. None of it changes the cluster's state.
@@ -181,7 +174,7 @@ impl Cluster {
     /// The first error stays.
     pub(crate) fn note_error(&mut self, error: &str) {
         if let Some(restore) = self.restore_mut().filter(|it| it.error.is_none()) {
-            restore.set_error(error.to_owned());
+            restore.error = Some(error.to_owned());
         }
     }
 

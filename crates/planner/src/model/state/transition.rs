@@ -352,7 +352,7 @@ impl Restore {
         match self.stage {
             RestoreStage::Checking(None) => Some((self.failed(why), false)),
             RestoreStage::Checking(Some(mut overtaken)) => {
-                overtaken.restore.set_error(error);
+                overtaken.restore.error = Some(error);
                 Some((overtaken.restore, overtaken.has_started))
             }
             _ => None,

@@ -138,6 +138,29 @@ fn every_state_and_input() {
 }
 
 #[test]
+fn a_reseed_stays_a_reseed_if_a_later_restore_fails_its_check() {
+    let request =
+        || RestoreRequest::new(Initiator::Operator("alice".into()), Timestamp(1));
+    let mut state = Cluster::formed(cluster(CLUSTER));
+    for input in [
+        ClusterInput::RequestReseed(SlotName::of(0), member(), request()),
+        ClusterInput::StopMembers,
+        ClusterInput::AllStopped,
+        ClusterInput::RequestRestore("latest".into(), request()),
+        ClusterInput::SourceRejected("it is damaged".into()),
+    ] {
+        let input_name = name(&input);
+        assert!(state.apply(input), "{input_name}");
+    }
+    let restore = state.restore().unwrap();
+    assert_eq!(restore.source(), Some(&RestoreSource::Reseed(member())));
+    assert_eq!(
+        restore.error.as_deref(),
+        Some("latest was not restored: it is damaged")
+    );
+}
+
+#[test]
 fn the_diagram_has_exactly_the_transitions() {
     let note =
         include_str!("../../../../../../docs/development/design/cluster-lifecycle.md");

@@ -98,8 +98,9 @@ fn restore(stored: &Restore, cluster: Option<ClusterId>) -> Value {
     })
 }
 
+/// `refused` is also set on a reseed after a later restore has failed its check. Only a rollback has this description.
 fn is_rollback(restore: &Restore) -> bool {
-    restore.refused.is_some()
+    restore.refused.is_some() && restore.what == "the data from before"
 }
 
 fn member(source: &RestoreSource) -> Option<Value> {
