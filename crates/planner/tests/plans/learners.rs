@@ -168,3 +168,30 @@ fn no_learner_is_added_on_an_agent_that_is_away() {
         assert_eq!(adds, is_added, "{effects:?}");
     }
 }
+
+#[test]
+fn a_learner_that_was_never_launched_is_given_up_a_minute_after_its_agent_is_lost() {
+    for (agents, is_lost) in [(3, false), (2, true)] {
+        let mut run = with_a_learner();
+        *run.model
+            .state
+            .edit_slots()
+            .get_mut(TWO)
+            .unwrap()
+            .edit_launch() = None;
+        run.model.see(TWO, |seen| seen.set_probe(None));
+        let listed = (0..agents).map(super::lost_hosts::facts);
+        run.model.apply(Event::Agents(listed.collect()), run.now);
+        let mut is_replaced_after = |seconds| {
+            run.wait(seconds);
+            run.model.apply(Event::Tick, run.now);
+            take_turn(&mut run);
+            run.model.state.slots()[TWO]
+                .replacement()
+                .method()
+                .is_some()
+        };
+        assert!(!is_replaced_after(59));
+        assert_eq!(is_replaced_after(2), is_lost);
+    }
+}

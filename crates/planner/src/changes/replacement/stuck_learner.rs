@@ -18,7 +18,7 @@ use crate::turn::draft::Draft;
 /// A learner without progress for this long is replaced. k3s uses the same time.
 const STUCK_AFTER: Duration = Duration::from_secs(300);
 
-/// The same for a learner whose agent Mesos does not reach.
+/// A learner without progress is replaced after this time if Mesos has lost its agent.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// Records how much of the log each learner has applied, and how much of the database it has received.
@@ -59,6 +59,18 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
     }
 }
 
+/// Mesos reports an unreachable agent through its tasks. Without a task, only the master's list of agents shows the loss.
+fn is_agent_lost(draft: &Draft<'_>, pod: SlotName) -> bool {
+    let slot = draft.slot(pod);
+    if slot.runs() {
+        return !draft.is_reachable(pod);
+    }
+    match (&draft.model.observed.agents, slot.placement()) {
+        (Some(agents), Some(placement)) => !agents.contains_key(&placement.agent_id),
+        _ => false,
+    }
+}
+
 /// Whether a learner has made no progress for so long that it is given up, although Mesos reaches its agent.
 pub(crate) fn is_stuck(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
@@ -69,7 +81,7 @@ pub(crate) fn is_stuck(draft: &Draft<'_>, pod: SlotName) -> bool {
         && slot.membership().member_id() == Some(progress.member_id);
     is_current
         && slot.paused().is_none()
-        && draft.is_reachable(pod)
+        && !is_agent_lost(draft, pod)
         && draft.now().since(progress.since) >= STUCK_AFTER
 }
 
@@ -83,9 +95,10 @@ pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
         if !is_learner || slot.paused().is_some() || slot.is_to_be_replaced() {
             continue;
         }
-        let patience = match draft.is_reachable(index) {
-            true => STUCK_AFTER,
-            false => LOST_AFTER,
+        let patience = if is_agent_lost(draft, index) {
+            LOST_AFTER
+        } else {
+            STUCK_AFTER
         };
         let due = progress.since.plus(patience);
         if draft.now() < due && !has_outdated_member_list(draft, index) {
