@@ -114,12 +114,44 @@ fn before_failed_update(draft: &Draft<'_>, pod: SlotName) -> Option<LaunchConfig
     })
 }
 
+/// Whether the update has a canary strategy, and no operator has approved the current target.
+pub(crate) fn lacks_approval(model: &Model, state: &PersistedState) -> bool {
+    model.target.update_strategy.has_canary()
+        && state.overrides().update_approved.as_ref() != Some(&model.target_id)
+}
+
+/// The launch configuration for a new member until a canary is approved: that of a voter which is not updated yet.
+pub(crate) fn before_approval(
+    model: &Model,
+    state: &PersistedState,
+) -> Option<LaunchConfig> {
+    if !lacks_approval(model, state) || !state.cluster().is_formed() {
+        return None;
+    }
+    let is_due = |slot: &&Slot| {
+        let is_forced = state
+            .overrides()
+            .is_forced(PlanName::Update, slot.pod().slot());
+        slot.votes() && !is_forced && !model.target.is_launch_config_of(slot)
+    };
+    let previous = state.slots().values().filter(is_due).find_map(proven)?;
+    Some(LaunchConfig {
+        tls: tls_of_new_members(model, state),
+        ..previous.clone()
+    })
+}
+
 /// Chooses the launch configuration for a launch. A member that has run keeps its launch configuration. A member that
 /// has never run gets the launch configuration of new members. If the target has failed on another
 /// member, it is not tried on new ones.
 pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: SlotName) {
-    let wanted = of_same_size(draft, index)
-        .filter(|_| draft.state.cluster().is_formed())
+    let mut previous =
+        of_same_size(draft, index).filter(|_| draft.state.cluster().is_formed());
+    // A member that the update moves may be the canary.
+    if previous.is_none() && draft.slot(index).updating().is_none() {
+        previous = before_approval(draft.model, &draft.state);
+    }
+    let wanted = previous
         .unwrap_or_else(|| launch_config_of_new_members(draft.model, &draft.state));
     let target_fails = failed(draft.model, &draft.state).is_some();
     let slot = draft.slot(index);

@@ -195,6 +195,33 @@ fn an_update_waits_for_whoever_is_not_well() {
 }
 
 #[test]
+fn a_canary_is_approved_only_once_it_is_healthy() {
+    let mut model = changed(service(Parallel, 3), SerialCanary);
+    for _ in 0..2 {
+        model.state = plan(&model, &turn_at(NOW)).state;
+    }
+    let mut slots = model.state.slots().values();
+    assert!(slots.any(|slot| slot.updating().is_some()));
+    let waiting = plan(&model, &turn_at(NOW)).waiting;
+    let codes: Vec<&str> = waiting.values().map(|reason| reason.code()).collect();
+    assert_eq!(codes.len(), 3);
+    assert!(!codes.contains(&"awaits_approval"), "{codes:?}");
+}
+
+#[test]
+fn a_new_member_gets_the_previous_options_until_the_canary_is_approved() {
+    for (is_approved, restarts) in [(false, 1), (true, 0)] {
+        let mut model = changed(service(Parallel, 3), SerialCanary);
+        model.target.members = 4;
+        model.state.edit_overrides().update_approved =
+            is_approved.then(|| model.target_id.clone());
+        let members = etcd_planner::changes::rollout::predict(&model).members;
+        let added = members.iter().find(|member| member.pod == SlotName::of(3));
+        assert_eq!(added.map_or(0, |member| member.restarts), restarts);
+    }
+}
+
+#[test]
 fn the_canary_of_an_update() {
     let after_the_first = || {
         let mut model = changed(service(Parallel, 3), SerialCanary);

@@ -23,6 +23,7 @@
 //!
 //! A transition is persisted before its effects are issued. The result of a trial is not, so a new scheduler repeats it.
 
+mod canary;
 pub(crate) mod changed_options;
 pub(crate) mod failure;
 mod moving;

@@ -4,13 +4,12 @@ use crate::model::state::UpdateInput;
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
 
-use super::{Method, differs, is_spared, method, moving, resize, trial};
+use super::{Method, canary, differs, method, moving, resize, trial};
 use crate::changes::replacement::ReplaceRefusal;
 use crate::changes::{authentication, replacement, upgrade};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::state::{PersistedState, ReplaceCause, ReplaceOptions, Slot, Slots};
 use crate::model::target::{LaunchConfig, Target};
@@ -74,7 +73,7 @@ impl Procedure for Plan {
     fn held_back(&self, draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
         let stays = method(draft.model, draft.slot(index)) != Some(Method::Move);
         why_stopped(draft)
-            .or_else(|| self.awaits(draft.model, &draft.state))
+            .or_else(|| canary::obstacle(draft.model, &draft.state))
             .or_else(|| resize::obstacle(draft, index).filter(|_| stays))
     }
 
@@ -84,25 +83,8 @@ impl Procedure for Plan {
         model: &Assessment<'_>,
         state: &PersistedState,
     ) -> Option<WaitingReason> {
-        let target = &model.target;
-        let approved =
-            state.overrides().update_approved.as_ref() == Some(&model.target_id);
-        if !target.update_strategy.has_canary() || approved {
-            return None;
-        }
-        let is_done = |slot: &Slot| {
-            let has_launch_config = target.is_launch_config_of(slot);
-            slot.launch().is_some() && has_launch_config && !differs(model, slot)
-        };
-        let is_next = |(index, slot): (SlotName, &Slot)| {
-            let is_forced = state
-                .overrides()
-                .is_forced(PlanName::Update, slot.pod().slot());
-            differs(model, slot) && !is_forced && !is_spared(model, index)
-        };
-        let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
-        (state.slots().values().any(is_done) && state.slots().iter().any(is_next))
-            .then_some(WaitingReason::AwaitsApproval { part })
+        canary::obstacle(model, state)
+            .filter(|reason| matches!(reason, WaitingReason::AwaitsApproval { .. }))
     }
 
     fn approve(&self, model: &mut Model) {

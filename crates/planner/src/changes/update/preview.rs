@@ -139,7 +139,14 @@ impl<'a> DryRun<'a> {
             let launch = slots.find_map(|slot| slot.launch().cloned());
             let mut slot =
                 Slot::adopted(Default::default(), Membership::Absent, None, launch);
-            slot.set_launch_config(Some(self.launch_config_of_new_member(pod)));
+            let previous = launch_config::before_approval(&self.model, &self.model.state);
+            let config = match previous {
+                Some(previous) => {
+                    launch_config::not_older_than_others(&self.model.state, pod, previous)
+                }
+                None => self.launch_config_of_new_member(pod),
+            };
+            slot.set_launch_config(Some(config));
             slot
         });
         slot.observe_membership(Membership::Voter(Enrolled {

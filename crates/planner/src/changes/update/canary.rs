@@ -1,0 +1,42 @@
+//! With a canary strategy, one member gets the new options, and an operator approves the others once it is healthy.
+
+use etcd_launch::SlotName;
+
+use super::{differs, is_spared};
+use crate::members::launch_config;
+use crate::model::assessment::Assessment;
+use crate::model::overrides::{PhaseName, PlanName, PlanPart};
+use crate::model::state::{PersistedState, Slot};
+use crate::words::{Cause, WaitingReason};
+
+/// Why no further member is updated: the canary has yet to prove healthy, or to be approved.
+pub(super) fn obstacle(
+    model: &Assessment<'_>,
+    state: &PersistedState,
+) -> Option<WaitingReason> {
+    if !launch_config::lacks_approval(model, state) {
+        return None;
+    }
+    let is_due = |(name, slot): (SlotName, &Slot)| {
+        let is_forced = state
+            .overrides()
+            .is_forced(PlanName::Update, slot.pod().slot());
+        differs(model, slot) && !is_forced && !is_spared(model, name)
+    };
+    if !state.slots().iter().any(is_due) {
+        return None;
+    }
+    let is_updated = |slot: &&Slot| {
+        slot.launch().is_some()
+            && model.target.is_launch_config_of(slot)
+            && !differs(model, slot)
+    };
+    let updated = state.slots().values().filter(is_updated);
+    let canary = updated.min_by_key(|slot| slot.updating().is_some())?;
+    if canary.updating().is_some() {
+        let why = Cause::Restarting(canary.name());
+        return Some(WaitingReason::WaitingForOthers { why });
+    }
+    let part = PlanPart::phase(PlanName::Update, PhaseName::agents());
+    Some(WaitingReason::AwaitsApproval { part })
+}
