@@ -7,6 +7,7 @@ mod failing;
 mod flapping;
 mod members;
 mod notices;
+mod open_files;
 mod overdue;
 mod refusals;
 mod replace_after;
@@ -122,6 +123,7 @@ pub fn all(
     }
     conditions.extend(notices::conditions(model));
     settings::explain_failed_links(&mut conditions);
+    open_files::explain_faults(model, &mut conditions);
 
     let by_urgency = |one: &Condition, other: &Condition| {
         (one.code, &one.subject).cmp(&(other.code, &other.subject))

@@ -1,7 +1,7 @@
 //! What operators should know, although nothing waits for it.
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
-use etcd_launch::{OpenFiles, SlotName};
+use etcd_launch::SlotName;
 
 use crate::changes::replacement;
 use crate::changes::restore::retained;
@@ -20,7 +20,7 @@ use crate::view::plans::left_undone;
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions = notes::conditions(model);
     conditions.extend(options(model));
-    conditions.extend(many_open_files(model));
+    conditions.extend(super::open_files::warnings(model));
     conditions.extend(volumes(model));
     conditions.extend(failed_maintenance(model));
     if let Some(why) = placing::impossible(model) {
@@ -125,21 +125,6 @@ fn options(model: &Model) -> Vec<Condition> {
             .push(Condition::of_service(Code::OptionsUnknown, cause).with([remedy]));
     }
     conditions
-}
-
-/// Members that soon accept no more clients. etcd itself warns at the same share.
-fn many_open_files(model: &Model) -> impl Iterator<Item = Condition> {
-    model.pods().filter_map(|pod| {
-        let OpenFiles { used, limit } = model.seen(pod).disk_room?.etcd?.open_files?;
-        (used * 10 >= limit * 8).then(|| {
-            let cause = format!(
-                "The etcd of {pod} has {used} files and connections open, and may have {limit}. At the \
-                 limit it accepts no more clients"
-            );
-            let remedy = Remedy::manual("Raise LimitNOFILE of the Mesos agent, and restart the pod");
-            Condition::new(Code::ManyOpenFiles, pod, cause).with([remedy])
-        })
-    })
 }
 
 /// Offers show them only while the scheduler asks for offers, and the list of agents at any time.

@@ -542,3 +542,34 @@ fn earlier_gaps_are_no_reason_to_replace_a_member_that_only_the_scheduler_misses
     assert!(service.faults().contains(&Code::Flapping));
     assert!(!advises_stop(&service), "{:#?}", service.conditions);
 }
+
+#[test]
+fn a_lack_of_file_descriptors_decides_the_next_step() {
+    for (used, is_the_cause) in [(12, true), (10, false)] {
+        let mut service = Service::healthy(3);
+        service.pass(60, only(ONE, no_leader));
+        let report = etcd_launch::RoomReport {
+            format: etcd_launch::FORMAT,
+            pod: ONE,
+            generation: service.slot(ONE).generation(),
+            volume_free_bytes: 1 << 40,
+            snapshot_bytes: None,
+            log_end: None,
+            data_bytes: None,
+            is_paused: false,
+            etcd: Some(etcd_launch::EtcdSigns {
+                serves: false,
+                open_files: Some(etcd_launch::OpenFiles { used, limit: 12 }),
+            }),
+        };
+        service.apply(Event::RoomTold(report));
+        service.pass(1, only(ONE, no_leader));
+        let step = etcd_api::next_step::most_urgent(&service.conditions).unwrap();
+        assert_eq!(
+            step.remedies[0].text.contains("LimitNOFILE"),
+            is_the_cause,
+            "{step:?}"
+        );
+        assert_eq!(advises_network(&service), !is_the_cause);
+    }
+}

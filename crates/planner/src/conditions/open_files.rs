@@ -1,0 +1,90 @@
+//! Members that run out of file descriptors. Their symptoms resemble those of a network fault.
+
+use std::time::Duration;
+
+use etcd_conditions::{Action, Code, Condition, Remedy};
+use etcd_launch::{OpenFiles, SlotName};
+
+use crate::health::links;
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+
+/// etcd itself warns at this share of its limit.
+const WARNING_PERCENT: u64 = 80;
+
+/// At the limit, the count varies a little as connections end.
+const EXHAUSTED_PERCENT: u64 = 95;
+
+/// The count of a member whose executor has stopped reporting explains nothing.
+const COUNT_EXPIRES_AFTER: Duration = Duration::from_secs(60);
+
+/// `strerror(EMFILE)`, as Go writes it.
+const ERROR_TEXT: &str = "too many open files";
+
+/// Members that soon accept no more clients.
+pub(super) fn warnings(model: &Model) -> impl Iterator<Item = Condition> {
+    model.pods().filter_map(|pod| {
+        let OpenFiles { used, limit } = open_files(model, pod, WARNING_PERCENT)?;
+        let cause = format!(
+            "The etcd of {pod} has {used} files and connections open, and may have {limit}. At the \
+             limit it accepts no more clients"
+        );
+        let remedy = Remedy::manual("Raise LimitNOFILE of the Mesos agent, and restart the pod");
+        Some(Condition::new(Code::ManyOpenFiles, pod, cause).with([remedy]))
+    })
+}
+
+/// Where a lack of file descriptors explains a fault, that decides the next step instead of a guess at the network.
+pub(super) fn explain_faults(model: &Assessment<'_>, conditions: &mut [Condition]) {
+    for condition in conditions {
+        let is_guess = condition.code == Code::Degraded
+            || condition.remedies.iter().any(blames_network);
+        if !is_guess || !condition.is_fault() {
+            continue;
+        }
+        if let Some(pod) = exhausted_member(model, condition) {
+            condition.remedies.retain(|remedy| !blames_network(remedy));
+            let text = format!(
+                "{pod} has reached its limit of open files. Raise LimitNOFILE of its Mesos agent, and restart the pod"
+            );
+            condition.remedies.insert(0, Remedy::manual(text));
+        }
+    }
+}
+
+/// The member whose lack of file descriptors causes this fault.
+fn exhausted_member(model: &Assessment<'_>, fault: &Condition) -> Option<SlotName> {
+    let pod = fault.pod()?;
+    let is_quoted = fault.cause.contains(ERROR_TEXT);
+    if is_exhausted(model, pod) {
+        return Some(pod);
+    }
+    if fault.code != Code::PeerLinkDown {
+        return is_quoted.then_some(pod);
+    }
+    // The error of a link is from the log of the member that connects.
+    let source = links::failed(model).find(|link| link.to == pod)?.from;
+    (is_quoted || is_exhausted(model, source)).then_some(source)
+}
+
+fn is_exhausted(model: &Model, pod: SlotName) -> bool {
+    let report = model.seen(pod).disk_room;
+    let is_current =
+        report.is_some_and(|report| model.clock.since(report.at) < COUNT_EXPIRES_AFTER);
+    is_current
+        && !model.is_unreachable(pod)
+        && open_files(model, pod, EXHAUSTED_PERCENT).is_some()
+}
+
+/// What the member has open, if that is at least this share of its limit.
+fn open_files(model: &Model, pod: SlotName, percent: u64) -> Option<OpenFiles> {
+    let files = model.seen(pod).disk_room?.etcd?.open_files?;
+    (files.used * 100 >= files.limit * percent).then_some(files)
+}
+
+fn blames_network(remedy: &Remedy) -> bool {
+    let mut actions = remedy.actions.iter();
+    actions.any(|action| {
+        matches!(action, Action::CheckNetwork | Action::OpenPeerPort { .. })
+    })
+}
