@@ -216,6 +216,12 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     if let Some(updating) =
         updating.filter(|updating| launch.generation > updating.generation)
     {
+        // The fault may be older than the update, whose first start gets the usual time.
+        let is_first_start = launch.generation.0 == updating.generation.0 + 1
+            && !has_not_served_since_crash(model, pod);
+        if is_first_start && model.clock.since(launch.issued) < ADVISED_AFTER {
+            return Vec::new();
+        }
         let launch_configs = updating.previous_config.as_ref().zip(slot.launch_config());
         let change = launch_configs.and_then(|(old, new)| {
             crate::members::launch_config::describe_change(old, new)

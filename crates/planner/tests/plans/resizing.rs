@@ -304,6 +304,29 @@ fn growth_without_room() {
     );
 }
 
+#[test]
+fn an_agent_that_was_away_has_unknown_capacity_until_it_can_have_made_an_offer() {
+    let one = SlotName::of(1);
+    let set_state = |run: &mut Run, state| {
+        run.model
+            .see(one, |seen| seen.task.as_mut().unwrap().state = state)
+    };
+    let lacks_capacity_after = |run: &mut Run, seconds| {
+        run.wait(seconds);
+        run.model.apply(Event::Tick, run.now);
+        let decision = plan(&run.model, &turn_at(run.now));
+        let reason = decision.waiting.get(&one).map(|reason| reason.code());
+        run.model.absorb(decision, run.now);
+        reason == Some("no_room_to_grow")
+    };
+    let mut run = Run::new(more_memory);
+    set_state(&mut run, TaskState::Unreachable);
+    assert!(!lacks_capacity_after(&mut run, 50));
+    set_state(&mut run, TaskState::Running);
+    assert!(!lacks_capacity_after(&mut run, 1));
+    assert!(lacks_capacity_after(&mut run, 40));
+}
+
 /// A canary is the first that has the new amounts, not one that runs the same etcd.
 #[test]
 fn growth_with_a_canary() {

@@ -19,6 +19,7 @@ use crate::model::offer::{Bundle, Hostname};
 use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{ReplaceCause, ReplaceOptions, Resize, ResizeStage, Slot};
 use crate::model::target::Needs;
+use crate::model::time::Timestamp;
 use crate::places::{amounts, offers_refused, placing, reserving};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -48,7 +49,7 @@ fn room(draft: &Draft<'_>, slot: &Slot, lacking: &Bundle) -> Room {
         return Room::Unknown;
     };
     let observed = &draft.model.observed;
-    let asked = begun.max(observed.target_since);
+
     let now = draft.now();
     let seen = observed.room.get(&placement.reservation_id);
     let is_fresh =
@@ -63,9 +64,25 @@ fn room(draft: &Draft<'_>, slot: &Slot, lacking: &Bundle) -> Room {
                 Room::TooLittle(Some(seen.free.clone()))
             }
         }
-        None if now.since(asked) >= NOTHING_OFFERED_AFTER => Room::TooLittle(None),
+        None if has_nothing_to_offer(draft, slot, begun.max(observed.target_since)) => {
+            Room::TooLittle(None)
+        }
         None => Room::Unknown,
     }
+}
+
+/// Whether an agent without an offer since `asked` has nothing free. One that is away or has just returned makes no offer
+/// either, so only the time counts in which Mesos has reached a task on it.
+fn has_nothing_to_offer(draft: &Draft<'_>, slot: &Slot, asked: Timestamp) -> bool {
+    let Some(launch) = slot.running().filter(|_| draft.is_reachable(slot.name())) else {
+        return false;
+    };
+    let returned = draft
+        .model
+        .history(slot.name())
+        .unreachable_at
+        .unwrap_or_default();
+    draft.now().since(asked.max(launch.issued).max(returned)) >= NOTHING_OFFERED_AFTER
 }
 
 /// A member that is down is restarted first, with the resources that it has.
