@@ -7,5 +7,6 @@ pub(crate) mod member;
 pub(crate) mod peer_comparison;
 pub(crate) mod progress;
 pub(crate) mod reporter;
+mod silent_peers;
 pub(crate) mod task_health;
 pub(crate) mod volume_room;

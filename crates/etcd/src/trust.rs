@@ -78,6 +78,13 @@ pub async fn client_config(files: &TlsFiles) -> Option<ClientConfig> {
     client_config_with(known, files.identity.as_ref()).await
 }
 
+/// As [`client_config`], for an etcd that is the caller's own child process, whatever certificate it presents.
+pub async fn child_client_config(files: &TlsFiles) -> Option<ClientConfig> {
+    let pem = tokio::fs::read(&files.ca).await.ok()?;
+    let any = verifier(&pem, Verification::Skipped).ok()?;
+    client_config_with(any, files.identity.as_ref()).await
+}
+
 pub(crate) async fn client_config_with(
     known: Arc<dyn ServerCertVerifier>,
     identity: Option<&ClientIdentity>,

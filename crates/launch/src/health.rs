@@ -47,8 +47,8 @@ pub struct Diagnostics {
     /// has failed or is late, and from executors before 1.6.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serving_for_ms: Option<u64>,
-    /// The peers that keep failing to answer etcd's requests, whatever the state of their links. Only the leader sends
-    /// such requests. Empty from executors before 1.7.0.
+    /// The peers that do not answer etcd's heartbeats, whatever the state of their links. Only the leader sends
+    /// those.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: BTreeSet<MemberId>,
     /// Whether the running etcd waits for the lock of its database file. Never set by executors before 1.7.0.

@@ -1,7 +1,7 @@
 //! What etcd's log says about a failure: why the last process exited, which error repeats, and which peers
 //! fail their probes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -28,10 +28,6 @@ const PROBE_FAILURE_EXPIRES_AFTER: Duration = Duration::from_secs(7);
 /// The prober can report a peer twice more after it has come back.
 const PROBES_FAIL_FOR: Duration = Duration::from_secs(9);
 
-/// The leader asks each peer for its version, and waits 4 s after the answer (`monitorClusterVersions`). With the default
-/// election timeout, a request times out after 7 s.
-const SILENCE_EXPIRES_AFTER: Duration = Duration::from_secs(30);
-
 /// The findings of all etcd processes of one task. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogFindings(Arc<Mutex<Findings>>);
@@ -43,7 +39,6 @@ struct Findings {
     /// By `msg`.
     errors: BTreeMap<String, Streak>,
     failed_probes: BTreeMap<MemberId, Streak>,
-    unanswered: BTreeMap<MemberId, Streak>,
 }
 
 /// A line that was logged once or more often, without a long pause.
@@ -77,9 +72,7 @@ impl LogFindings {
         findings
             .failed_probes
             .retain(|_, streak| now - streak.last < PROBE_FAILURE_EXPIRES_AFTER);
-        findings
-            .unanswered
-            .retain(|_, streak| now - streak.last < SILENCE_EXPIRES_AFTER);
+
         findings
     }
 
@@ -91,14 +84,6 @@ impl LogFindings {
         findings.lock_wait = is(Finding::DatabaseLocked).then(|| entry.quote());
         if let Some(peer) = entry.peer.filter(|_| is(Finding::StreamUp)) {
             findings.failed_probes.remove(&peer);
-            findings.unanswered.remove(&peer);
-        }
-        // Any other error is an answer of the peer's host, or a fault of this one.
-        let is_timeout = error.to_lowercase().contains("timeout");
-        if let Some(peer) = entry.peer.filter(|_| is(Finding::PeerSilent) && is_timeout) {
-            let before = findings.unanswered.remove(&peer);
-            let streak = Streak::extended(before, String::new(), now);
-            findings.unanswered.insert(peer, streak);
         }
         let is_error = entry.level >= Some(Level::Warn) && !error.is_empty();
         if !is_error || CLIENT_ERRORS.contains(&error) {
@@ -158,16 +143,6 @@ impl LogFindings {
         failing
             .filter(|(_, streak)| streak.is_lasting())
             .map(|(peer, streak)| (*peer, streak.text.clone()))
-            .collect()
-    }
-
-    /// Peers that keep failing to answer requests. The prober has no timeout, so it never reports a frozen one.
-    pub(crate) fn silent_peers(&self, now: Instant) -> BTreeSet<MemberId> {
-        let findings = self.current(now);
-        let unanswered = findings.unanswered.iter();
-        unanswered
-            .filter(|(_, streak)| streak.is_lasting())
-            .map(|(peer, _)| *peer)
             .collect()
     }
 }
@@ -244,25 +219,6 @@ mod tests {
         ] {
             findings.record(&Entry::parse(line), at(second));
             assert_eq!(findings.repeated_error(at(second)).as_deref(), expected);
-        }
-    }
-
-    #[test]
-    fn a_peer_is_silent_while_requests_to_it_keep_timing_out() {
-        let (findings, at) = (LogFindings::default(), clock());
-        let timeout = r#"{"level":"warn","msg":"failed to reach the peer URL","remote-member-id":"b1","error":"Client.Timeout exceeded"}"#;
-        let own_fault = timeout.replace("Client.Timeout exceeded", "too many open files");
-        for (second, line, is_silent) in [
-            (0, timeout, false),
-            (11, timeout, true),
-            (21, "", true),
-            (42, "", false),
-            (43, &own_fault, false),
-            (54, &own_fault, false),
-        ] {
-            findings.record(&Entry::parse(line), at(second));
-            let silent = findings.silent_peers(at(second));
-            assert_eq!(silent.contains(&MemberId(0xb1)), is_silent, "{second} s");
         }
     }
 

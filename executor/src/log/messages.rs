@@ -6,8 +6,7 @@ pub(crate) enum Finding {
     StreamUp,
     StreamLost,
     ProbeFailed,
-    /// The leader has got no answer when it asked a peer for its version.
-    PeerSilent,
+
     PeerRemoved,
     PeerRejected,
     Rejected,
@@ -36,7 +35,6 @@ const MESSAGES: &[(Finding, &[&str])] = &[
     (Finding::Rejected, &["rejected connection"]),
     (Finding::DatabaseLocked, &["db file is flocked"]),
     (Finding::HostError, HOST_ERRORS),
-    (Finding::PeerSilent, &["failed to reach the peer URL"]),
     (Finding::Behind, &[") is out of range [lastIndex("]),
     (Finding::MemberRemoved, MEMBER_REMOVED),
     (Finding::Differs, &["found data inconsistency with peers"]),
@@ -139,7 +137,7 @@ mod tests {
             assert_eq!(name, expected, "{line}");
             let has_its_fields = match entry.finding {
                 Some(StreamUp | StreamLost) => entry.peer.is_some() && entry.is_outgoing,
-                Some(ProbeFailed | PeerSilent | PeerRemoved) => entry.peer.is_some(),
+                Some(ProbeFailed | PeerRemoved) => entry.peer.is_some(),
                 Some(Rejected | PeerRejected) => {
                     entry.client.is_some() && !entry.error.is_empty()
                 }

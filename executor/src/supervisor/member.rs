@@ -406,12 +406,17 @@ impl<R: Reporter> Member<'_, R> {
         let mut reached = self.reached;
         let follow_log =
             Box::pin(progress::follow(|| self.connect(), note, &mut reached));
+        let (url, tls) = (self.client_url(), self.tls_files());
+        let publish = |peers| self.reporter.note_silent_peers(peers);
+        let follow_peers =
+            Box::pin(super::silent_peers::follow(&url, tls.as_ref(), publish));
         let tidy_up = async {
             aside_removal::once_it_votes(self.data(), &client).await;
             std::future::pending::<Infallible>().await
         };
         let end = tokio::select! {
             never = follow_log => match never {},
+            never = follow_peers => match never {},
             never = tidy_up => match never {},
             grace = Box::pin(self.has_too_many_entries(kept, &client)) => {
                 self.end_etcd(&mut etcd, grace).await;
@@ -421,6 +426,7 @@ impl<R: Reporter> Member<'_, R> {
             asked = self.stop_asked() => self.stop(&mut etcd, asked).await,
         };
         self.reporter.note(EtcdSeen::default());
+        self.reporter.note_silent_peers(Default::default());
         self.reached = reached;
         if let LifeEnd::Crashed { served, .. } = end {
             self.judge_data(&etcd, served)?;
@@ -502,14 +508,18 @@ impl<R: Reporter> Member<'_, R> {
     }
 
     async fn connect(&self) -> Result<MemberClient, EtcdError> {
-        let url = format!(
+        let url = self.client_url();
+        // An operator may renew its certificate with a CA that only the clients know yet.
+        MemberClient::connect_to_child(&url, self.tls_files().as_ref(), LIMITS).await
+    }
+
+    fn client_url(&self) -> String {
+        format!(
             "{}://{}:{}",
             self.spec.tls.client_scheme(),
             self.spec.local_host(),
             self.spec.client_port
-        );
-        // An operator may renew its certificate with a CA that only the clients know yet.
-        MemberClient::connect_to_child(&url, self.tls_files().as_ref(), LIMITS).await
+        )
     }
 
     /// The certificates for calls to this member's etcd.

@@ -1,5 +1,6 @@
 //! Where reports about the member go.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use etcd_launch::fault::Fault;
 use etcd_launch::health::PeerLinks;
 use etcd_launch::reuse::ReusableBinaries;
-use etcd_launch::{Phase, PodGeneration, Report, SlotName};
+use etcd_launch::{MemberId, Phase, PodGeneration, Report, SlotName};
 use mesos_v1::{ExecutorHandle, v1};
 use tokio::sync::watch;
 
@@ -32,6 +33,9 @@ pub(crate) trait Reporter {
     fn settled(&self) -> impl Future<Output = ()>;
     /// Notes what etcd does at this moment.
     fn note(&self, _: EtcdSeen) {}
+
+    /// Notes the followers that do not answer etcd's heartbeats.
+    fn note_silent_peers(&self, _: BTreeSet<MemberId>) {}
 
     /// Where etcd's links to its peers are published.
     fn links(&self) -> watch::Sender<PeerLinks> {
@@ -74,6 +78,8 @@ pub(crate) struct MesosReporter {
     pub health: Mutex<TaskHealth>,
     /// etcd's links to its peers.
     pub links: watch::Sender<PeerLinks>,
+    /// The followers that do not answer etcd's heartbeats.
+    pub silent_peers: watch::Sender<BTreeSet<MemberId>>,
 }
 
 impl MesosReporter {
@@ -99,6 +105,10 @@ impl MesosReporter {
 impl Reporter for MesosReporter {
     fn links(&self) -> watch::Sender<PeerLinks> {
         self.links.clone()
+    }
+
+    fn note_silent_peers(&self, peers: BTreeSet<MemberId>) {
+        self.silent_peers.send_replace(peers);
     }
 
     fn drain(&self) -> bool {

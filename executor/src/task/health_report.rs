@@ -45,6 +45,7 @@ pub(crate) async fn run(
         let process = reporter.seen.borrow().process;
         let mut diagnostics = diagnostics(process, findings).await;
         diagnostics.certificate_error.clone_from(&certificate_error);
+        diagnostics.silent_peers = reporter.silent_peers.borrow().clone();
         diagnostics.serving_for_ms = reporter.serving_for_ms();
         let mut links = changes.borrow_and_update().clone();
         for (peer, error) in findings.unreachable_peers(Instant::now()) {
@@ -107,7 +108,7 @@ async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostic
     diagnostics.exit_reason = findings.exit_reason(Instant::now());
     diagnostics.repeated_error = findings.repeated_error(Instant::now());
     diagnostics.awaits_database_lock = findings.awaits_database_lock(Instant::now());
-    diagnostics.silent_peers = findings.silent_peers(Instant::now());
+
     let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     diagnostics.clock_ms = u64::try_from(since_1970.as_millis()).ok();
     diagnostics

@@ -109,6 +109,7 @@ async fn run_member(
         seen: seen_sender,
         health: Default::default(),
         links: watch::Sender::default(),
+        silent_peers: watch::Sender::default(),
     };
     let (stop_sender, stop) = watch::channel(None);
     let (request_sender, requests) = mpsc::channel(WAITING_REQUESTS);

@@ -121,7 +121,7 @@ fn a_probe_that_spans_a_pause_is_discarded() {
     assert_eq!(service.faults(), []);
 }
 
-/// The kernel of a frozen host keeps the Raft streams open. Only the leader sends it requests that can time out.
+/// The kernel of a frozen host keeps the Raft streams open. Only the leader notices that its heartbeats get no answer.
 #[test]
 fn an_open_stream_is_no_proof_of_life_if_requests_get_no_answer() {
     for leader_gets_answers in [true, false] {
