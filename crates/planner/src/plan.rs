@@ -141,8 +141,8 @@ fn continue_started_work(draft: &mut Draft<'_>) {
 
 /// Before restarts: it brings fault tolerance back, and a member that leaves needs no restart. Repairs come first.
 fn replace_members(draft: &mut Draft<'_>) {
-    corruption::exchange_corrupt_members(draft);
-    replacement::stuck_learner::exchange_stuck_learners(draft);
+    corruption::replace_corrupt_members(draft);
+    replacement::stuck_learner::replace_stuck_learners(draft);
     replacement::stuck_learner::leave_unsuitable_places(draft);
     history::record_downtime(draft);
     replacement::policy::replace_failed_member(draft);

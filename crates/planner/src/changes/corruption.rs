@@ -25,7 +25,7 @@ use crate::words::{Cause, WaitingReason};
 const HASHES_ARE_FRESH: Duration = Duration::from_secs(60);
 
 /// Replaces members that etcd reports as corrupt, and reports whose data differs.
-pub(crate) fn exchange_corrupt_members(draft: &mut Draft<'_>) {
+pub(crate) fn replace_corrupt_members(draft: &mut Draft<'_>) {
     let model = draft.model;
     for member_id in corrupt_members(model) {
         let mut slots = model.state.slots().iter();

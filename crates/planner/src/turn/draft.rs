@@ -261,7 +261,7 @@ impl<'m> Draft<'m> {
                 .slots()
                 .names()
                 .is_sorted_by(|one, next| one < next),
-            "a pod has one seat, and at most one more that hands over"
+            "a pod has one slot, and at most one more that hands over"
         );
         let is_in_use = |placement: &Placement| {
             let slots = self.state.slots().values();

@@ -57,7 +57,7 @@ fn each_goes_on_to_its_end() {
 }
 
 #[test]
-fn a_replacement_of_format_1_becomes_a_duty() {
+fn a_replacement_of_format_1_is_converted() {
     for Sample { amid, state, .. } in samples() {
         if ["replacement", "drain", "repair"].contains(&amid.as_str()) {
             let mut slots = state.slots().values();

@@ -378,14 +378,14 @@ fn format_2_stays_readable() {
     let store = Store::open(directory.path()).unwrap();
     let state = store.load().unwrap().unwrap().state;
     let old = Replacement::handing_over(Timestamp(1_763_690_100_000));
-    let duties: Vec<Replacement> = state
+    let replacements: Vec<Replacement> = state
         .slots()
         .values()
         .map(|it| it.replacement().clone())
         .collect();
     let asked = Replacement::Requested(old.request().unwrap());
     assert_eq!(
-        duties,
+        replacements,
         [
             Replacement::Idle,
             Replacement::Leaving(ReplaceMethod::InPlace, None),

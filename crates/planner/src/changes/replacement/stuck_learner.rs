@@ -87,7 +87,7 @@ pub(crate) fn is_stuck(draft: &Draft<'_>, pod: SlotName) -> bool {
 
 /// Replaces a stuck learner: on another agent if there is one, otherwise on its own
 /// volume. A learner has never voted, so no data is lost.
-pub(crate) fn exchange_stuck_learners(draft: &mut Draft<'_>) {
+pub(crate) fn replace_stuck_learners(draft: &mut Draft<'_>) {
     for (index, progress) in draft.model.seen_of_all(|seen| seen.learner) {
         let slot = draft.slot(index);
         let is_learner = slot.membership().is_learner()
