@@ -552,6 +552,29 @@ fn the_list_of_triggered_codes_is_current() {
     expect_test::expect_file!["codes.txt"].assert_eq(&names);
 }
 
+/// Each write checks the size of the state.
+#[test]
+fn nine_members_with_a_long_past_have_a_small_state() {
+    let faults = Faults {
+        replacements: 15,
+        restarts: 60,
+        maintenance: 200,
+        restores: 500,
+        ..in_peace(2_000)
+    };
+    let mut world = World::new(1, service(9, 3), faults);
+    assert!(run_world(&mut world, 2_000).unwrap() == Ending::Well);
+    let launches: u64 = world
+        .stored
+        .slots()
+        .values()
+        .map(|slot| slot.generation().0)
+        .sum();
+    let bytes = serde_json::to_vec(&world.stored).unwrap().len();
+    println!("{bytes} bytes after {launches} launches");
+    assert!(launches >= 100, "the past has only {launches} launches");
+}
+
 #[test]
 fn a_year_in_a_data_centre() {
     check_seeds("a_year_in_a_data_centre", seeds(20), |seed| {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::world::earlier_release::{self, Sample, world_of};
 use crate::world::earlier_restores;
-use crate::{Ending, run_world, service};
+use crate::{Ending, Service, run_world, service};
 
 #[path = "../../../../scheduler/src/adapters/store/upgrade/state/mod.rs"]
 mod migration;
@@ -89,4 +89,32 @@ fn a_restore_of_the_previous_release_finishes_from_each_stage() {
         stages += 1;
     }
     assert_eq!(stages, 16);
+}
+
+#[test]
+fn each_procedure_of_1_7_0_finishes_from_each_state() {
+    let lines = earlier_restores::samples_of_1_7_0();
+    let mut failures = Vec::new();
+    for (sample, seed) in lines
+        .lines()
+        .map(parse::<earlier_restores::Sample>)
+        .zip(300..)
+    {
+        let service = Service {
+            agents: sample.agents.unwrap(),
+            ..service(sample.target.members, 0)
+        };
+        let mut world = earlier_restores::world_of(&sample, seed, service);
+        match run_world(&mut world, 0) {
+            Ok(Ending::Well) => {
+                assert_eq!(world.is_uninstalled(), sample.state.uninstall().is_some())
+            }
+            Ok(Ending::WithoutQuorum) => {
+                failures.push(format!("{}: no quorum", sample.amid))
+            }
+            Err(why) => failures.push(format!("{}: {why}", sample.amid)),
+        }
+    }
+    assert_eq!(lines.lines().count(), 92);
+    assert!(failures.is_empty(), "{failures:#?}");
 }

@@ -492,6 +492,7 @@ impl Shell for World {
             self.check_choices(&state)?;
             self.note_replaced(&state);
             self.stored = state.into_owned();
+            self.check_written()?;
         }
         self.check_stored()?;
         if let Some(command) = command {
@@ -736,9 +737,7 @@ impl World {
         }
         self.operator_step();
         self.replace_hosts();
-        if self.tick.is_multiple_of(50) {
-            self.check_state_size()?;
-        }
+
         self.scheduler_step()?;
         self.check_trials()?;
         self.check_saves()?;

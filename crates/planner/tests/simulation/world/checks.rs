@@ -80,18 +80,14 @@ impl World {
     }
 
     /// The state stays small, and is read as it was written.
-    /// Looked at now and then, since writing it out
-    /// costs more than planning.
-    pub(super) fn check_state_size(&self) -> Result<(), String> {
+    pub(super) fn check_written(&self) -> Result<(), String> {
         let json = serde_json::to_vec(&self.stored).unwrap();
-        if self.tick == 100
-            && serde_json::from_slice::<PersistedState>(&json).unwrap() != self.stored
-        {
-            return Err("the record is not read as it was written".into());
+        if serde_json::from_slice::<PersistedState>(&json).unwrap() != self.stored {
+            return Err("the state is not read as it was written".into());
         }
         let bytes = json.len();
         if bytes > etcd_planner::model::state::STATE_LIMIT_BYTES {
-            return Err(format!("the record has {bytes} bytes"));
+            return Err(format!("the state has {bytes} bytes"));
         }
         Ok(())
     }

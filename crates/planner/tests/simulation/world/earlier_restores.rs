@@ -1,11 +1,13 @@
-//! What release 1.5.0 has stored in each stage of a restore, a reseed and a rollback, with the volumes at that moment.
+//! What earlier releases have stored in the middle of a procedure, with the volumes and clusters at that moment.
 //!
-//! The samples come from the simulation of that release. Never edit them.
+//! The samples come from the simulations of those releases. Never edit them.
 
 use std::collections::BTreeMap;
 
-use etcd_launch::{ClusterId, Identity, LaunchSpec, MemberId};
+use etcd_launch::volume_jobs::Stage;
+use etcd_launch::{ClusterId, EtcdVersion, Identity, LaunchSpec, MemberId, SlotName};
 use etcd_planner::model::offer::{ReservationId, TaskId};
+use etcd_planner::model::state::Placement;
 use etcd_planner::{Model, PersistedState, Target, Timestamp};
 use serde::Deserialize;
 
@@ -13,7 +15,14 @@ use super::earlier_release::{reserve, task};
 use super::{FIRST_ETCD, Faults, Service, World};
 use crate::etcd::{Disk, Member, Wal};
 
+/// Each stage of a restore, a reseed and a rollback under 1.5.0.
 pub(crate) const SAMPLES: &str = include_str!("../../samples/restores-of-40f0a964.jsonl");
+
+/// The states of 1.7.0 that had a field or variant which no earlier one had, in 400 runs of all procedures.
+pub(crate) fn samples_of_1_7_0() -> String {
+    let compressed = include_bytes!("../../samples/states-of-a8e300e0.jsonl.gz");
+    std::io::read_to_string(flate2::read::GzDecoder::new(&compressed[..])).unwrap()
+}
 
 #[derive(Deserialize)]
 pub(crate) struct Sample {
@@ -21,7 +30,10 @@ pub(crate) struct Sample {
     now: Timestamp,
     #[serde(rename = "record")]
     pub(crate) state: PersistedState,
-    target: Target,
+    pub(crate) target: Target,
+    pub(crate) agents: Option<usize>,
+    #[serde(default)]
+    versions: BTreeMap<TaskId, EtcdVersion>,
     tasks: BTreeMap<TaskId, LaunchSpec>,
     clusters: Vec<SampleCluster>,
     volumes: BTreeMap<ReservationId, SampleVolume>,
@@ -32,6 +44,8 @@ struct SampleCluster {
     id: ClusterId,
     committed: u64,
     term: u64,
+    /// The minor version of the cluster, and that of a downgrade.
+    agreed: Option<(u16, Option<u16>)>,
     /// The ID, the peer URL, the name, and whether it is a learner.
     members: Vec<(MemberId, String, String, bool)>,
 }
@@ -40,6 +54,10 @@ struct SampleCluster {
 struct SampleVolume {
     wal: Option<SampleWal>,
     kept: Vec<SampleWal>,
+    guard: Option<(Identity, bool)>,
+    staged: Option<Stage>,
+    /// The reserved thousandths of a CPU, the memory, and the size of the volume.
+    amounts: Option<(u64, u64, u64)>,
 }
 
 #[derive(Deserialize)]
@@ -47,13 +65,18 @@ struct SampleWal {
     identity: Identity,
     log: u64,
     term: u64,
+    minor: Option<u16>,
 }
 
 impl SampleWal {
     fn to_wal(&self) -> Wal {
         Wal {
             term: self.term,
-            ..Wal::new(self.identity.clone(), self.log, FIRST_ETCD.minor)
+            ..Wal::new(
+                self.identity.clone(),
+                self.log,
+                self.minor.unwrap_or(FIRST_ETCD.minor),
+            )
         }
     }
 }
@@ -61,11 +84,37 @@ impl SampleWal {
 impl SampleVolume {
     fn to_disk(&self) -> Disk {
         Disk {
-            guard: self.wal.as_ref().map(|wal| (wal.identity.clone(), true)),
+            guard: self
+                .guard
+                .clone()
+                .or_else(|| Some((self.wal.as_ref()?.identity.clone(), true))),
+            staged: self.staged.clone(),
             wal: self.wal.as_ref().map(SampleWal::to_wal),
             kept: self.kept.iter().map(SampleWal::to_wal).collect(),
             ..Disk::default()
         }
+    }
+}
+
+impl Sample {
+    /// Returns the agent, or `None` if Mesos did not have this reservation.
+    fn reserve(
+        &self,
+        world: &mut World,
+        pod: SlotName,
+        placement: &Placement,
+    ) -> Option<usize> {
+        let volume = self.volumes.get(&placement.reservation_id)?;
+        let agent = reserve(world, pod, placement, volume.to_disk());
+        if let Some((cpus, mem, size)) = volume.amounts {
+            let reserved = world.agents[agent]
+                .reserved
+                .get_mut(&placement.reservation_id)?;
+            reserved.amounts.cpus.0 = cpus;
+            reserved.amounts.mem.0 = mem;
+            reserved.volume_size.0 = size;
+        }
+        Some(agent)
     }
 }
 
@@ -80,6 +129,9 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     for stored in &sample.clusters {
         let cluster = world.etcd.clusters.entry(stored.id).or_default();
         (cluster.committed, cluster.term) = (stored.committed, stored.term);
+        if let Some(agreed) = stored.agreed {
+            (cluster.agreed.works_as, cluster.agreed.downgrade_to) = agreed;
+        }
         for (id, peer_url, name, is_learner) in &stored.members {
             let member = Member::new(peer_url, name, *is_learner);
             cluster.members.insert(*id, member);
@@ -89,28 +141,27 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         world.restores.protected.insert(unsaved.cluster_id, 0);
     }
 
-    let disk_of = |id: &ReservationId| {
-        let volume = sample.volumes.get(id);
-        volume.map(SampleVolume::to_disk).unwrap_or_default()
-    };
     for former in state.abandoned() {
-        let disk = disk_of(&former.placement.reservation_id);
-        reserve(&mut world, former.pod.slot(), &former.placement, disk);
+        sample.reserve(&mut world, former.pod.slot(), &former.placement);
     }
     for slot in state.slots().values() {
         let Some(placement) = slot.placement() else {
             continue;
         };
-        let disk = disk_of(&placement.reservation_id);
-        let agent = reserve(&mut world, slot.pod().slot(), placement, disk);
-        let Some(launch) = slot.running() else {
+        let agent = sample.reserve(&mut world, slot.pod().slot(), placement);
+        let (Some(agent), Some(launch)) = (agent, slot.running()) else {
             continue;
         };
         // The state is stored before a launch is sent.
         let Some(spec) = sample.tasks.get(&launch.task_id) else {
             continue;
         };
-        let task = task(launch, agent, placement.clone(), spec.clone());
+        let mut task = task(launch, agent, placement.clone(), spec.clone());
+        task.version = sample
+            .versions
+            .get(&launch.task_id)
+            .copied()
+            .unwrap_or(FIRST_ETCD);
         world.tasks.insert(launch.task_id.clone(), task);
     }
     world
