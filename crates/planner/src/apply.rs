@@ -387,7 +387,7 @@ impl Model {
                 // A repair leaves the password as it is.
                 if !*on || *revokes || password.is_some() {
                     self.state
-                        .set_root_password(password.clone().filter(|_| *on));
+                        .set_root_password_source(password.clone().filter(|_| *on));
                     self.observed.authentication.root_password_is_new = false;
                 }
                 self.observed.authentication.refused = None;

@@ -91,7 +91,7 @@ pub(crate) trait Procedure {
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
         if let Some(slot) = slots.get_mut(step) {
             slot.clear_failures();
-            slot.repeat_restart();
+            slot.restart_if_running();
         }
     }
 

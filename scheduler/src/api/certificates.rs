@@ -30,7 +30,7 @@ pub(crate) fn all(published: &Published) -> Vec<Certificate> {
     // A member that was restarted without TLS has none any more.
     let has_some = |pod: &SlotName| {
         let pod = published.state.slots().get(*pod);
-        let launch_config = pod.and_then(Slot::launched_config);
+        let launch_config = pod.and_then(Slot::last_launch_config);
         launch_config.is_some_and(|it| it.tls.has_certificates())
     };
     let seen = published.certificates.iter().filter(|it| has_some(it.0));

@@ -1,7 +1,7 @@
 //! `/v1/health`, the state of the service as one number, `/v1/quorum` for simple monitors, and `/v1/livez`, which
 //! says only that the scheduler lives.
 
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -122,7 +122,7 @@ fn questions(
         (
             HealthCode::Initializing,
             matches!(published.mesos, MesosLink::Disconnected { .. })
-                && published.state.cluster().phase() == ClusterPhase::Absent,
+                && published.state.cluster().phase() == MembersPhase::Absent,
             "Never connected to a Mesos master".to_owned(),
         ),
         (HealthCode::Delayed, deploy.is_delayed(), deploy.to_string()),

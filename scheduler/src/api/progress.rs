@@ -13,7 +13,7 @@ pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
         .state
         .slots()
         .values()
-        .filter_map(|slot| slot.launched_config());
+        .filter_map(|slot| slot.last_launch_config());
     let left = launch_configs
         .map(|launch_config| {
             (launch_config.tls as usize).abs_diff(published.target.tls as usize)

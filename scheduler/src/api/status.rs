@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use etcd_planner::model::state::{Cluster, Membership, Slot, SnapshotTaken};
 
 use etcd_api::ServiceStatus;
@@ -118,10 +118,10 @@ fn mesos_status(link: &MesosLink) -> MesosStatus {
 /// Never shows the cluster token: with it, a foreign member could join.
 fn cluster_status(cluster: &Cluster) -> ClusterStatus {
     let state = match cluster.phase() {
-        ClusterPhase::Absent => ClusterState::Unborn,
-        ClusterPhase::Forming => ClusterState::Forming,
-        ClusterPhase::Stopping => ClusterState::Abandoning,
-        ClusterPhase::Formed => ClusterState::Formed,
+        MembersPhase::Absent => ClusterState::Unborn,
+        MembersPhase::Forming => ClusterState::Forming,
+        MembersPhase::Stopping => ClusterState::Abandoning,
+        MembersPhase::Formed => ClusterState::Formed,
     };
     ClusterStatus {
         state,

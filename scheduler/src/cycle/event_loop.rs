@@ -1,7 +1,7 @@
 //! The event loop: the single owner of the model. A turn takes in events, and then goes
 //! through the steps of [`cycle`].
 
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -337,7 +337,7 @@ impl EventLoop {
     /// members there, and whether an agent says what became of an operation. Without the latter, a
     /// place that was given back counts as gone a minute later.
     fn waits_for_agents(&self, now: Timestamp) -> bool {
-        let is_new = self.model.state.cluster().phase() == ClusterPhase::Absent
+        let is_new = self.model.state.cluster().phase() == MembersPhase::Absent
             && !self.model.target.new_cluster;
         let since = self.model.session().map(|session| session.since);
         let is_early = since.is_some_and(|it| now.since(it) < LISTS_AGENTS_WITHIN);

@@ -1,6 +1,6 @@
 //! The persisted state, the targets, and the entries that the state store reads itself.
 
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeSet;
 
 use etcd_api::keys::{KeyRemark, PartialRestore, PartialState};
@@ -109,7 +109,8 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
 fn a_replacement_in_format_2() {
     let state = record("entries/current.replacing.json");
     let replacement = |pod| state.slots().get(SlotName::of(pod)).unwrap().replacement();
-    let Replacement::Leaving(ReplaceMethod::LeaveFirst, Some(replace)) = replacement(0)
+    let Replacement::MethodChosen(ReplaceMethod::LeaveFirst, Some(replace)) =
+        replacement(0)
     else {
         panic!("{:?}", replacement(0));
     };
@@ -123,7 +124,7 @@ fn a_replacement_in_format_2() {
 #[test]
 fn a_restored_cluster_that_forms_in_format_3() {
     let state = record("entries/current.forming.json");
-    assert_eq!(state.cluster().phase(), ClusterPhase::Forming);
+    assert_eq!(state.cluster().phase(), MembersPhase::Forming);
     let cluster = state.cluster().incarnation().unwrap();
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
     // An operator has discarded the replaced data.

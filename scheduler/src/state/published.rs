@@ -308,7 +308,7 @@ impl Published {
 
     /// The scheme of a pod's port for clients.
     pub(crate) fn client_scheme(&self, pod: &Slot) -> &'static str {
-        let launch_config = pod.launched_config();
+        let launch_config = pod.last_launch_config();
         launch_config
             .map_or(self.target.tls, |it| it.tls)
             .client_scheme()

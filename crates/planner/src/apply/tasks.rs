@@ -301,7 +301,7 @@ impl Model {
             .and_then(|it| it.report.clone());
         let report = status.report.filter(|report| {
             report.pod.current() == index.current()
-                && self.state.is_present(index, report.generation)
+                && self.state.is_current_executor(index, report.generation)
         });
         let Some(slot) = self.state.slots_mut().get_mut(index) else {
             return;
@@ -380,7 +380,7 @@ impl Model {
             .as_ref()
             .and_then(|report| match &report.phase {
                 Phase::Refused(refusal)
-                    if self.state.is_present(index, report.generation) =>
+                    if self.state.is_current_executor(index, report.generation) =>
                 {
                     Some(refusal)
                 }

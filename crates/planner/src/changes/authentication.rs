@@ -45,7 +45,7 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
         let password = draft.model.target.root_password.clone();
         let effect = Effect::SwitchAuthentication {
             on,
-            revokes: password.is_none() && draft.state.root_password().is_some(),
+            revokes: password.is_none() && draft.state.root_password_source().is_some(),
             password,
         };
         draft.effects.push(effect);
@@ -55,7 +55,8 @@ pub(crate) fn switch(draft: &mut Draft<'_>) {
 /// Whether the scheduler has set all that the target wants.
 fn is_applied(model: &Model, state: &PersistedState) -> bool {
     let on = model.target.authentication;
-    let has_password = state.root_password() == model.target.root_password.as_deref()
+    let has_password = state.root_password_source()
+        == model.target.root_password.as_deref()
         && !model.observed.authentication.root_password_is_new;
     state.is_authentication_enabled() == on
         && !state.is_authentication_in_doubt()
@@ -68,7 +69,7 @@ pub(crate) fn is_pending(model: &Model) -> bool {
     state.cluster().is_formed()
         && (state.is_authentication_enabled() != target.authentication
             || target.authentication
-                && state.root_password() != target.root_password.as_deref())
+                && state.root_password_source() != target.root_password.as_deref())
 }
 
 /// A reading that began before the scheduler's last change had ended may not show it.
@@ -105,7 +106,7 @@ fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
         .slots()
         .values()
         .filter(|it| it.votes())
-        .filter_map(|it| it.launched_config());
+        .filter_map(|it| it.last_launch_config());
     let mut voters = quorum::voters(&draft.state).into_iter();
     // A voter that is down has served with authentication before, so a repair needs only the quorum.
     let are_up = if is_repair {

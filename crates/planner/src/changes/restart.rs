@@ -1,7 +1,7 @@
 //! Restarts that an operator asked for: one pod at a time, never at the cost of quorum. A
 //! leader hands over the leadership first.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use crate::model::state::RestartRequest;
 use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::SlotName;
@@ -135,7 +135,7 @@ pub fn judge(model: &Model, index: SlotName) -> Result<(), WouldLoseQuorum> {
 
 /// Continues the restart that has begun, or begins the next one.
 pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
-    if draft.state.cluster().phase() == ClusterPhase::Stopping {
+    if draft.state.cluster().phase() == MembersPhase::Stopping {
         return;
     }
     forget_restarts_of_stopped_pods(draft);

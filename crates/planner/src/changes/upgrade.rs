@@ -163,7 +163,7 @@ fn running_versions(draft: &Draft<'_>) -> Vec<EtcdVersion> {
 fn running_version(draft: &Draft<'_>, voter: SlotName) -> Option<EtcdVersion> {
     let answer = draft.model.readings(voter);
     let said = answer.and_then(|answer| EtcdVersion::parse(answer.version()));
-    said.or_else(|| draft.slot(voter).launched_config()?.program.version)
+    said.or_else(|| draft.slot(voter).last_launch_config()?.program.version)
 }
 
 /// Why the upgrade cannot begin yet.

@@ -1,6 +1,6 @@
 //! The state of each member and its host, whatever its pod waits for.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Verdict};
 use etcd_launch::SlotName;
 
@@ -110,7 +110,7 @@ fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
     if slot.is_being_compared() {
         return Condition::new(Code::MemberChanging, pod, "reads its volume");
     }
-    let is_slow_bootstrap = model.state.cluster().phase() == ClusterPhase::Forming
+    let is_slow_bootstrap = model.state.cluster().phase() == MembersPhase::Forming
         && model
             .state
             .cluster()

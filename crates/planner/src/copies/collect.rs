@@ -196,7 +196,7 @@ fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
     else {
         return Vec::new();
     };
-    if !slot.runs() || !model.state.is_present(pod, report.generation) {
+    if !slot.runs() || !model.state.is_current_executor(pod, report.generation) {
         return Vec::new();
     }
     let copy =

@@ -1,7 +1,7 @@
 //! The quorum guard. A task is killed only with a [`StopPermit`], and a member is removed only with a
 //! [`RemovalPermit`]. Only this module can create them.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use crate::model::state::RestartRequest;
 use etcd_launch::{MemberId, SlotName};
 
@@ -184,7 +184,7 @@ pub(super) fn unconditional_permit(
     pod: SlotName,
 ) -> Option<StopPermit> {
     let (state, slot) = (&draft.state, draft.slot(pod));
-    let ground = if state.cluster().phase() == ClusterPhase::Stopping {
+    let ground = if state.cluster().phase() == MembersPhase::Stopping {
         StopGround::ClusterEnding
     } else if state.uninstall().is_some() {
         StopGround::Uninstall

@@ -107,7 +107,7 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     }
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
     let has_room = |index: SlotName| {
-        let launch_config = draft.slot(index).launched_config();
+        let launch_config = draft.slot(index).last_launch_config();
         let probe = draft.model.seen(index).last_probe();
         let answer = answers::current(draft.model, index);
         let is_new = probe.is_some_and(|probe| probe.at > asked);

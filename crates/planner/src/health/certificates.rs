@@ -69,7 +69,7 @@ pub(crate) fn outage(model: &Model) -> Option<Condition> {
 }
 
 fn renewal(model: &Model, pod: SlotName, place: &str) -> Remedy {
-    let launch_config = model.state.slots()[pod].launched_config();
+    let launch_config = model.state.slots()[pod].last_launch_config();
     match launch_config
         .and_then(|launch_config| launch_config.tuning.certificate.as_ref())
     {

@@ -118,7 +118,7 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
         .any(|former| former.superseded.iter().any(names_it));
     let is_in_restore = state.restore().is_some_and(|restore| {
         restore
-            .before
+            .rollback_sources
             .iter()
             .any(|source| names_it(&source.identity))
     });

@@ -284,7 +284,7 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
         }
     }
     let has_current_executor = |peer: SlotName| {
-        let launch_config = model.state.slots()[peer].launched_config();
+        let launch_config = model.state.slots()[peer].last_launch_config();
         launch_config.is_some_and(|launch_config| {
             launch_config.program.executor == model.target.program.executor
         })

@@ -1,7 +1,7 @@
 //! Gives up places and members that are lost, or that a procedure no longer needs.
 
-use crate::model::state::ClusterPhase;
 use crate::model::state::LossCause;
+use crate::model::state::MembersPhase;
 use etcd_launch::SlotName;
 
 use crate::floor::stopping;
@@ -130,14 +130,14 @@ pub(crate) fn lose_member(
 ) {
     match draft.state.cluster().phase() {
         // No pod has a member id, or all ids are being cleared.
-        ClusterPhase::Absent | ClusterPhase::Stopping => {}
+        MembersPhase::Absent | MembersPhase::Stopping => {}
         // The pod stays an initial member without a place. `bootstrap::review_attempt` decides
         // what follows.
-        ClusterPhase::Forming => {
+        MembersPhase::Forming => {
             draft.slot_mut(index).forget_launch();
             abandon_placement(draft, index, &why.into().to_string());
         }
-        ClusterPhase::Formed => {
+        MembersPhase::Formed => {
             let slot = draft.slot_mut(index);
             if slot.membership().enrolled().is_some() {
                 slot.lose_member(why);

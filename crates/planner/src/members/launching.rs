@@ -1,6 +1,6 @@
 //! Launches pods on the places that they have.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
 use etcd_launch::{
     ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, SlotName,
@@ -107,7 +107,7 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let born = matches!(
         draft.state.cluster().phase(),
-        ClusterPhase::Forming | ClusterPhase::Formed
+        MembersPhase::Forming | MembersPhase::Formed
     );
     // The source of a later restore is not that of the other initial members.
     let is_undecided = draft.state.lifecycle().step() == Some(SwitchStep::Outdated);
@@ -286,7 +286,7 @@ fn launch_spec(
     let slot = draft.slot(index);
     let launch_config = slot.launch_config().cloned()?;
     let start = match draft.state.cluster().phase() {
-        ClusterPhase::Forming => ClusterStart::New,
+        MembersPhase::Forming => ClusterStart::New,
         // Once the cluster has formed, `new` would start another cluster.
         _ => ClusterStart::Existing,
     };

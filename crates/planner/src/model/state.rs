@@ -3,8 +3,8 @@
 //! That is the framework ID, the cluster's IDs and lifecycle, and each member slot with its reservation, member, newest
 //! launch and failures. Offers, task states and the members' responses are observed again after a restart.
 //!
-//! The fields are private. `view.rs` reads them, and `edits.rs` changes them. The cluster and each slot have their own
-//! transitions.
+//! The fields are private. `view.rs` reads them, and `edits.rs` changes them. Parts with their own transitions, such
+//! as the cluster and each slot, have their own modules.
 //!
 //! The state is one value. It is replaced as a whole by compare-and-swap, and kept
 //! small: [`STATE_LIMIT_BYTES`].
@@ -45,7 +45,7 @@ mod volume_fault;
 mod volume_save;
 
 pub use authority::{Authority, Rotation, RotationStage};
-pub use cluster::{Cluster, ClusterPhase, Incarnation};
+pub use cluster::{Cluster, Incarnation, MembersPhase};
 pub(crate) use cluster::{Lifecycle, SwitchStep};
 pub use desired::{Paused, RestartRequest};
 pub use initiator::Initiator;

@@ -1,6 +1,6 @@
 //! Why agents were refused, as far as the state and the master's list of agents tell.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use std::collections::BTreeMap;
 
 use crate::model::Model;
@@ -43,7 +43,7 @@ pub(crate) fn explained(
     explained.needed = [needs.client_port, needs.peer_port];
     explained.refusals = refusal::count(&others);
     // Later, other ports mean another member for each pod.
-    if draft.state.cluster().phase() == ClusterPhase::Absent {
+    if draft.state.cluster().phase() == MembersPhase::Absent {
         explained.instead = offered_by_all(&without_port);
     }
     explained

@@ -12,7 +12,7 @@ mod old_place;
 
 mod refusing;
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -133,9 +133,9 @@ pub(crate) fn repair_without_agent(draft: &Draft<'_>) -> Option<SlotName> {
 pub(crate) fn wants_place(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let stage_allows = match draft.state.cluster().phase() {
-        ClusterPhase::Absent => true,
-        ClusterPhase::Forming | ClusterPhase::Stopping => false,
-        ClusterPhase::Formed => *slot.membership() == Membership::Absent,
+        MembersPhase::Absent => true,
+        MembersPhase::Forming | MembersPhase::Stopping => false,
+        MembersPhase::Formed => *slot.membership() == Membership::Absent,
     };
     stage_allows
         && slot.placement().is_none()

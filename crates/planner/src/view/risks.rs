@@ -1,6 +1,6 @@
 //! Faults that need an operator although the members may all answer.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 use etcd_launch::SlotName;
 
@@ -15,7 +15,7 @@ pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let state = &model.state;
     if !matches!(
         state.cluster().phase(),
-        ClusterPhase::Forming | ClusterPhase::Formed
+        MembersPhase::Forming | MembersPhase::Formed
     ) {
         return Vec::new();
     }

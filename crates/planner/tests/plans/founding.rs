@@ -123,6 +123,6 @@ pub(super) fn restore() -> Restore {
         error: None,
         since: NOW,
         stage: RestoreStage::Restoring(from),
-        before: Vec::new(),
+        rollback_sources: Vec::new(),
     }
 }

@@ -64,7 +64,7 @@ fn only_a_voter_that_has_left_may_return() {
         fail(&mut run.model, 2);
         let pod = run.model.state.edit_slots().get_mut(TWO).unwrap();
         pod.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Replace);
-        *pod.edit_replacement() = Replacement::Leaving(
+        *pod.edit_replacement() = Replacement::MethodChosen(
             ReplaceMethod::InPlace,
             Replacement::handing_over(NOW).request(),
         );
@@ -142,7 +142,7 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
         take_turn(&mut run);
         let is_replaced = matches!(
             run.model.state.slots()[TWO].replacement(),
-            Replacement::Leaving(ReplaceMethod::InPlace, _)
+            Replacement::MethodChosen(ReplaceMethod::InPlace, _)
         );
         assert_eq!(is_replaced, has_changed);
     }

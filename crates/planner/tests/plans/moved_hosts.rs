@@ -6,7 +6,7 @@ use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::{TaskSeen, TaskState};
 use etcd_planner::model::offer::{AgentFacts, Domain};
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use etcd_planner::model::state::Membership;
 
 use super::lost_hosts::facts;
@@ -181,7 +181,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let sources = state
         .restore()
         .unwrap()
-        .before
+        .rollback_sources
         .iter()
         .map(|source| source.slot.pod().0);
     assert_eq!(sources.collect::<Vec<_>>(), [1, 0], "etcd-2 has no WAL");
@@ -211,7 +211,7 @@ fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
             .for_each(|it| it.set_probe(None));
         model.apply(Event::Agents((0..3).map(moved).collect()), NOW);
         let cluster = plan(&model, &turn_at(NOW)).state.cluster().clone();
-        cluster.phase() == ClusterPhase::Stopping
+        cluster.phase() == MembersPhase::Stopping
     };
     assert_eq!([0, 1, 2, 3].map(is_given_up), [true, true, false, false]);
 }

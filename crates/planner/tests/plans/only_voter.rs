@@ -11,7 +11,7 @@ fn asked(how: ReplaceMethod) -> Model {
     let mut model = service(Parallel, 1);
     model.target.members = 1;
     let pod = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
-    *pod.edit_replacement() = Replacement::Leaving(
+    *pod.edit_replacement() = Replacement::MethodChosen(
         how,
         Replacement::handing_over(NOW)
             .request()

@@ -306,7 +306,7 @@ fn the_new_one_of_two_voters_leaves_while_it_runs() {
     model.target.members = 1;
     let mut old = model.state.edit_slots().remove(one).unwrap();
     *old.edit_replacement() =
-        Replacement::Cancelled(Replacement::handing_over(NOW).request().unwrap());
+        Replacement::Cancelling(Replacement::handing_over(NOW).request().unwrap());
     model.state.edit_slots().insert(ZERO.pod(), old);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().leader = Some(member_id(1));

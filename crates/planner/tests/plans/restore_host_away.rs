@@ -2,7 +2,7 @@
 
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use etcd_planner::model::state::{
     AbandonedPlacement, Fate, Paused, RestoreSource, StopCause,
 };
@@ -82,7 +82,7 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     let volume = run.model.state.reservation_of(AWAY).cloned().unwrap();
     (0..2).for_each(|pod| run.ends(pod));
     let state = run.decides().state;
-    assert!(state.cluster().phase() == ClusterPhase::Forming);
+    assert!(state.cluster().phase() == MembersPhase::Forming);
     assert_eq!(state.reservation_of(AWAY), None);
     assert_eq!(state.unread_volumes(), &[volume].into());
 }
@@ -236,7 +236,7 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
             .state
             .edit_cluster()
             .edit_restore()
-            .before
+            .rollback_sources
             .truncate(answering);
         (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
         assert!(run.exporter().is_some());
@@ -311,7 +311,12 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         run.model.apply(Event::Offers(offers.collect()), NOW);
         drop(run.decides());
         if was_silent {
-            let sources = &mut run.model.state.edit_cluster().edit_restore().before;
+            let sources = &mut run
+                .model
+                .state
+                .edit_cluster()
+                .edit_restore()
+                .rollback_sources;
             sources.retain(|source| source.slot.pod().0 != newest);
         }
         for (pod, index) in (0..).zip(ends) {

@@ -1,8 +1,8 @@
 //! Back to a backup, or to the data of the last member.
 
-use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::Initiator;
 use etcd_planner::model::state::MemberData;
+use etcd_planner::model::state::MembersPhase;
 use std::time::Duration;
 
 use etcd_launch::{
@@ -90,7 +90,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     );
     let decision = plan(&after, &turn_at(NOW));
     let cluster = decision.state.cluster();
-    assert!(cluster.phase() == ClusterPhase::Stopping, "{cluster:?}");
+    assert!(cluster.phase() == MembersPhase::Stopping, "{cluster:?}");
     for index in [1, 2] {
         *model
             .state
@@ -214,8 +214,8 @@ fn unsaved_data_is_not_given_up_while_the_quorum_may_return() {
             decision.state.cluster().phase(),
             decision.state.restore().unwrap().stage.clone(),
         ) {
-            (ClusterPhase::Formed, RestoreStage::Failed(_)) => "ends",
-            (ClusterPhase::Formed, _) => decision.service_waiting.unwrap().code(),
+            (MembersPhase::Formed, RestoreStage::Failed(_)) => "ends",
+            (MembersPhase::Formed, _) => decision.service_waiting.unwrap().code(),
             _ => "goes on",
         }
     };
@@ -254,8 +254,8 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
         let decision = plan(&run.model, &turn_at(run.now));
         let stage = decision.state.restore().unwrap().stage.clone();
         match (decision.state.cluster().phase(), stage) {
-            (ClusterPhase::Formed, RestoreStage::Failed(_)) => "fails",
-            (ClusterPhase::Formed, _) => decision.service_waiting.unwrap().code(),
+            (MembersPhase::Formed, RestoreStage::Failed(_)) => "fails",
+            (MembersPhase::Formed, _) => decision.service_waiting.unwrap().code(),
             _ => "continues",
         }
     };
@@ -302,7 +302,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
     run.model.apply(prepared(NOW), NOW);
     run.stages();
     let decision = plan(&run.model, &turn_at(NOW));
-    assert!(decision.state.cluster().phase() == ClusterPhase::Stopping);
+    assert!(decision.state.cluster().phase() == MembersPhase::Stopping);
     let is_quick = |it: &&Effect| matches!(it, Effect::Kill { is_short: true, .. });
     assert_eq!(decision.effects.iter().filter(is_quick).count(), 3);
     run.model.absorb(decision, NOW);
@@ -361,7 +361,7 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
         let restore = model.state.edit_cluster().edit_restore();
         restore.stage = stage.clone();
         // Members have the data from before until the new ones vote.
-        restore.before = vec![member];
+        restore.rollback_sources = vec![member];
         // A restore that cannot be stopped any more has replaced another cluster by this one.
         if !can_stop && restore.is_under_way() {
             *model.state.edit_cluster() =
@@ -455,7 +455,7 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
         let decision = plan(&run.model, &turn_at(NOW));
         run.model.absorb(decision, NOW);
         let state = &mut run.model.state;
-        assert_eq!(state.cluster().phase(), ClusterPhase::Stopping);
+        assert_eq!(state.cluster().phase(), MembersPhase::Stopping);
         let attempt = Incarnation {
             first_raft_index: None,
             cluster_id: ClusterId(99),
@@ -500,7 +500,7 @@ fn members_begin_anew_on_their_places() {
     run.stages();
     let decision = plan(&run.model, &turn_at(run.now));
     run.model.absorb(decision, run.now);
-    assert_eq!(run.model.state.cluster().phase(), ClusterPhase::Stopping);
+    assert_eq!(run.model.state.cluster().phase(), MembersPhase::Stopping);
     let incarnation = run.model.state.cluster().incarnation().unwrap().clone();
     for index in 0..3 {
         run.ends(index);

@@ -388,7 +388,7 @@ fn format_2_stays_readable() {
         replacements,
         [
             Replacement::Idle,
-            Replacement::Leaving(ReplaceMethod::InPlace, None),
+            Replacement::MethodChosen(ReplaceMethod::InPlace, None),
             asked,
             old
         ]

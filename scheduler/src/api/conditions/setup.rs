@@ -99,7 +99,7 @@ fn encryption(facts: &Facts<'_>) -> Option<Condition> {
     let mut launch_configs = state
         .slots()
         .values()
-        .filter_map(|slot| slot.launched_config());
+        .filter_map(|slot| slot.last_launch_config());
     launch_configs.any(|launch_config| launch_config.tls != TlsStage::On).then(|| {
         let cause = "Members still accept http. When the plan switch-tls pauses, move all clients to https first";
         risk(Code::PlaintextAccepted, cause, Action::plan(PlanCommand::Resume, PlanName::SwitchTls))

@@ -64,7 +64,7 @@ impl Certificates {
         let runs_it = |index: &SlotName| {
             let launch = state.slots().get(*index).and_then(Slot::running);
             launch.is_some_and(|launch| {
-                state.is_present(*index, request.generation)
+                state.is_current_executor(*index, request.generation)
                     && launch.agent_id.0 == agent
                     && launch.executor_id.0 == executor
             })
@@ -94,7 +94,7 @@ impl Certificates {
             numbers: state.authority().clone(),
             reached_at,
             extra_names: pod
-                .and_then(Slot::launched_config)
+                .and_then(Slot::last_launch_config)
                 .map(|it| it.tuning.extra_names.clone())
                 .unwrap_or_default(),
             executor: executor.to_owned(),

@@ -168,7 +168,7 @@ pub(super) fn members(published: &Published) -> impl Iterator<Item = Ports> {
     published.state.slots().iter().filter_map(|(index, pod)| {
         let launch = pod.running()?;
         let placement = pod.placement()?;
-        let tls = pod.launched_config()?.tls;
+        let tls = pod.last_launch_config()?.tls;
         let at = |port| (bare_host(&placement.address).to_owned(), port);
         let peers = at(placement.needs.peer_port);
         tls.has_certificates().then(|| Ports {

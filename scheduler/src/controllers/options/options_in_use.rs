@@ -137,7 +137,7 @@ pub(crate) fn begin(
     if let Some(so_far) = &so_far
         && let Some((options, _)) = options_of(so_far)
     {
-        state.name_users(&options.service.user);
+        state.fill_missing_users(&options.service.user);
     }
     let new_defaults = match &so_far {
         Some(so_far) => so_far.new_defaults_in(&held.options),
@@ -171,7 +171,7 @@ pub(crate) fn begin(
         state.change_framework_user(id, user.clone());
     }
     // For states that name no user yet.
-    state.name_users(&held.options.service.user);
+    state.fill_missing_users(&held.options.service.user);
 
     let version = match state == found.stored.state {
         true => found.stored.version,
@@ -238,7 +238,7 @@ fn begin_without_options(
     // This writes only a target that was lost.
     store.put_target(state.target(), stored)?;
     let options = unreadable::estimate(stored, &found.started);
-    state.name_users(&options.service.user);
+    state.fill_missing_users(&options.service.user);
     let mut version = found.stored.version;
     if state != found.stored.state {
         version = store.save(&state, version)?;
@@ -272,7 +272,7 @@ fn begin_first(
     let (id, first) = store_target(store, &started.options, &started.given, programs)?;
     store.put_start_options(&started.given.to_json())?;
     let mut state = PersistedState::new(id.clone());
-    state.name_users(&started.options.service.user);
+    state.fill_missing_users(&started.options.service.user);
     let mut version = 0;
     if !started.marathon.removes_service {
         // Stored before Mesos hears of it. So a crash leaves no framework behind that

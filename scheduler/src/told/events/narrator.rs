@@ -1,6 +1,6 @@
 //! Compares two published states of the service and turns differences into events.
 
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_api::events::What;
@@ -334,12 +334,12 @@ fn cluster(before: &Cluster, after: &Cluster) -> Option<NewEvent> {
     }
     let cluster_id = after.reported_id()?.to_string();
     let what = match after.phase() {
-        ClusterPhase::Absent => return None,
-        ClusterPhase::Forming => What::ClusterForming { cluster_id },
-        ClusterPhase::Stopping => What::BirthAbandoned { cluster_id },
+        MembersPhase::Absent => return None,
+        MembersPhase::Forming => What::ClusterForming { cluster_id },
+        MembersPhase::Stopping => What::BirthAbandoned { cluster_id },
         // It was adopted from its volumes, and no member has answered yet.
-        ClusterPhase::Formed if after.is_unknown() => return None,
-        ClusterPhase::Formed => What::ClusterFormed { cluster_id },
+        MembersPhase::Formed if after.is_unknown() => return None,
+        MembersPhase::Formed => What::ClusterFormed { cluster_id },
     };
     Some(NewEvent::of_service(what).because(after.why_stopping()))
 }

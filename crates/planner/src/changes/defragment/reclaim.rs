@@ -152,7 +152,7 @@ fn database(draft: &Draft<'_>) -> Option<Database> {
 fn fullest(model: &Model) -> Option<(u64, u64)> {
     let voters = quorum::voters(&model.state).into_iter();
     let sizes = voters.filter_map(|pod| {
-        let launch_config = model.state.slots().get(pod)?.launched_config()?;
+        let launch_config = model.state.slots().get(pod)?.last_launch_config()?;
         let in_use = model.readings(pod)?.db_size_in_use_bytes();
         Some((in_use, launch_config.tuning.quota_backend_bytes))
     });

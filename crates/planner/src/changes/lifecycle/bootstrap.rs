@@ -4,7 +4,7 @@
 //! no crash can lead to a second cluster under the same IDs. An attempt that fails is cleared away as a whole.
 
 use crate::model::state::ClusterInput;
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use crate::model::state::Restore;
 use etcd_config::DeployStrategy;
 use etcd_launch::{ClusterId, ClusterToken, InitialMember, Phase, SlotName};
@@ -25,7 +25,7 @@ const RAFT_ENTRIES_PER_MS: u64 = 100;
 
 /// Chooses the initial members and their IDs, once each of them has a reservation.
 pub(crate) fn begin(draft: &mut Draft<'_>) {
-    if draft.state.cluster().phase() != ClusterPhase::Absent {
+    if draft.state.cluster().phase() != MembersPhase::Absent {
         return;
     }
     if draft.state.lifecycle().lacks_source() {
@@ -226,7 +226,7 @@ fn wait_for(draft: &mut Draft<'_>, pods: &[SlotName], late: &[SlotName]) -> bool
 /// Records the cluster as formed as soon as one of its members proves a quorum.
 pub(crate) fn observe_quorum(draft: &mut Draft<'_>) {
     let cluster = draft.state.cluster();
-    if cluster.phase() != ClusterPhase::Forming {
+    if cluster.phase() != MembersPhase::Forming {
         return;
     }
     let mut pods = draft.model.pods();
@@ -260,10 +260,10 @@ fn record_formed(draft: &mut Draft<'_>) {
 
 /// Decides what becomes of a forming cluster whose initial members are lost, or have other addresses.
 pub(crate) fn review_attempt(draft: &mut Draft<'_>) {
-    if draft.state.cluster().phase() == ClusterPhase::Forming {
+    if draft.state.cluster().phase() == MembersPhase::Forming {
         review_lost_members(draft);
     }
-    if draft.state.cluster().phase() == ClusterPhase::Forming {
+    if draft.state.cluster().phase() == MembersPhase::Forming {
         review_moved_members(draft);
     }
 }

@@ -7,8 +7,8 @@
 //! | have all stopped | reseeds from the newest former data on a host that is up |
 
 use crate::model::state::ClusterInput;
-use crate::model::state::ClusterPhase;
 use crate::model::state::MemberData;
+use crate::model::state::MembersPhase;
 use std::cmp::Reverse;
 
 use etcd_conditions::{Action, PlanCommand, Remedy};
@@ -48,7 +48,7 @@ pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
 /// Whether a cluster that has served is stopping. No executor touches its data until all members have stopped.
 pub(super) fn can_resume(state: &PersistedState) -> bool {
     let cluster = state.cluster();
-    let (ClusterPhase::Stopping, Some(id), Some(restore)) =
+    let (MembersPhase::Stopping, Some(id), Some(restore)) =
         (cluster.phase(), cluster.reported_id(), cluster.restore())
     else {
         return false;
@@ -58,7 +58,7 @@ pub(super) fn can_resume(state: &PersistedState) -> bool {
         .iter()
         .any(|data| data.cluster_id == id && data.replaced_by.is_some())
         || restore
-            .before
+            .rollback_sources
             .iter()
             .any(|source| source.identity.cluster_id == id)
 }
@@ -81,7 +81,8 @@ fn resume(state: &mut PersistedState, why: &str) {
 /// The best former data. If the members already begin with former data and fail, it is the turn of another member's.
 fn next_source(state: &PersistedState, restore: &Restore) -> Option<MemberData> {
     let current = restore.member();
-    let has_former_data = current.is_some_and(|source| restore.before.contains(&source));
+    let has_former_data =
+        current.is_some_and(|source| restore.rollback_sources.contains(&source));
     let has_failed = state
         .slots()
         .values()
@@ -89,7 +90,7 @@ fn next_source(state: &PersistedState, restore: &Restore) -> Option<MemberData> 
     if has_former_data && !has_failed {
         return None;
     }
-    let mut former = restore.before.iter();
+    let mut former = restore.rollback_sources.iter();
     former.find(|source| current != Some(**source)).copied()
 }
 
@@ -113,7 +114,11 @@ pub(crate) fn rank_sources(model: &mut Model) {
             .position?;
         Some((end.term, end.index))
     };
-    let sources = [restore.before.clone(), late_sources(&model.state, restore)].concat();
+    let sources = [
+        restore.rollback_sources.clone(),
+        late_sources(&model.state, restore),
+    ]
+    .concat();
     let (mut reported, unreported): (Vec<_>, Vec<_>) = sources
         .iter()
         .copied()
@@ -143,7 +148,7 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
     let mut sources = Vec::new();
     for entry in state.replaced() {
         if restore
-            .before
+            .rollback_sources
             .iter()
             .all(|source| source.identity.cluster_id != entry.cluster_id)
         {
@@ -168,7 +173,7 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
             }
         }
     }
-    sources.retain(|source| !restore.before.contains(source));
+    sources.retain(|source| !restore.rollback_sources.contains(source));
     sources
 }
 
@@ -184,7 +189,11 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
             .values()
             .any(|slot| slot.id() == source.slot && slot.placement().is_some())
     };
-    let sources = draft.state.restore().into_iter().flat_map(|it| &it.before);
+    let sources = draft
+        .state
+        .restore()
+        .into_iter()
+        .flat_map(|it| &it.rollback_sources);
     let usable = sources.filter(has_volume).copied().collect();
     draft.state.cluster_mut().set_rollback_sources(usable);
     if let Some(input) = better_source(draft) {
@@ -200,7 +209,7 @@ fn better_source(draft: &Draft<'_>) -> Option<ClusterInput> {
     let slot = name.map(|name| &state.slots()[name]);
     let is_up = |pod| !quorum_loss::is_host_away(model, pod);
     let reachable: Vec<&MemberData> = restore
-        .before
+        .rollback_sources
         .iter()
         .filter(|source| state.slots().name_of(source.slot).is_some_and(is_up))
         .collect();
@@ -218,7 +227,7 @@ fn better_source(draft: &Draft<'_>) -> Option<ClusterInput> {
         return None;
     }
     let next = reachable.first().copied().filter(|_| has_all_writes);
-    Some(match next.or(restore.before.first()) {
+    Some(match next.or(restore.rollback_sources.first()) {
         Some(source) => ClusterInput::ChangeSource(*source),
         None => ClusterInput::Fail(format!(
             "{} has lost its volume",

@@ -191,7 +191,7 @@ fn stop(
     let before = if draft.state.cluster().is_formed() {
         data_from_before(draft)
     } else {
-        restore.before.clone()
+        restore.rollback_sources.clone()
     };
     draft.state.cluster_mut().set_rollback_sources(before);
     draft.state.cluster_mut().note_saved(is_saved);

@@ -40,7 +40,7 @@ fn may_add_slot(model: &Model, old: &Slot) -> bool {
     let mut slots = model.state.slots().iter();
     matches!(
         old.replacement(),
-        Replacement::Leaving(ReplaceMethod::JoinFirst, Some(_))
+        Replacement::MethodChosen(ReplaceMethod::JoinFirst, Some(_))
     ) && slots
         .all(|(pod, slot)| pod == old.pod().slot() || !pod.is_leaving() && slot.votes())
         && !retains_volume(&model.state)

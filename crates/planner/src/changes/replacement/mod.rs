@@ -155,7 +155,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     if let Replacement::Requested(request) = *draft.slot(busy).replacement() {
         search::advance(draft, busy, request);
     }
-    if let Replacement::Leaving(strategy, _) = *draft.slot(busy).replacement() {
+    if let Replacement::MethodChosen(strategy, _) = *draft.slot(busy).replacement() {
         leave_first::advance(draft, busy, strategy);
     }
     for pod in others {

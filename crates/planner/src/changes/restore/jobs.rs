@@ -1,6 +1,6 @@
 //! Tells executors which jobs to do on their volumes, and takes in their reports.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -20,7 +20,7 @@ pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
 /// Sends a request to each executor that has, or should have, a job.
 pub(crate) fn ask(draft: &mut Draft<'_>) {
     // Staged data has to outlive the executor that built it.
-    if draft.state.cluster().phase() == ClusterPhase::Stopping {
+    if draft.state.cluster().phase() == MembersPhase::Stopping {
         return;
     }
     for pod in draft.slot_names() {
@@ -125,7 +125,7 @@ pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
     let (_, report) = model.seen(pod).volume.as_ref()?;
     model
         .state
-        .is_present(pod, report.generation)
+        .is_current_executor(pod, report.generation)
         .then_some(report)
 }
 

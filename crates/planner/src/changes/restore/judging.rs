@@ -1,6 +1,6 @@
 //! Judges requests to restore a backup, and to begin anew with the data of a member.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use std::time::Duration;
 
 use etcd_launch::{Phase, SlotName};
@@ -249,7 +249,7 @@ fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
 /// Whether members cannot begin with the restored data. An operator may then choose other data.
 fn is_stuck(model: &Model) -> bool {
     let mut slots = model.state.slots().iter();
-    if model.state.cluster().phase() == ClusterPhase::Forming
+    if model.state.cluster().phase() == MembersPhase::Forming
         && let Some(new) = model.state.cluster().incarnation()
     {
         let has_crashed = |index: &SlotName| {

@@ -8,7 +8,7 @@ mod upload;
 
 pub(crate) use upload::job;
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use etcd_launch::volume_jobs::{JobState, KeptData, Release};
 use etcd_launch::{ClusterId, SlotName, SupersededIdentity};
 
@@ -212,7 +212,7 @@ fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<SlotName> {
 pub(super) fn note_kept(model: &mut Model, pod: SlotName, kept: &[KeptData]) {
     let state = &mut model.state;
     // A member that is being stopped has not set its own data aside.
-    let is_stopping = state.cluster().phase() == ClusterPhase::Stopping;
+    let is_stopping = state.cluster().phase() == MembersPhase::Stopping;
     let Some(id) = state.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
         return;
     };
@@ -263,7 +263,7 @@ pub(crate) fn note_received(
         .state
         .restore()
         .into_iter()
-        .flat_map(|restore| &restore.before);
+        .flat_map(|restore| &restore.rollback_sources);
     let has_turned_up = data.replaced_by.is_none()
         && former.any(|source| source.identity.cluster_id == cluster_id);
     let end = |release: &Release| match release {
@@ -279,7 +279,7 @@ pub(crate) fn note_received(
         && is_saved
         && (data.is_reseeded()
             || has_turned_up
-            || restore.before.len() < data.read_quorum)
+            || restore.rollback_sources.len() < data.read_quorum)
     {
         model.state.cluster_mut().note_newer_data_saved(at);
     }

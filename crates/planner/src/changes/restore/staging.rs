@@ -66,7 +66,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         }
         // Its executor and its etcdutl would write the data for other ones.
         let is_current =
-            slot.launched_config() == Some(&target.launch_config(target.tls));
+            slot.last_launch_config() == Some(&target.launch_config(target.tls));
         if !is_current || slot.has_moved() || state.runs_as_found(slot) {
             return Err(format!("{pod} does not run with the current options"));
         }

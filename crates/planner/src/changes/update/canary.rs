@@ -32,6 +32,7 @@ pub(super) fn obstacle(
             && !differs(model, slot)
     };
     let updated = state.slots().values().filter(is_updated);
+    // A member whose update has ended comes first.
     let canary = updated.min_by_key(|slot| slot.updating().is_some())?;
     if canary.updating().is_some() {
         let why = Cause::Restarting(canary.name());

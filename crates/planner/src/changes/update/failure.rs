@@ -20,7 +20,7 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let input = match (is_targets_fault, rolls_back) {
         (true, true) => UpdateInput::RollBack(why),
         (true, false) => UpdateInput::Halt(why),
-        (false, true) => UpdateInput::Revert,
+        (false, true) => UpdateInput::RollBackEarlierTarget,
         (false, false) => UpdateInput::Finish,
     };
     apply(draft, pod, input);

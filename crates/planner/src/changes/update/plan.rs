@@ -120,7 +120,7 @@ impl Procedure for Plan {
             };
             slot.apply_update(&failure.target, UpdateInput::ClearFailure);
             if !failure.is_rolled_back() {
-                slot.repeat_restart();
+                slot.restart_if_running();
             }
         }
     }

@@ -128,7 +128,7 @@ impl<'a> DryRun<'a> {
         self.model
             .state
             .slots_mut()
-            .insert(slot.pod(), slot.clone().settled());
+            .insert(slot.pod(), slot.clone().for_preview());
     }
 
     /// Gives a pod a voter: its `learner`, or a new member.
@@ -158,7 +158,7 @@ impl<'a> DryRun<'a> {
         self.model
             .state
             .slots_mut()
-            .insert(pod.pod(), slot.settled());
+            .insert(pod.pod(), slot.for_preview());
     }
 
     /// It can lack the target's etcd and TLS, so that the new member restarts too.

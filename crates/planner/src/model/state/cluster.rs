@@ -98,8 +98,8 @@ fn adopted_token(cluster_id: ClusterId) -> ClusterToken {
 
 /// What the members do, whether for a new service or for a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClusterPhase {
-    /// There are none.
+pub enum MembersPhase {
+    /// There are none: before the first bootstrap, or between the two clusters of a restore.
     Absent,
     /// They are launched with `initial-cluster-state=new`, and have shown no quorum yet.
     Forming,
@@ -168,25 +168,25 @@ impl Cluster {
     }
 
     /// What the members do.
-    pub fn phase(&self) -> ClusterPhase {
+    pub fn phase(&self) -> MembersPhase {
         match &self.state {
             ClusterState::Formed { .. } | ClusterState::Joining { .. } => {
-                ClusterPhase::Formed
+                MembersPhase::Formed
             }
-            ClusterState::Absent => ClusterPhase::Absent,
-            ClusterState::Bootstrapping(_) => ClusterPhase::Forming,
-            ClusterState::AbandoningBootstrap { .. } => ClusterPhase::Stopping,
+            ClusterState::Absent => MembersPhase::Absent,
+            ClusterState::Bootstrapping(_) => MembersPhase::Forming,
+            ClusterState::AbandoningBootstrap { .. } => MembersPhase::Stopping,
             ClusterState::Switching { step, .. } => match step {
-                Switch::Stopping { .. } => ClusterPhase::Stopping,
-                Switch::Stopped => ClusterPhase::Absent,
-                Switch::Starting(_) | Switch::Outdated(_) => ClusterPhase::Forming,
+                Switch::Stopping { .. } => MembersPhase::Stopping,
+                Switch::Stopped => MembersPhase::Absent,
+                Switch::Starting(_) | Switch::Outdated(_) => MembersPhase::Forming,
             },
         }
     }
 
     /// Whether the cluster has formed, and so may have data that clients count on.
     pub fn is_formed(&self) -> bool {
-        self.phase() == ClusterPhase::Formed
+        self.phase() == MembersPhase::Formed
     }
 
     /// Why all members are being stopped, if they are.

@@ -31,7 +31,7 @@ impl Slot {
     }
 
     /// The configuration of the last launch. It differs from that of the next one at the start of an update.
-    pub fn launched_config(&self) -> Option<&LaunchConfig> {
+    pub fn last_launch_config(&self) -> Option<&LaunchConfig> {
         let launch = self.launch();
         match self.updating() {
             Some(update)
@@ -74,7 +74,7 @@ impl Slot {
     }
 
     /// A task that does not run is launched anyway.
-    pub(crate) fn repeat_restart(&mut self) {
+    pub(crate) fn restart_if_running(&mut self) {
         if self.runs() {
             self.request_restart(RestartRequest::Normal);
         } else {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::model::adoption::Found;
 
-/// What a scheduler does at its start, before the planner runs.
+/// The changes that a scheduler may also make at its start, before the planner runs.
 impl PersistedState {
     /// Chooses the ID under which the framework subscribes.
     pub fn set_framework(&mut self, id: FrameworkId) {
@@ -36,7 +36,7 @@ impl PersistedState {
 
     /// Gives the framework and each reservation without a user this one. A new state has none, and neither has a volume
     /// that was adopted without a running task.
-    pub fn name_users(&mut self, user: &str) {
+    pub fn fill_missing_users(&mut self, user: &str) {
         self.framework_user.get_or_insert_with(|| user.to_owned());
         for placement in self.placements_mut() {
             placement.user.get_or_insert_with(|| user.to_owned());
@@ -116,7 +116,7 @@ impl PersistedState {
         self.authentication_in_doubt = true;
     }
 
-    pub(crate) fn set_root_password(&mut self, source: Option<String>) {
+    pub(crate) fn set_root_password_source(&mut self, source: Option<String>) {
         self.root_password = source;
     }
 

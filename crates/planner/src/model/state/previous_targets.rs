@@ -8,7 +8,7 @@ use super::TargetId;
 /// as the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousTargets {
-    /// The last target that all members ran. A failed update is rolled back to it.
+    /// The last target that all members ran. After a failed update, `update cancel` returns to it.
     pub rollback_point: Option<TargetId>,
     /// The target before the last change of options. `None` if that change was itself a rollback, or brought other
     /// binaries.

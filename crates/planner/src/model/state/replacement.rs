@@ -17,12 +17,13 @@ pub enum Replacement {
     GivenUp(String),
     /// The member has to be replaced. The method is not chosen yet.
     Requested(ReplaceRequest),
-    /// The member leaves by this method. A repair has no request.
-    Leaving(ReplaceMethod, Option<ReplaceRequest>),
+    /// The member leaves by this method. There is no request if the planner itself repairs a corrupt member or a stuck
+    /// learner.
+    MethodChosen(ReplaceMethod, Option<ReplaceRequest>),
     /// Since this time the pod has a second slot. The member leaves once its successor there votes.
     HandingOver(ReplaceRequest, Timestamp),
     /// The handover was cancelled. The member stays, and its successor leaves.
-    Cancelled(ReplaceRequest),
+    Cancelling(ReplaceRequest),
 }
 
 /// A request to replace a pod's member.
@@ -89,7 +90,7 @@ pub enum NewPlace {
 pub enum ReplaceMethod {
     /// On another agent. The old member leaves after its successor has joined, unless it is down.
     JoinFirst,
-    /// On another agent. The old member leaves before its successor has joined.
+    /// On another volume, usually of another agent. The old member leaves before its successor has joined.
     LeaveFirst,
     /// On the same volume. The old member's data there is set aside.
     InPlace,
@@ -122,23 +123,25 @@ impl Replacement {
             Cancel, Choose, GiveUp, MemberLeft, PauseInstead, Promoted, Reconsider,
             Request, RestartSearch,
         };
-        use Replacement::{Cancelled, GivenUp, HandingOver, Idle, Leaving, Requested};
+        use Replacement::{
+            Cancelling, GivenUp, HandingOver, Idle, MethodChosen, Requested,
+        };
 
         Some(match (self, input) {
             (&HandingOver(request, _), RestartSearch(since)) => {
                 HandingOver(ReplaceRequest { since, ..request }, since)
             }
-            (&HandingOver(request, _), Cancel) => Cancelled(request),
-            (HandingOver(..) | Cancelled(_), _) => return None,
+            (&HandingOver(request, _), Cancel) => Cancelling(request),
+            (HandingOver(..) | Cancelling(_), _) => return None,
 
             (_, Request(request)) => Requested(request),
-            (_, Choose(method)) => Leaving(method, self.request()),
+            (_, Choose(method)) => MethodChosen(method, self.request()),
             (&Requested(request), RestartSearch(since)) => {
                 Requested(ReplaceRequest { since, ..request })
             }
-            (&Leaving(_, Some(request)), Reconsider) => Requested(request),
-            (Requested(_) | Leaving(..), MemberLeft | Cancel)
-            | (Leaving(_, None), Promoted | GiveUp(_))
+            (&MethodChosen(_, Some(request)), Reconsider) => Requested(request),
+            (Requested(_) | MethodChosen(..), MemberLeft | Cancel)
+            | (MethodChosen(_, None), Promoted | GiveUp(_))
             | (GivenUp(_), Cancel)
             | (_, PauseInstead) => Idle,
             (_, GiveUp(why)) => GivenUp(why),
@@ -152,10 +155,10 @@ impl Replacement {
     pub fn request(&self) -> Option<ReplaceRequest> {
         match *self {
             Replacement::Idle | Replacement::GivenUp(_) => None,
-            Replacement::Leaving(_, request) => request,
+            Replacement::MethodChosen(_, request) => request,
             Replacement::Requested(request)
             | Replacement::HandingOver(request, _)
-            | Replacement::Cancelled(request) => Some(request),
+            | Replacement::Cancelling(request) => Some(request),
         }
     }
 
@@ -166,7 +169,7 @@ impl Replacement {
     /// The method by which the member is about to leave.
     pub fn method(&self) -> Option<ReplaceMethod> {
         match *self {
-            Replacement::Leaving(method, _) => Some(method),
+            Replacement::MethodChosen(method, _) => Some(method),
             _ => None,
         }
     }
@@ -183,13 +186,13 @@ impl Replacement {
     pub fn has_successor(&self) -> bool {
         matches!(
             self,
-            Replacement::HandingOver(..) | Replacement::Cancelled(_)
+            Replacement::HandingOver(..) | Replacement::Cancelling(_)
         )
     }
 
     /// Whether the member stays, and its successor leaves.
     pub fn is_cancelled(&self) -> bool {
-        matches!(self, Replacement::Cancelled(_))
+        matches!(self, Replacement::Cancelling(_))
     }
 
     /// The state of an old member that is found beside a newer one after a loss of the state store.
@@ -205,7 +208,7 @@ impl Slot {
         &self.replacement
     }
 
-    /// Whether the member has to make way for another one.
+    /// Whether the member has to make way for another one, or a cancelled handover still has to be undone.
     pub fn is_to_be_replaced(&self) -> bool {
         !matches!(
             self.replacement,
@@ -231,7 +234,7 @@ impl Slot {
 
     /// Returns the successor's slot, which takes over an unfinished update. `None` unless the successor is to join first.
     pub(super) fn begin_handover(&mut self, now: Timestamp) -> Option<Slot> {
-        let Replacement::Leaving(ReplaceMethod::JoinFirst, Some(request)) =
+        let Replacement::MethodChosen(ReplaceMethod::JoinFirst, Some(request)) =
             self.replacement
         else {
             return None;

@@ -30,7 +30,7 @@ pub struct Restore {
     /// What the plan reports although the restore continues, such as a later request that has failed.
     pub error: Option<String>,
     /// The members that a rollback can start from, the best one first.
-    pub before: Vec<MemberData>,
+    pub rollback_sources: Vec<MemberData>,
     /// The backup as it was requested, if it may be checked only on its way to the executors.
     pub unchecked: Option<String>,
     /// When a safety backup got writes that the source of this reseed lacked.
@@ -149,7 +149,7 @@ impl Restore {
     }
 }
 
-/// What is learned during a restore. None of it changes the cluster's state.
+/// What is learned during a restore. None of it is a transition of the lifecycle.
 impl Cluster {
     fn change_restore(&mut self, change: impl FnOnce(&mut Restore)) {
         if let Some(restore) = self.restore_mut() {
@@ -179,7 +179,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_rollback_sources(&mut self, sources: Vec<MemberData>) {
-        self.change_restore(|restore| restore.before = sources);
+        self.change_restore(|restore| restore.rollback_sources = sources);
     }
 
     pub(crate) fn clear_fences(&mut self) {

@@ -26,6 +26,7 @@ pub struct Slot {
     pub(super) down_since: Option<Timestamp>,
 
     pub(super) membership: Membership,
+    /// The IDs of its former members, which must never be used again.
     pub(super) superseded: BTreeSet<SupersededIdentity>,
     pub(super) reached: Option<Reached>,
 
@@ -60,7 +61,7 @@ impl Slot {
     }
 
     /// What a preview keeps of a slot whose procedures have ended.
-    pub(crate) fn settled(self) -> Slot {
+    pub(crate) fn for_preview(self) -> Slot {
         Slot {
             launch_config: self.launch_config,
             restart: self.restart,

@@ -107,10 +107,12 @@ fn of_failures(failures: &mut Failures, visit: Visitor<'_>) {
 
 fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
     match &mut slot.replacement {
-        Replacement::Idle | Replacement::GivenUp(_) | Replacement::Leaving(_, None) => {}
+        Replacement::Idle
+        | Replacement::GivenUp(_)
+        | Replacement::MethodChosen(_, None) => {}
         Replacement::Requested(request)
-        | Replacement::Leaving(_, Some(request))
-        | Replacement::Cancelled(request) => visit(&mut request.since, Past),
+        | Replacement::MethodChosen(_, Some(request))
+        | Replacement::Cancelling(request) => visit(&mut request.since, Past),
         Replacement::HandingOver(request, since) => {
             past([Some(&mut request.since), Some(since)], visit)
         }

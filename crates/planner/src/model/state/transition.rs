@@ -99,7 +99,9 @@ impl RestoreRequest {
             is_saved: overtaken.is_some_and(|overtaken| overtaken.is_saved),
             fenced: self.fenced,
             error: None,
-            before: overtaken.map(|it| it.before.clone()).unwrap_or_default(),
+            rollback_sources: overtaken
+                .map(|it| it.rollback_sources.clone())
+                .unwrap_or_default(),
             unchecked: None,
             saved_newer_data_at: None,
         }
@@ -251,7 +253,7 @@ fn after_switching(
         (Input::AllStopped, Stopping { .. }) => (restore, Stopped),
         (Input::Resume(why), Stopping { identity, .. }) => {
             let restore = Some(Restore {
-                before: Vec::new(),
+                rollback_sources: Vec::new(),
                 ..restore.failed(why)
             });
             return Some(ClusterState::Formed { identity, restore });

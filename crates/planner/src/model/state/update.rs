@@ -100,7 +100,8 @@ pub(crate) enum UpdateStage {
     Halted,
 }
 
-/// Proof that a member may be changed. Only the permit of `changes/update/trial.rs` implements it.
+/// Proof that a member may be changed. It stands for `TrialPermit`, which this layer cannot import, and must have no
+/// other implementation outside tests.
 pub(crate) trait UpdatePermit: std::fmt::Debug {}
 
 #[derive(Debug)]
@@ -116,7 +117,7 @@ pub(crate) enum UpdateInput<'a> {
     /// The member needs no further observation.
     Finish,
     /// The member has failed with the configuration of an earlier target, and returns to the one before that.
-    Revert,
+    RollBackEarlierTarget,
     /// The target has proved impossible here, and there is nothing to undo.
     Reject(FailureCause, String),
     /// The member has failed with the target's configuration, for this reason.
@@ -176,15 +177,15 @@ impl Slot {
         }
     }
 
-    /// Takes a and returns whether the input applies to the current stage. If not, nothing changes.
+    /// Takes a transition, and returns whether the input applies to the current stage. If not, nothing changes.
     pub(crate) fn apply_update(
         &mut self,
         target: &TargetId,
         input: UpdateInput<'_>,
     ) -> bool {
         use UpdateInput::{
-            ClearFailure, Finish, Halt, Move, Reject, ResetTimeout, Restart, Revert,
-            RollBack, Withdraw,
+            ClearFailure, Finish, Halt, Move, Reject, ResetTimeout, Restart, RollBack,
+            RollBackEarlierTarget, Withdraw,
         };
         use UpdateStage::{Idle, Moving, Observing, Restarting};
 
@@ -220,7 +221,7 @@ impl Slot {
                 }
             }
             (Finish, Restarting | Moving | Observing) => self.update = Update::Idle,
-            (Revert, Moving | Observing) => self.revert_update(),
+            (RollBackEarlierTarget, Moving | Observing) => self.revert_update(),
             // A rejection is stored at once, but a step that has begun is finished.
             (Reject(cause, why), Idle | Restarting | Moving | Observing) => {
                 self.update_failure = failure(cause, why, FailureOutcome::RolledBack);

@@ -1,4 +1,4 @@
-//! What can be read of the state. The scheduler sees nothing else of it.
+//! What can be read of the state. The scheduler reads it only through these methods.
 
 use super::*;
 
@@ -66,7 +66,7 @@ impl PersistedState {
         self.snapshot.as_ref()
     }
 
-    /// The cluster whose data that restore stages.
+    /// The next cluster, whose data the current restore is staging.
     pub fn staging(&self) -> Option<&Staging> {
         self.staging.as_ref()
     }
@@ -92,7 +92,7 @@ impl PersistedState {
     }
 
     /// Where the password of etcd's user `root` was read.
-    pub fn root_password(&self) -> Option<&str> {
+    pub fn root_password_source(&self) -> Option<&str> {
         self.root_password.as_deref()
     }
 
@@ -152,7 +152,7 @@ impl PersistedState {
         generation: PodGeneration,
     ) -> Option<SlotName> {
         let mut names = [name, name.current(), name.leaving()].into_iter();
-        names.find(|name| self.is_present(*name, generation))
+        names.find(|name| self.is_current_executor(*name, generation))
     }
 
     /// Whether a pod uses the reservation, or has left it and it is listed for that.
@@ -162,7 +162,7 @@ impl PersistedState {
 
     /// Whether anything was ever begun under this state.
     pub fn has_begun(&self) -> bool {
-        self.cluster.phase() != ClusterPhase::Absent
+        self.cluster.phase() != MembersPhase::Absent
             || self.uninstall.is_some()
             || self.slots.values().any(|slot| slot.generation.0 > 0)
     }
@@ -213,7 +213,11 @@ impl PersistedState {
 
     /// Whether an executor with this generation runs the pod now. That of an executor that was
     /// found is not known.
-    pub fn is_present(&self, index: SlotName, generation: PodGeneration) -> bool {
+    pub fn is_current_executor(
+        &self,
+        index: SlotName,
+        generation: PodGeneration,
+    ) -> bool {
         let slot = self.slots.get(index);
         !generation.is_reader()
             && slot.is_some_and(|slot| {
@@ -224,7 +228,7 @@ impl PersistedState {
     /// Whether initial members may still restore data with a first Raft index.
     pub fn advances_raft_index(&self) -> bool {
         let attempt = self.cluster.incarnation();
-        self.cluster.phase() == ClusterPhase::Forming
+        self.cluster.phase() == MembersPhase::Forming
             && attempt.is_some_and(|it| it.first_raft_index.is_some())
     }
 

@@ -1,6 +1,6 @@
 //! Faults that neither Mesos nor a member's client port shows, and what executors report of them.
 
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
@@ -199,7 +199,7 @@ impl World {
             return;
         }
         let is_restoring = self.faults.restores > 0
-            && self.stored.cluster().phase() == ClusterPhase::Forming;
+            && self.stored.cluster().phase() == MembersPhase::Forming;
         if self
             .chance
             .once_in(if is_restoring { 4 } else { self.faults.stalls })

@@ -1,6 +1,6 @@
 //! Each operation with a host that goes off before it or in one of its phases. The operator follows only the remedies.
 
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeSet;
 
 use etcd_launch::{ClusterId, SlotName, TlsStage};
@@ -260,7 +260,7 @@ impl World {
             .is_some_and(|restore| restore.error.is_none() && restore.number == 1);
         if row.operation == Operation::Rollback
             && is_restoring
-            && self.stored.cluster().phase() == ClusterPhase::Forming
+            && self.stored.cluster().phase() == MembersPhase::Forming
         {
             self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
         }

@@ -307,7 +307,7 @@ impl World {
             let end = self.lineage.reported.get(&source.identity.member_id)?;
             Some((end.term, end.index))
         };
-        let newest = restore.before.iter().filter_map(reported).max();
+        let newest = restore.rollback_sources.iter().filter_map(reported).max();
         match restore.member().as_ref().and_then(reported) {
             Some(chosen) if Some(chosen) < newest => Err(format!(
                 "the rollback starts from {chosen:?}, and a member has reported {newest:?}"

@@ -10,7 +10,7 @@ use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::retained::VolumeState;
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::{
     EndKind, MaintenanceRequest, Membership, NewPlace, Placement, ReplaceOptions, Slot,
@@ -764,7 +764,7 @@ impl World {
             matches!(slot.membership(), Membership::InitialMember(_))
                 && deploying(next, index)
         };
-        if self.stored.cluster().phase() == ClusterPhase::Absent
+        if self.stored.cluster().phase() == MembersPhase::Absent
             && next.slots().iter().any(is_held)
         {
             return Err("a cluster was founded while the plan was paused".into());

@@ -11,7 +11,7 @@ use etcd_planner::health::quorum;
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::ClusterPhase;
+use etcd_planner::model::state::MembersPhase;
 use etcd_planner::model::state::ReplaceOptions;
 
 use super::World;
@@ -196,14 +196,14 @@ impl World {
     fn continue_operation(&mut self, operation: Operation) -> Result<(), String> {
         let restore = self.stored.restore();
         let is_starting = restore.is_some_and(|restore| restore.error.is_none())
-            && self.stored.cluster().phase() == ClusterPhase::Forming;
+            && self.stored.cluster().phase() == MembersPhase::Forming;
         // The restored members do not meet, so the operator has time to see that.
         if operation == Operation::Rollback && is_starting {
             self.block_all_peers();
             if self.chance.once_in(8) {
                 self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
             }
-        } else if self.stored.cluster().phase() != ClusterPhase::Forming {
+        } else if self.stored.cluster().phase() != MembersPhase::Forming {
             self.etcd.blocks.clear();
         }
         self.step()

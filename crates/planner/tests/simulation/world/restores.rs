@@ -1,8 +1,8 @@
 //! Stand-ins for the jobs of executors and for the backup store during a restore, and the property that
 //! replaced data is deleted only after it is saved.
 
-use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::MemberData;
+use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
@@ -60,7 +60,7 @@ impl World {
                 .state
                 .slot_of_executor(report.pod, report.generation)
             && self.model.state.slots()[pod].runs()
-            && self.model.state.cluster().phase() == ClusterPhase::Forming
+            && self.model.state.cluster().phase() == MembersPhase::Forming
         {
             let kept = report.kept.iter().flatten();
             self.lineage
@@ -189,7 +189,7 @@ impl World {
         let live = |state: &PersistedState| {
             let is_live = matches!(
                 state.cluster().phase(),
-                ClusterPhase::Forming | ClusterPhase::Formed
+                MembersPhase::Forming | MembersPhase::Formed
             );
             state.cluster().reported_id().filter(|_| is_live)
         };

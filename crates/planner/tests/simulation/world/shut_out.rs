@@ -5,8 +5,8 @@ use etcd_launch::LogPosition;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observed::NoAnswer;
-use etcd_planner::model::state::ClusterPhase;
 use etcd_planner::model::state::MemberData;
+use etcd_planner::model::state::MembersPhase;
 
 use super::*;
 
@@ -113,7 +113,7 @@ impl World {
         let Some(RestoreStage::Restoring(from)) = restore.map(|it| &it.stage) else {
             return Ok(());
         };
-        let is_begun = self.stored.cluster().phase() == ClusterPhase::Stopping
+        let is_begun = self.stored.cluster().phase() == MembersPhase::Stopping
             || self.restores.stopped_at == self.tick;
         let Some(replaced) = self
             .replaced_by_restore(&self.stored)

@@ -93,7 +93,7 @@ impl FullBackups {
         let (replaced_by, _) = backup_id::split_saved_users(replaced_by);
         let by = format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX);
         let version = slot
-            .launched_config()
+            .last_launch_config()
             .and_then(|launch_config| launch_config.program.version);
         let manifest = self.safety_manifest(data.cluster_id, pod, version, by);
         Some((

@@ -90,7 +90,7 @@ fn is_rolled_out(model: &Model) -> bool {
     let slots = || model.state.slots().values();
     let is_at = |stage| {
         slots().all(|slot| {
-            slot.launched_config()
+            slot.last_launch_config()
                 .is_some_and(|launch_config| launch_config.tls == stage)
         })
     };

@@ -152,7 +152,7 @@ pub(super) fn target_of_members(
         },
         stop_grace_ms: launch_config.stop_grace_ms,
         authentication: state.is_authentication_enabled(),
-        root_password: state.root_password().map(str::to_owned),
+        root_password: state.root_password_source().map(str::to_owned),
         allow_scale_in: false,
         ..of_start.with_settings_of(placement)
     };

@@ -1,6 +1,6 @@
 //! Chooses the copy of the replaced data that an executor uploads next, and follows that upload.
 
-use crate::model::state::ClusterPhase;
+use crate::model::state::MembersPhase;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -20,7 +20,7 @@ const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 pub(super) fn may_upload(draft: &Draft<'_>) -> bool {
     let state = &draft.state;
     match state.cluster().phase() {
-        ClusterPhase::Formed => {
+        MembersPhase::Formed => {
             let age = state
                 .cluster()
                 .since()
@@ -28,8 +28,8 @@ pub(super) fn may_upload(draft: &Draft<'_>) -> bool {
             state.staging().is_none()
                 && (!state.is_restoring() || age >= Some(REPORTS_WITHIN))
         }
-        ClusterPhase::Forming => waits_for_space(state),
-        ClusterPhase::Absent | ClusterPhase::Stopping => false,
+        MembersPhase::Forming => waits_for_space(state),
+        MembersPhase::Absent | MembersPhase::Stopping => false,
     }
 }
 

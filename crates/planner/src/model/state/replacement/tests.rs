@@ -12,14 +12,14 @@ const NEW: Timestamp = Timestamp(2);
 
 /// A row for each input, and a column for each of `states`. `-` ignores the input, and each `*` is a new time.
 const TABLE: &str = "
-                  Idle        GivenUp     Requested   Repair      InPlace     JoinFirst     HandingOver    Cancelled
+                  Idle        GivenUp     Requested   Repair      InPlace     JoinFirst     HandingOver    Cancelling
     Request       Requested*  Requested*  Requested*  Requested*  Requested*  Requested*    -              -
     Choose        Repair      Repair      InPlace     Repair      InPlace     InPlace       -              -
     Reconsider    -           -           -           -           Requested   Requested     -              -
     RestartSearch -           -           Requested*  -           -           -             HandingOver**  -
     MemberLeft    -           -           Idle        Idle        Idle        Idle          -              -
     Promoted      -           -           -           Idle        -           -             -              -
-    Cancel        -           Idle        Idle        Idle        Idle        Idle          Cancelled      -
+    Cancel        -           Idle        Idle        Idle        Idle        Idle          Cancelling      -
     PauseInstead  Idle        Idle        Idle        Idle        Idle        Idle          -              -
     GiveUp        GivenUp     GivenUp     GivenUp     Idle        GivenUp     GivenUp       -              -
     SlotAdded     -           -           -           -           -           HandingOver*  -              -
@@ -39,11 +39,11 @@ fn states() -> [Replacement; 8] {
         Replacement::Idle,
         Replacement::GivenUp(String::new()),
         Replacement::Requested(request(OLD)),
-        Replacement::Leaving(ReplaceMethod::InPlace, None),
-        Replacement::Leaving(ReplaceMethod::InPlace, Some(request(OLD))),
-        Replacement::Leaving(ReplaceMethod::JoinFirst, Some(request(OLD))),
+        Replacement::MethodChosen(ReplaceMethod::InPlace, None),
+        Replacement::MethodChosen(ReplaceMethod::InPlace, Some(request(OLD))),
+        Replacement::MethodChosen(ReplaceMethod::JoinFirst, Some(request(OLD))),
         Replacement::HandingOver(request(OLD), OLD),
-        Replacement::Cancelled(request(OLD)),
+        Replacement::Cancelling(request(OLD)),
     ]
 }
 
@@ -73,13 +73,13 @@ fn variant(value: &impl std::fmt::Debug) -> String {
 
 fn label(state: &Replacement) -> String {
     let name = match state {
-        Replacement::Leaving(_, None) => "Repair".to_owned(),
-        Replacement::Leaving(strategy, Some(_)) => variant(strategy),
+        Replacement::MethodChosen(_, None) => "Repair".to_owned(),
+        Replacement::MethodChosen(strategy, Some(_)) => variant(strategy),
         Replacement::Idle
         | Replacement::GivenUp(_)
         | Replacement::Requested(_)
         | Replacement::HandingOver(..)
-        | Replacement::Cancelled(_) => variant(state),
+        | Replacement::Cancelling(_) => variant(state),
     };
     name + &"*".repeat(format!("{state:?}").matches(&format!("{NEW:?}")).count())
 }
@@ -117,7 +117,7 @@ fn transitions(state: &Replacement) -> Vec<(String, Option<Replacement>)> {
 
 #[test]
 fn a_slot_keeps_its_id_when_it_is_renamed() {
-    let mut slots = pod_in(&Replacement::Leaving(
+    let mut slots = pod_in(&Replacement::MethodChosen(
         ReplaceMethod::JoinFirst,
         Some(request(OLD)),
     ));

@@ -29,7 +29,7 @@ const TABLE: &str = "
     ResetTimeout -           -           Moving      -           -           -
     Withdraw     -           Idle        Idle        -           -           -
     Finish       -           Idle        Idle        Idle        -           -
-    Revert       -           -           Idle        Idle        -           -
+    RollBackEarlierTarget       -           -           Idle        Idle        -           -
     Reject       RolledBack  Restarting  Moving      Observing   -           -
     RollBack     -           -           RolledBack  RolledBack  -           -
     Halt         -           -           Halted      Halted      -           -
@@ -74,7 +74,7 @@ fn inputs() -> [UpdateInput<'static>; 10] {
         UpdateInput::ResetTimeout(Timestamp(2)),
         UpdateInput::Withdraw,
         UpdateInput::Finish,
-        UpdateInput::Revert,
+        UpdateInput::RollBackEarlierTarget,
         UpdateInput::Reject(FailureCause::Configuration, String::new()),
         UpdateInput::RollBack(String::new()),
         UpdateInput::Halt(String::new()),

@@ -92,7 +92,7 @@ fn restore(stored: &Restore, cluster: Option<ClusterId>) -> Value {
         "is_saved": stored.is_saved,
         "fenced": stored.fenced.iter().copied().map(slot_id).collect::<Value>(),
         "error": stored.refused,
-        "before": stored.before.iter().filter_map(member).collect::<Value>(),
+        "rollback_sources": stored.before.iter().filter_map(member).collect::<Value>(),
         "unchecked": stored.unchecked,
         "saved_newer_data_at": stored.saved_newer_data_at,
     })

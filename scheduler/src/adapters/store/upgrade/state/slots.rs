@@ -111,9 +111,9 @@ fn replacement(duty: Duty) -> Value {
         Duty::Serve => json!("Idle"),
         Duty::ServeOn(why) => json!({"GivenUp": why}),
         Duty::Replace(request) => json!({"Requested": request}),
-        Duty::Leave(method, request) => json!({"Leaving": [method, request]}),
+        Duty::Leave(method, request) => json!({"MethodChosen": [method, request]}),
         Duty::HandOver(request, since) => json!({"HandingOver": [request, since]}),
-        Duty::Stay(request) => json!({"Cancelled": request}),
+        Duty::Stay(request) => json!({"Cancelling": request}),
     }
 }
 

@@ -107,7 +107,7 @@ impl World {
                     error: None,
                     since,
                     stage,
-                    before: Vec::new(),
+                    rollback_sources: Vec::new(),
                     unchecked: None,
                     saved_newer_data_at: None,
                 }));
