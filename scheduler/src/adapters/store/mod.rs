@@ -166,6 +166,12 @@ struct FormatOfStateEntry {
     state: FormatOnly,
 }
 
+/// The write that commits an upgrade replaces a state of an earlier format.
+#[derive(Deserialize)]
+struct VersionOnly {
+    version: u64,
+}
+
 #[derive(Deserialize)]
 struct FormatOnly {
     format: u32,
@@ -372,7 +378,7 @@ impl Store {
                 None => 0,
                 Some(sealed) => {
                     let json = self.unseal("the persisted state", sealed)?;
-                    let entry: StoredState = self.parse("the persisted state", &json)?;
+                    let entry: VersionOnly = self.parse("the persisted state", &json)?;
                     entry.version
                 }
             };

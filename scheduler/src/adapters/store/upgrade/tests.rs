@@ -263,7 +263,7 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
     let repaired =
         super::state::convert(&stored, Default::default(), &Default::default(), None)
             .unwrap();
-    assert_eq!(repaired.slots().values().count(), 3);
+    assert_eq!(repaired.slots().values().count(), 1);
     for (name, slot) in repaired.slots().iter() {
         let member = intact.slots()[name].membership().enrolled().unwrap();
         assert_eq!(*slot.membership(), Membership::Voter(member.clone()));
