@@ -99,12 +99,7 @@ fn a_learner_votes_once_it_is_in_sync() {
 #[test]
 fn the_old_of_two_members_with_one_name_is_removed() {
     let mut model = healthy();
-    *model
-        .state
-        .edit_slots()
-        .get_mut(ONE)
-        .unwrap()
-        .edit_replacement() = Replacement::handing_over(NOW);
+    model.state.edit_slots().hand_over(ONE, NOW);
     let mut new = pod(3);
     *new.edit_superseded() = [SupersededIdentity {
         cluster_id: ClusterId(1),

@@ -26,8 +26,7 @@ const TWO: SlotName = SlotName::of(2);
 /// Gives etcd-2 a second slot, as in a replacement that joins first.
 fn with_successor(run: &mut Run, new: Slot) {
     let slots = run.model.state.edit_slots();
-    *slots.get_mut(TWO).unwrap().edit_replacement() =
-        Replacement::handing_over(Timestamp(1));
+    slots.hand_over(TWO, Timestamp(1));
     slots.insert(TWO.pod(), new);
 }
 

@@ -416,12 +416,7 @@ fn the_preview_names_a_port_that_no_agent_has() {
 fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
     let mut run = Run::new(|_| {});
     let (dead, how) = (SlotName::of(1), ReplaceOptions::default());
-    *run.model
-        .state
-        .edit_slots()
-        .get_mut(SlotName::of(2))
-        .unwrap()
-        .edit_replacement() = Replacement::handing_over(NOW);
+    run.model.state.edit_slots().hand_over(SlotName::of(2), NOW);
     run.model
         .state
         .edit_slots()

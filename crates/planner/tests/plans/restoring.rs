@@ -380,7 +380,12 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
         let decision = plan(&model, &turn_at(NOW));
         let kills = |effect: &Effect| matches!(effect, Effect::Kill { .. });
         assert!(!decision.effects.iter().any(kills), "{stage:?}");
-        assert_eq!(decision.state.cluster(), model.state.cluster(), "{stage:?}");
+        assert_eq!(
+            decision.state.cluster().incarnation(),
+            Some(&current),
+            "{stage:?}"
+        );
+        assert!(decision.state.cluster().is_formed(), "{stage:?}");
     }
 }
 

@@ -614,7 +614,7 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
 fn set_forming(model: &mut Model) {
     let cluster = model.state.cluster().incarnation().unwrap().clone();
     let restore = model.state.restore().unwrap().clone();
-    *model.state.edit_cluster() = Cluster::switching(restore, Some(cluster));
+    *model.state.edit_cluster() = Cluster::outdated(restore, cluster);
 }
 
 #[test]
@@ -684,6 +684,12 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
             slot: run.model.state.slots()[SlotName::of(0)].id(),
             identity,
         }));
+    let state = &mut run.model.state;
+    let (cluster, restore) = (
+        state.cluster().incarnation().unwrap(),
+        state.restore().unwrap(),
+    );
+    *state.edit_cluster() = Cluster::joining(cluster.clone(), restore.clone());
     for (pod, index) in [(0, 20), (1, 19), (2, 21)] {
         run.keeps(pod, (2, index));
     }

@@ -180,7 +180,8 @@ fn a_sole_voter_gets_a_second_only_once_the_third_has_a_place() {
 fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
     let mut run = Run::restoring(1, |_| {});
     let state = &mut run.model.state;
-    *state.edit_cluster() = Cluster::default();
+    let restore = state.restore().unwrap().clone();
+    *state.edit_cluster() = Cluster::switching(restore, None);
     let absent = |index, deployed| {
         SlotFields {
             placement: pod(index).placement().cloned(),

@@ -330,11 +330,7 @@ async fn only_the_pods_own_executor_gets_its_certificates() {
 #[test]
 fn a_member_that_is_being_replaced_gets_new_certificates() {
     let (mut state, frame) = (samples::formed_state(), samples::frame());
-    *state
-        .edit_slots()
-        .get_mut(SlotName::of(1))
-        .unwrap()
-        .edit_replacement() = Replacement::handing_over(samples::NOW);
+    state.edit_slots().hand_over(SlotName::of(1), samples::NOW);
     state
         .edit_slots()
         .insert(etcd_launch::PodIndex(1), Default::default());

@@ -266,12 +266,10 @@ async fn states_around_a_pause() {
 #[tokio::test]
 async fn a_member_that_leaves_is_found_by_its_name() {
     let mut model = samples::healthy_model();
-    *model
+    model
         .state
         .edit_slots()
-        .get_mut(SlotName::of(0))
-        .unwrap()
-        .edit_replacement() = Replacement::handing_over(samples::NOW);
+        .hand_over(SlotName::of(0), samples::NOW);
     let service = Service::of(&model);
     let names = service.get("/v1/pod").await.json();
     assert_eq!(

@@ -426,12 +426,7 @@ fn a_service_is_ready_once_it_has_a_quorum() {
 fn a_member_that_goes_on_under_another_name_is_neither_lost_nor_new() {
     check(
         |model| {
-            *model
-                .state
-                .edit_slots()
-                .get_mut(ONE)
-                .unwrap()
-                .edit_replacement() = Replacement::handing_over(samples::NOW);
+            model.state.edit_slots().hand_over(ONE, samples::NOW);
             model
                 .state
                 .edit_slots()

@@ -88,6 +88,14 @@ impl Slot {
     }
 }
 
+impl Slots {
+    /// Makes a pod's slot its leaving one. The successor's slot has yet to be inserted.
+    pub fn hand_over(&mut self, name: SlotName, since: Timestamp) {
+        let old = self.remove(name).expect("the pod has this slot");
+        self.insert(name.pod(), old.into_predecessor(since));
+    }
+}
+
 impl FromIterator<(SlotName, Slot)> for Slots {
     fn from_iter<All: IntoIterator<Item = (SlotName, Slot)>>(all: All) -> Self {
         let mut slots = Slots::default();
@@ -176,6 +184,13 @@ impl Cluster {
             restore.number,
             attempt.map_or(Switch::Stopped, Switch::Starting),
         );
+        let state = ClusterState::Switching { restore, step };
+        Cluster { state, restores }
+    }
+
+    /// Initial members that were chosen before this restore was requested, and so lack its data.
+    pub fn outdated(restore: Restore, attempt: Incarnation) -> Self {
+        let (restores, step) = (restore.number, Switch::Outdated(attempt));
         let state = ClusterState::Switching { restore, step };
         Cluster { state, restores }
     }
