@@ -120,12 +120,22 @@ pub(crate) fn lacks_approval(model: &Model, state: &PersistedState) -> bool {
         && state.overrides().update_approved.as_ref() != Some(&model.target_id)
 }
 
-/// The launch configuration for a new member until a canary is approved: that of a voter which is not updated yet.
+/// The launch configuration for a new member while a canary awaits approval: that of a voter which is not updated yet.
+///
+/// Without a canary, the new member becomes it, since the previous options may be why it has not started so far. If several
+/// members have the target's options, as after `update cancel`, those are not new.
 pub(crate) fn before_approval(
     model: &Model,
     state: &PersistedState,
+    pod: SlotName,
 ) -> Option<LaunchConfig> {
-    if !lacks_approval(model, state) || !state.cluster().is_formed() {
+    let is_updated = |slot: &&Slot| {
+        slot.name() != pod
+            && slot.launch_config().is_some()
+            && model.target.is_launch_config_of(slot)
+    };
+    let has_one_canary = state.slots().values().filter(is_updated).count() == 1;
+    if !has_one_canary || !lacks_approval(model, state) || !state.cluster().is_formed() {
         return None;
     }
     let is_due = |slot: &&Slot| {
@@ -149,7 +159,7 @@ pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: SlotName) {
         of_same_size(draft, index).filter(|_| draft.state.cluster().is_formed());
     // A member that the update moves may be the canary.
     if previous.is_none() && draft.slot(index).updating().is_none() {
-        previous = before_approval(draft.model, &draft.state);
+        previous = before_approval(draft.model, &draft.state, index);
     }
     let wanted = previous
         .unwrap_or_else(|| launch_config_of_new_members(draft.model, &draft.state));

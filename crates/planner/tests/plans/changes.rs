@@ -5,9 +5,6 @@ use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::Trial;
 use etcd_planner::model::state::FailureCause;
 use etcd_planner::model::state::FailureOutcome;
-use etcd_planner::model::state::{
-    ReplaceCause, ReplaceOptions, ReplaceRequest, Replacement,
-};
 
 use super::*;
 use crate::observing::ObserveAt;
@@ -210,14 +207,31 @@ fn a_canary_is_approved_only_once_it_is_healthy() {
 
 #[test]
 fn a_new_member_gets_the_previous_options_until_the_canary_is_approved() {
-    for (is_approved, restarts) in [(false, 1), (true, 0)] {
+    // How many of the three members are updated, whether that is approved, and the restarts that two added members need.
+    for (updated, is_approved, restarts) in [
+        (1, false, [1, 1]),
+        (1, true, [0, 0]),
+        // The first one is the canary.
+        (0, false, [0, 1]),
+        // After `update cancel`, only the former canary differs.
+        (2, false, [0, 0]),
+    ] {
         let mut model = changed(service(Parallel, 3), SerialCanary);
-        model.target.members = 4;
+        model.target.members = 5;
+        let config = model.target.launch_config(model.target.tls);
+        for slot in model.state.edit_slots().values_mut().take(updated) {
+            *slot.edit_launch_config() = Some(config.clone());
+        }
         model.state.edit_overrides().update_approved =
             is_approved.then(|| model.target_id.clone());
         let members = etcd_planner::changes::rollout::predict(&model).members;
-        let added = members.iter().find(|member| member.pod == SlotName::of(3));
-        assert_eq!(added.map_or(0, |member| member.restarts), restarts);
+        let restarts_of = |pod| {
+            let added = members
+                .iter()
+                .find(|member| member.pod == SlotName::of(pod));
+            added.map_or(0, |member| member.restarts)
+        };
+        assert_eq!([3, 4].map(restarts_of), restarts, "{updated} are updated");
     }
 }
 
@@ -304,13 +318,7 @@ fn an_update_that_fails() {
 
 /// Gives etcd-1 a second slot.
 fn hand_over(model: &mut Model) {
-    let asked = ReplaceRequest {
-        since: NOW,
-        how: ReplaceOptions::default(),
-        cause: ReplaceCause::Operator,
-    };
-    let old = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
-    *old.edit_replacement() = Replacement::HandingOver(asked, NOW);
+    model.state.edit_slots().hand_over(SlotName::of(1), NOW);
     model
         .state
         .edit_slots()

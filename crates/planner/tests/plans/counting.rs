@@ -4,7 +4,7 @@
 use etcd_launch::SupersededIdentity;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
-use etcd_planner::model::state::{Cluster, PlacementStage, Replacement, StopCause};
+use etcd_planner::model::state::{Cluster, PlacementStage, StopCause};
 
 use super::changes::settle;
 use super::*;

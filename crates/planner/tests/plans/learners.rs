@@ -186,10 +186,9 @@ fn a_learner_that_was_never_launched_is_given_up_a_minute_after_its_agent_is_los
             run.wait(seconds);
             run.model.apply(Event::Tick, run.now);
             take_turn(&mut run);
-            run.model.state.slots()[TWO]
-                .replacement()
-                .method()
-                .is_some()
+            let slot = &run.model.state.slots()[TWO];
+            slot.is_to_be_replaced()
+                || !matches!(slot.membership(), Membership::Learner(_))
         };
         assert!(!is_replaced_after(59));
         assert_eq!(is_replaced_after(2), is_lost);

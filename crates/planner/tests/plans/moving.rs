@@ -9,8 +9,7 @@ use etcd_planner::model::state::FailureOutcome;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::Update;
 use etcd_planner::model::state::{
-    NewPlace, ReplaceMethod, ReplaceOptions, Replacement, Resize, ResizeStage,
-    UpdateAttempt,
+    NewPlace, ReplaceMethod, ReplaceOptions, Resize, ResizeStage, UpdateAttempt,
 };
 use etcd_planner::model::target::LaunchConfig;
 

@@ -352,7 +352,7 @@ fn growth_with_a_canary() {
     run.turn(
         2,
         "accept agent-1 for etcd-1: launch as existing\n\
-         etcd-2: waiting for approval. Continue with `plan resume update agents`",
+         etcd-2: waiting until etcd-1 has been restarted or replaced",
     );
 }
 

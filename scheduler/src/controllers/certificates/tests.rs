@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_launch::certificates::CertificateRequest;
 use etcd_launch::{PodGeneration, SlotName};
 use etcd_planner::Timestamp;
-use etcd_planner::model::state::{Replacement, Rotation, RotationStage};
+use etcd_planner::model::state::{Rotation, RotationStage};
 use rcgen::{CertificateSigningRequestParams, DnType, DnValue};
 use serde_json::{Value, json};
 

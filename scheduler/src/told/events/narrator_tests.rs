@@ -5,7 +5,7 @@ use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen, TaskState
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::state::RestartRequest;
 use etcd_planner::model::state::{
-    AbandonedPlacement, AvoidedAgent, EndKind, Enrolled, Fate, LaunchEnd, Replacement,
+    AbandonedPlacement, AvoidedAgent, EndKind, Enrolled, Fate, LaunchEnd,
 };
 use etcd_planner::{Model, WaitingReason};
 

@@ -32,9 +32,10 @@ pub(super) fn obstacle(
             && !differs(model, slot)
     };
     let updated = state.slots().values().filter(is_updated);
-    // A member whose update has ended comes first.
-    let canary = updated.min_by_key(|slot| slot.updating().is_some())?;
-    if canary.updating().is_some() {
+    let is_unproven = |slot: &&Slot| slot.updating().is_some() || !slot.votes();
+    // A member that has proved healthy comes first.
+    let canary = updated.min_by_key(is_unproven)?;
+    if is_unproven(&canary) {
         let why = Cause::Restarting(canary.name());
         return Some(WaitingReason::WaitingForOthers { why });
     }

@@ -139,7 +139,8 @@ impl<'a> DryRun<'a> {
             let launch = slots.find_map(|slot| slot.launch().cloned());
             let mut slot =
                 Slot::adopted(Default::default(), Membership::Absent, None, launch);
-            let previous = launch_config::before_approval(&self.model, &self.model.state);
+            let previous =
+                launch_config::before_approval(&self.model, &self.model.state, pod);
             let config = match previous {
                 Some(previous) => {
                     launch_config::not_older_than_others(&self.model.state, pod, previous)
