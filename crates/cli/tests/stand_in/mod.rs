@@ -123,7 +123,7 @@ fn serve(
     let mut reader = BufReader::new(connection.try_clone().unwrap());
     let mut shown = String::new();
     let mut length = 0;
-    let mut is_release_check = false;
+    let (mut is_release_check, mut is_chunked) = (false, false);
     for (place, line) in reader.by_ref().lines().enumerate() {
         let line = line.unwrap();
         if line.is_empty() {
@@ -134,6 +134,7 @@ fn serve(
             length = value.parse().unwrap();
         }
         is_release_check |= lower == "cache-control: no-cache";
+        is_chunked |= lower == "transfer-encoding: chunked";
         let matters = ["authorization", "last-event-id", "content-type", "if-match"];
         if place == 0 {
             shown = line;
@@ -148,6 +149,9 @@ fn serve(
             .write_all(response("200 OK", "application/json", &body).as_bytes());
         return None;
     }
+    if is_chunked {
+        skip_chunks(&mut reader);
+    }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).unwrap();
     if length > 0 {
@@ -157,6 +161,19 @@ fn serve(
     // A reader that went away is part of some tests.
     let _ = connection.write_all(&answer(&shown));
     Some(shown)
+}
+
+/// A client whose upload is not read to its end may get a broken pipe instead of the response.
+fn skip_chunks(reader: &mut impl BufRead) {
+    let mut line = String::new();
+    while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 0) {
+        let size = usize::from_str_radix(line.trim(), 16).unwrap();
+        let mut chunk = vec![0; size + "\r\n".len()];
+        if reader.read_exact(&mut chunk).is_err() || size == 0 {
+            return;
+        }
+        line.clear();
+    }
 }
 
 /// An HTTP response.
