@@ -516,7 +516,7 @@ fn a_member_that_stops_for_a_restore_says_so() {
     );
     let restore = serde_json::json!({
         "what": "backup 1", "by": {"Operator": "alice"}, "since": samples::NOW, "number": 1, "stage": {"Checking": null},
-        "deletes_old": false, "without_saving": false, "is_saved": false, "fenced": [], "before": [],
+        "deletes_old": false, "without_saving": false, "is_saved": false, "fenced": [], "rollback_sources": [],
     });
     model
         .state

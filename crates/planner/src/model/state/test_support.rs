@@ -89,10 +89,12 @@ impl Slot {
 }
 
 impl Slots {
-    /// Makes a pod's slot its leaving one. The successor's slot has yet to be inserted.
+    /// Makes a pod's slot its leaving one, and adds an empty slot for the successor.
     pub fn hand_over(&mut self, name: SlotName, since: Timestamp) {
-        let old = self.remove(name).expect("the pod has this slot");
-        self.insert(name.pod(), old.into_predecessor(since));
+        let request = Replacement::handing_over(since).request();
+        let old = self.get_mut(name).expect("the pod has this slot");
+        old.replacement = Replacement::MethodChosen(ReplaceMethod::JoinFirst, request);
+        self.add_successor(name.pod(), since);
     }
 }
 
