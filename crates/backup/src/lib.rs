@@ -46,6 +46,7 @@ pub mod store;
 pub mod timeline;
 pub mod trusted_certificates;
 pub mod unpacking;
+mod utc;
 mod writing;
 
 pub use doubt::Doubt;

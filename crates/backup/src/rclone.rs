@@ -6,11 +6,11 @@
 use std::fmt::{self, Debug, Display};
 use std::io;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use chrono::{DateTime, Utc};
+
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use object_store::path::Path;
@@ -118,14 +118,16 @@ async fn ended(child: &mut Child, path: &str) -> Result<()> {
 struct Listed {
     path: String,
     size: u64,
-    mod_time: DateTime<Utc>,
+    mod_time: jiff::Timestamp,
 }
 
 impl Listed {
     fn meta(&self, location: Path) -> ObjectMeta {
+        let since_1970 =
+            Duration::try_from(self.mod_time.as_duration()).unwrap_or_default();
         ObjectMeta {
             location,
-            last_modified: self.mod_time,
+            last_modified: (UNIX_EPOCH + since_1970).into(),
             size: self.size,
             e_tag: None,
             version: None,
@@ -439,7 +441,7 @@ impl ObjectStore for Rclone {
         // Nobody here needs to know more. To ask for it would cost a second process.
         let meta = ObjectMeta {
             location: location.clone(),
-            last_modified: DateTime::default(),
+            last_modified: Default::default(),
             size: from,
             e_tag: None,
             version: None,

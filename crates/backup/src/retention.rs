@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use chrono::{DateTime, Datelike};
-
 const HOUR_MS: u64 = 3600 * 1000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
@@ -58,11 +56,8 @@ impl Keep {
 
 /// A number for each month.
 fn month(at_ms: u64) -> u64 {
-    let at = i64::try_from(at_ms)
-        .ok()
-        .and_then(DateTime::from_timestamp_millis);
-    let at = at.unwrap_or_default();
-    u64::try_from(at.year()).unwrap_or_default() * 12 + u64::from(at.month0())
+    let at = crate::utc::date_time(at_ms);
+    u64::from(at.year().unsigned_abs()) * 12 + u64::from(at.month().unsigned_abs()) - 1
 }
 
 #[cfg(test)]
@@ -70,8 +65,8 @@ mod tests {
     use super::*;
 
     fn at(text: &str) -> u64 {
-        let at = DateTime::parse_from_rfc3339(text).unwrap();
-        at.timestamp_millis().try_into().unwrap()
+        let at: jiff::Timestamp = text.parse().unwrap();
+        at.as_millisecond().try_into().unwrap()
     }
 
     /// What is left of a backup each hour, if the rule is applied after each of them.
@@ -83,10 +78,7 @@ mod tests {
                 times.remove(&old);
             }
         }
-        let text = |at: &u64| {
-            let at = DateTime::from_timestamp_millis((*at).try_into().unwrap());
-            at.unwrap().format("%m-%dT%H").to_string()
-        };
+        let text = |at: &u64| crate::utc::date_time(*at).strftime("%m-%dT%H").to_string();
         times.iter().map(text).collect()
     }
 

@@ -55,7 +55,7 @@ impl SandboxFiles {
 fn metadata(path: &Path, size: u64) -> ObjectMeta {
     ObjectMeta {
         location: path.clone(),
-        last_modified: chrono::DateTime::default(),
+        last_modified: Default::default(),
         size,
         e_tag: None,
         version: None,

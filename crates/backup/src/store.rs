@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chrono::{DateTime, Utc};
+
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
@@ -536,11 +536,7 @@ pub(crate) async fn put_manifest(
 /// The id of a backup that was begun at this time: `20261218-013844`.
 #[must_use]
 pub fn id(at_ms: u64) -> String {
-    let at = i64::try_from(at_ms)
-        .ok()
-        .and_then(DateTime::from_timestamp_millis);
-    let at: DateTime<Utc> = at.unwrap_or_default();
-    at.format(ID_FORMAT).to_string()
+    crate::utc::date_time(at_ms).strftime(ID_FORMAT).to_string()
 }
 
 #[cfg(test)]

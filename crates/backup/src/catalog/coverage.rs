@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_api::backups::RecoveryRange;
 
 use super::{BackupId, Catalog, Entry, TimelineId, View};
@@ -19,12 +18,7 @@ pub(super) const BEHIND_AFTER_MS: u64 = 60_000;
 /// RFC 3339, from milliseconds since 1970.
 #[must_use]
 pub fn utc(at_ms: u64) -> String {
-    let time = at_ms
-        .try_into()
-        .ok()
-        .and_then(DateTime::from_timestamp_millis);
-    time.unwrap_or(DateTime::<Utc>::MAX_UTC)
-        .to_rfc3339_opts(SecondsFormat::Millis, true)
+    format!("{:.3}Z", crate::utc::date_time(at_ms))
 }
 
 /// What is restorable now, and would not be after a change.

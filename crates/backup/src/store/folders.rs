@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use chrono::NaiveDateTime;
 use object_store::path::Path;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
@@ -90,9 +89,7 @@ impl Store {
             .collect();
         let is_old = |folder: &Path| {
             let id = folder.filename().unwrap_or_default();
-            NaiveDateTime::parse_from_str(id, ID_FORMAT)
-                .ok()
-                .and_then(|time| u64::try_from(time.and_utc().timestamp_millis()).ok())
+            crate::utc::parse_ms(ID_FORMAT, id)
                 .is_some_and(|begun_ms| begun_ms + MIN_AGE_MS < now_ms)
         };
         let mut folders = self

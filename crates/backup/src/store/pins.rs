@@ -120,7 +120,7 @@ mod tests {
     fn parse(name: &str) -> Option<PinFile> {
         PinFile::parse(&ObjectMeta {
             location: Path::from(format!("etcd/c1/20270105-120000/{name}")),
-            last_modified: chrono::DateTime::default(),
+            last_modified: Default::default(),
             size: 0,
             e_tag: None,
             version: None,

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use chrono::NaiveDateTime;
 use object_store::ObjectMeta;
 use object_store::path::Path;
 
@@ -42,9 +41,8 @@ pub(super) fn find(
                 .map_or(Some("is missing"), |manifest| fault(&manifest.location))?;
             let mut names = folder.as_ref().rsplit('/');
             let (id, cluster_id) = (names.next()?, names.next()?);
-            let begun = NaiveDateTime::parse_from_str(id, ID_FORMAT)
-                .map_or(file.last_modified, |time| time.and_utc());
-            let begun_at_ms = begun.timestamp_millis().try_into().ok()?;
+            let begun_at_ms = crate::utc::parse_ms(ID_FORMAT, id)
+                .or_else(|| file.last_modified.timestamp_millis().try_into().ok())?;
             let placeholder = |why| Manifest {
                 is_encrypted: file.location.filename() == Some(&archive_name(true)),
                 archive_bytes: archive.map_or(0, |archive| archive.size),

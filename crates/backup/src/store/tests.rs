@@ -133,7 +133,7 @@ async fn what_was_broken_off_is_deleted_after_a_day() {
     let copied = directory.path().join("etcd/c1/20260102-000000");
     std::fs::create_dir_all(&copied).unwrap();
     std::fs::write(copied.join(ARCHIVE), "whole").unwrap();
-    let now = u64::try_from(Utc::now().timestamp_millis()).unwrap();
+    let now = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap();
     let mut seen = BTreeMap::new();
     let mut delete = async |hours: u64| {
         let halves = store.look().await.unwrap().halves;
