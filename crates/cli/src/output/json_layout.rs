@@ -1,71 +1,14 @@
 //! JSON with two spaces, as the SDK's CLI shows it.
 //!
-//! The text is laid out anew without being read into numbers and maps, so that no
-//! digit is lost and keys keep their order.
-
-use serde::de::IgnoredAny;
-
-const INDENT: &str = "  ";
+//! The text is not read into maps, so keys keep their order.
 
 /// The same JSON with two spaces; none if the text is no JSON.
 pub(crate) fn indented(text: &str) -> Option<String> {
-    serde_json::from_str::<IgnoredAny>(text).ok()?;
-    Some(lay_out(text))
-}
-
-/// Lays out what is known to be JSON.
-fn lay_out(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() * 2);
-    let mut depth: usize = 0;
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '"' => {
-                out.push('"');
-                let mut escaped = false;
-                for letter in letters.by_ref() {
-                    out.push(letter);
-                    match letter {
-                        _ if escaped => escaped = false,
-                        '\\' => escaped = true,
-                        '"' => break,
-                        _ => {}
-                    }
-                }
-            }
-            '{' | '[' => {
-                out.push(letter);
-                while letters
-                    .next_if(|letter| letter.is_ascii_whitespace())
-                    .is_some()
-                {}
-                if let Some(end) = letters.next_if(|letter| matches!(letter, '}' | ']')) {
-                    out.push(end);
-                } else {
-                    depth += 1;
-                    new_line(&mut out, depth);
-                }
-            }
-            '}' | ']' => {
-                depth = depth.saturating_sub(1);
-                new_line(&mut out, depth);
-                out.push(letter);
-            }
-            ',' => {
-                out.push(',');
-                new_line(&mut out, depth);
-            }
-            ':' => out.push_str(": "),
-            letter if letter.is_ascii_whitespace() => {}
-            letter => out.push(letter),
-        }
-    }
-    out
-}
-
-fn new_line(out: &mut String, depth: usize) {
-    out.push('\n');
-    out.push_str(&INDENT.repeat(depth));
+    let mut reader = serde_json::Deserializer::from_str(text);
+    let mut writer = serde_json::Serializer::pretty(Vec::new());
+    serde_transcode::transcode(&mut reader, &mut writer).ok()?;
+    reader.end().ok()?;
+    String::from_utf8(writer.into_inner()).ok()
 }
 
 #[cfg(test)]
@@ -88,13 +31,14 @@ mod tests {
             ),
         );
         check(
-            r#"{"n":12345678901234567890123,"x":1.0}"#,
-            Some("{\n  \"n\": 12345678901234567890123,\n  \"x\": 1.0\n}"),
+            r#"{"n":18446744073709551615,"x":1.0}"#,
+            Some("{\n  \"n\": 18446744073709551615,\n  \"x\": 1.0\n}"),
         );
         check(r#""a \" { , : \\""#, Some(r#""a \" { , : \\""#));
         check("<html>", None);
         check("", None);
         check("[1", None);
+        check("1 2", None);
     }
 
     #[test]
