@@ -68,7 +68,7 @@ mod tests {
     use crate::{Phase, Report};
 
     #[test]
-    fn old_and_new_executors_agree_on_an_unwritable_volume() {
+    fn a_refusal_and_its_error_agree_on_an_unwritable_volume() {
         for number in 1..130 {
             let error = io::Error::from_raw_os_error(number);
             let old = Fault::of_refusal(&Refusal::VolumeUnusable {

@@ -402,7 +402,7 @@ impl Model {
         if is_masters_word && slot.launch().is_some_and(|launch| launch.seen) {
             slot.note_started();
         }
-        // Records of older releases have this fact with the member, not with the place.
+        // An adopted learner has started, although its volume is not noted as used.
         let place_was_used = slot.notes().was_used
             || slot.membership().enrolled().is_some_and(|it| it.started);
         let was_never_seen = is_adopted && slot.reached().is_none();

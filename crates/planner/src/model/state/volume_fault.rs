@@ -22,13 +22,12 @@ pub enum VolumeFault {
 
 impl VolumeFault {
     pub(crate) fn of(refusal: &Refusal, fault: Option<Fault>) -> Option<Self> {
-        let fault = fault.unwrap_or_else(|| Fault::of_refusal(refusal));
         Some(match refusal {
             Refusal::DataMissing { .. } => VolumeFault::Missing,
             Refusal::DataBehind { .. } | Refusal::DataDamaged { .. } => {
                 VolumeFault::Damaged
             }
-            Refusal::VolumeUnusable { .. } if fault == Fault::UnwritableVolume => {
+            Refusal::VolumeUnusable { .. } if fault == Some(Fault::UnwritableVolume) => {
                 VolumeFault::Unwritable
             }
             Refusal::VolumeUnusable { .. } | Refusal::ForeignData { .. } => {

@@ -871,7 +871,16 @@ impl World {
         let task = self.tasks.get(task_id);
         let report = phase.and_then(|phase| {
             let spec = &task?.spec;
-            Some(Report::new(spec.pod, spec.generation, phase))
+            let fault = match &phase {
+                Phase::Refused(refusal) => {
+                    Some(etcd_launch::fault::Fault::of_refusal(refusal))
+                }
+                _ => None,
+            };
+            Some(Report {
+                fault,
+                ..Report::new(spec.pod, spec.generation, phase)
+            })
         });
         let agent_id = task.map(|task| self.agents[task.agent].id.clone());
         self.note(|| format!("status: {task_id} {verdict:?} {report:?}"));
