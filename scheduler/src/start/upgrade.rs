@@ -6,6 +6,7 @@ use super::credentials::{Credentials, service_account};
 use super::{StartError, masters};
 use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::store::Store;
+use crate::controllers::backups::settings;
 use crate::controllers::certificates;
 use crate::controllers::options::brought;
 use crate::controllers::options::options_in_use::{self, BeginError, Started};
@@ -37,6 +38,11 @@ pub(super) async fn validate(
     );
     let unusable = brought::validate(&options, &secrets).await;
     refusals.extend(unusable.iter().map(ToString::to_string));
+    if let Some(place) = &options.backup.credentials
+        && let Err(error) = settings::read(&secrets, Some(place)).await
+    {
+        refusals.push(format!("cannot use backup.credentials: {error}"));
+    }
     let cas = store.encrypted_cas()?;
     if !cas.is_empty()
         && let Err(error) = certificates::validate_key(&options, &secrets, &cas).await

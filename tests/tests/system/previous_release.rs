@@ -75,6 +75,16 @@ async fn it_starts_again_after_a_refused_upgrade_but_not_after_an_accepted_one()
     restart_with(&mut service, &own);
     assert_exits(&mut service, 71, "is unchanged:\ncannot use the CAs").await;
     service.set_option("scheduler", "ca_key_file", json!(key));
+    let missing = service.root().join("missing-credentials");
+    service.set_option("backup", "credentials", json!(missing));
+    restart_with(&mut service, &own);
+    assert_exits(
+        &mut service,
+        71,
+        "is unchanged:\ncannot use backup.credentials",
+    )
+    .await;
+    service.remove_option("backup", "credentials");
     service.set_option("etcd", "initial_cluster_token", json!("other"));
     restart_with(&mut service, &own);
     assert_exits(
