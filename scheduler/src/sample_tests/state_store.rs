@@ -88,7 +88,7 @@ fn an_idle_service() {
 #[test]
 fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
     let state = record("entries/current.json");
-    let [replaced, second, first] = &state.abandoned()[..] else {
+    let [replaced, second, first] = state.abandoned() else {
         panic!("{:?}", state.abandoned());
     };
     assert_eq!(replaced.placement.hostname.0, "127.0.0.4");
@@ -159,7 +159,7 @@ fn a_staged_restore_in_format_4() {
 fn replaced_data_that_is_in_no_backup_in_format_4() {
     let state = record("entries/current.saving.json");
     assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
-    let [data] = &state.replaced()[..] else {
+    let [data] = state.replaced() else {
         panic!("{:?}", state.replaced());
     };
     assert_eq!(data.cluster_id.to_string(), FIRST_CLUSTER);

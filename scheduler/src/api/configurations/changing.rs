@@ -159,7 +159,8 @@ pub(crate) async fn change(
             return Err(other_target(&published.target_id));
         }
         let present = estimated.or(stored).ok_or(NotProposed::PresentUnknown)?;
-        let mut proposal = propose(state, &published, &present, sent.wanted).await?;
+        let mut proposal =
+            Box::pin(propose(state, &published, &present, sent.wanted)).await?;
         binaries::change_etcd(&mut proposal, &state.artifacts, &published.state, dry_run)
             .await?;
         options_in_use::validate_hazards(&present, &proposal, &published.state)?;

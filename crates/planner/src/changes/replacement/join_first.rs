@@ -190,6 +190,6 @@ fn dismiss_successor(draft: &mut Draft<'_>, pod: SlotName) {
     } else if is_learner && draft.has_task_to_stop(pod) {
         stopping::stop_at_once(draft, pod, StopCause::Replace);
     } else if is_learner {
-        giving_up::lose_member(draft, pod, &Cause::OldMemberStays.to_string());
+        giving_up::lose_member(draft, pod, Cause::OldMemberStays.to_string());
     }
 }
