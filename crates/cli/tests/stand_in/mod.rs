@@ -114,7 +114,7 @@ pub(crate) fn with_release<T: Send>(
     })
 }
 
-/// Returns the request, unless it is the CLI's check of the release, which is answered with `version`.
+/// Returns the request, unless there is none or it is the CLI's check of the release, which is answered with `version`.
 fn serve(
     mut connection: TcpStream,
     version: &str,
@@ -142,6 +142,10 @@ fn serve(
             shown.push_str(" | ");
             shown.push_str(&line);
         }
+    }
+    // A client whose time is up may close a connection before it has sent anything.
+    if shown.is_empty() {
+        return None;
     }
     if is_release_check {
         let body = format!(r#"{{"version": "{version}"}}"#);
