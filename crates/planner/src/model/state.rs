@@ -20,6 +20,9 @@ use crate::model::overrides::Overrides;
 use crate::model::time::Timestamp;
 mod authority;
 mod cluster;
+#[allow(dead_code, reason = "nothing writes the table yet")]
+pub mod contents;
+pub(crate) mod derived;
 mod desired;
 mod edits;
 mod initiator;
@@ -41,6 +44,8 @@ mod times;
 mod transition;
 mod update;
 mod view;
+#[allow(dead_code, reason = "nothing writes the table yet")]
+pub mod volume;
 mod volume_fault;
 mod volume_save;
 

@@ -55,6 +55,9 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
         );
     }
     let has_quorum = has_proved_quorum(draft);
+    if cfg!(debug_assertions) {
+        compare_with_table(draft, has_quorum);
+    }
     let abandoned = std::mem::take(draft.state.abandoned_mut());
     let mut kept = Vec::with_capacity(abandoned.len());
     for mut place in abandoned {
@@ -297,5 +300,65 @@ mod tests {
         check("destroy__given-back", &["given-back", "kept", "in-part"]);
         check("unreserve__kept", &["given-back", "kept", "in-part"]);
         check("unreserve__in-part", &["given-back", "kept", "in-part"]);
+    }
+}
+
+/// Asserts that the table of volumes gives the same permits, and the same copies for the ranking.
+fn compare_with_table(draft: &Draft<'_>, has_quorum: bool) {
+    use super::release_permit::{Subject, Voters, permit};
+    use crate::model::state::derived;
+
+    let (model, state) = (draft.model, &draft.state);
+    let voters = Voters::of(state, has_quorum);
+    for former in state.abandoned() {
+        let (row, catalog) = derived::row(model, state, former);
+        let old = release_guard::request_permit(state, former, true, has_quorum).is_ok()
+            && !model.inventory.is_being_saved(row.id());
+        let new = permit(Subject::Volume(&row), &catalog, &voters).is_ok();
+        assert_eq!(old, new, "{row:?} {voters:?}");
+    }
+    let state = &model.state;
+    let idle: Vec<_> = crate::copies::idle::volumes(state, &model.inventory).collect();
+    let voters = Voters::of(state, has_quorum);
+    for former in state
+        .abandoned()
+        .iter()
+        .filter(|_| state.uninstall().is_none())
+    {
+        let (row, _) = derived::row(model, state, former);
+        let old = idle
+            .iter()
+            .any(|idle| idle.placement.reservation_id == *row.id());
+        let new = !row.is_given_up()
+            || row.contents().is_being_saved()
+            || voters.need_copy_on(&row);
+        // The table also ranks a volume whose copy is not awaited any more, and not one whose backups are being looked up.
+        assert!(
+            old == new || row.has_unsaved_data() || !row.contents().copies.is_empty(),
+            "{row:?}"
+        );
+    }
+    if state.replaced().is_empty() {
+        return;
+    }
+    let ranking = crate::copies::rank(model);
+    for id in state
+        .slots()
+        .names()
+        .filter_map(|pod| state.reservation_of(pod))
+    {
+        let is_read = model.inventory.readers.contains_key(id);
+        for copy in derived::copies(state, id)
+            .iter()
+            .filter(|copy| copy.found.is_some() && !is_read)
+        {
+            let is_ranked = ranking.iter().any(|ranked| {
+                ranked.cluster == Some(copy.cluster_id)
+                    && ranked
+                        .volume()
+                        .is_some_and(|volume| volume.reservation == *id)
+            });
+            assert!(is_ranked, "{copy:?}");
+        }
     }
 }
