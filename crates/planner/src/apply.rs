@@ -6,10 +6,9 @@ use crate::model::state::RestoreRequest;
 use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 
-use crate::changes::lifecycle::{
-    adoption, comparison, readers, rebuild, reseed, switching,
-};
+use crate::changes::lifecycle::{adoption, comparison, rebuild, reseed, switching};
 use crate::changes::update::trial;
+use crate::changes::volumes::{export, readers, release, save};
 use crate::changes::{
     agents, defragment, pause, replacement, restart, restore, uninstall, verification,
 };
@@ -100,12 +99,8 @@ impl Model {
                 readers::record_report(self, *report)
             }
             Event::VolumeTold(report) => restore::jobs::note_report(self, *report),
-            Event::ReplacedDataReceived {
-                cluster_id,
-                secret,
-                result,
-            } => {
-                restore::saving::note_received(self, cluster_id, &secret, result);
+            Event::UploadEnded { secret, result } => {
+                export::record_result(self, &secret, result)
             }
             Event::CertificatesSeen { pod, seen } => {
                 self.see(pod, |it| it.certificates = Some(seen));
@@ -195,9 +190,9 @@ impl Model {
                 reseed::request(self, pod, request);
             }
             Event::VolumesDiscarded { pod } => {
-                restore::retained::release::discard(self, pod);
+                release::discard(self, pod);
             }
-            Event::KeptDataDiscarded => restore::saving::discard(&mut self.state),
+            Event::KeptDataDiscarded => self.state.discard_replaced(),
             Event::TargetChanged {
                 id,
                 target,
@@ -481,7 +476,7 @@ impl Model {
                 (id, effect)
             })
             .collect();
-        restore::retained::record_pass(self);
+        save::record_pass(self);
         readers::record_pass(self);
         effects
     }
@@ -490,7 +485,9 @@ impl Model {
         retries::record_issued(self, effect);
         readers::record_issued(self, effect);
         if let Effect::Release { placement, .. } = effect {
-            restore::retained::record_destruction(self, &placement.reservation_id);
+            self.inventory
+                .destroyed
+                .insert(placement.reservation_id.clone());
         }
         match effect {
             Effect::Accept { offer_id, .. } | Effect::Release { offer_id, .. } => {
@@ -507,7 +504,7 @@ impl Model {
             Effect::Revive => self.declined_for = None,
             Effect::Decline { offers, .. } => {
                 self.declined_for.get_or_insert_with(|| {
-                    (self.target_id.clone(), self.state.slots().clone())
+                    (self.target_id.clone(), self.state.slots().without_data())
                 });
                 for offer in offers {
                     self.observed.offers.remove(offer);

@@ -22,6 +22,7 @@ pub(crate) mod uninstall;
 pub(crate) mod update;
 pub(crate) mod upgrade;
 pub mod verification;
+pub mod volumes;
 
 use etcd_launch::SlotName;
 

@@ -45,7 +45,7 @@ pub use model::state::PersistedState;
 pub use model::target::Target;
 pub use model::time::{Timestamp, Turn};
 pub use places::placing::{impossible, room_for_members};
-pub use places::release_guard::{ReleaseGround, release_ground};
+pub use places::release_guard::ReleaseGround;
 pub use plan::plan;
 pub use turn::decision::Decision;
 pub use words::WaitingReason;

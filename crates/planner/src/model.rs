@@ -49,7 +49,7 @@ pub mod overrides;
 pub mod plan_command;
 pub mod programs;
 pub mod refusal;
-pub mod retained;
+
 pub(crate) mod retries;
 pub mod revisions;
 pub mod seen;

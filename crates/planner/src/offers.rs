@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use crate::changes::lifecycle::readers;
 use crate::changes::verification;
+use crate::changes::volumes::readers;
 use crate::members::{launching, reconciling};
 use crate::model::effect::Effect;
 use crate::model::observed::OfferStream;
@@ -133,7 +133,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
 fn were_declined_for_other_needs(draft: &Draft<'_>) -> bool {
     let declined_for = draft.model.declined_for.as_ref();
     declined_for.is_some_and(|(target, slots)| {
-        *target != draft.model.target_id || *slots != *draft.state.slots()
+        *target != draft.model.target_id || *slots != draft.state.slots().without_data()
     })
 }
 

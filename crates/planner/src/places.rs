@@ -10,12 +10,6 @@ pub(crate) mod lent_memory;
 pub(crate) mod offers_refused;
 pub(crate) mod placing;
 pub(crate) mod release_guard;
-#[allow(
-    dead_code,
-    unreachable_pub,
-    reason = "it is only compared with the release guard"
-)]
-pub(crate) mod release_permit;
 pub(crate) mod reserving;
 pub(crate) mod surplus;
 pub(crate) mod volume_size;

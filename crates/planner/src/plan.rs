@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::changes::lifecycle::{self, bootstrap, comparison, readers};
+use crate::changes::lifecycle::{self, bootstrap, comparison};
 use crate::changes::update::rolling;
+use crate::changes::volumes::readers;
 use crate::changes::{
     self, authentication, corruption, decommission, defragment, downgrade, pause,
     planned_maintenance, replacement, restart, rotate_ca, uninstall, update,

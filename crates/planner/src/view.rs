@@ -6,3 +6,4 @@ pub mod notes;
 pub(crate) mod other_clusters;
 pub mod plans;
 pub(crate) mod risks;
+pub mod volumes;

@@ -34,10 +34,13 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
     let pods = persisted.slots().iter();
     let in_use = pods.filter_map(|(pod, it)| Some((pod, it.placement()?, None)));
-    let kept = persisted
-        .abandoned()
-        .iter()
-        .map(|old| (old.pod.slot(), &old.placement, Some(old.why.clone())));
+    let kept = persisted.left_volumes().iter().map(|old| {
+        (
+            old.pod().slot(),
+            old.placement(),
+            old.departure().map(|left| left.why.clone()),
+        )
+    });
     for (pod, placement, kept_because) in in_use.chain(kept) {
         let key = (&placement.hostname, &placement.agent_id);
         let agent = found

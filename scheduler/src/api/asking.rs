@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_launch::SlotName;
-use etcd_planner::changes::restore::retained::SaveError;
+use etcd_planner::changes::volumes::save::SaveError;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 

@@ -6,8 +6,9 @@ use axum::http::StatusCode;
 use etcd_api::Message;
 use etcd_api::retained_volumes as api;
 use etcd_conditions::Pod;
-use etcd_planner::changes::restore::retained::{RetainedVolume, SaveError};
-use etcd_planner::model::retained::VolumeState;
+use etcd_planner::changes::volumes::save::SaveError;
+use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::view::volumes::Row;
 
 use super::refusal::{Answer, Refused};
 use super::{ApiState, answer, asking};
@@ -41,13 +42,15 @@ pub(super) async fn list(
     Path(pod): Path<String>,
 ) -> Answer {
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
-    let current = || state.backups.context.retained_volumes.borrow().clone();
+    let current = || state.backups.context.volumes.borrow().clone();
     // A client polls while a save is in progress, and acts on the answer only afterwards.
     if !current().iter().any(|volume| volume.state.is_in_progress()) {
         state.backups.monitor.confirm_saved_volumes().await;
     }
     let volumes = current();
-    let of_pod = volumes.iter().filter(|volume| volume.pod == pod);
+    let of_pod = volumes
+        .iter()
+        .filter(|row| row.slot.is_none() && row.volume.pod().slot() == pod);
     let list = api::RetainedVolumes {
         volumes: of_pod.map(describe).collect(),
     };
@@ -56,28 +59,28 @@ pub(super) async fn list(
     Ok(answer::ok(&list))
 }
 
-fn describe(volume: &RetainedVolume) -> api::RetainedVolume {
-    let state = match &volume.state {
+fn describe(row: &Row) -> api::RetainedVolume {
+    let state = match &row.state {
         VolumeState::Unread => api::VolumeState::Unread,
         VolumeState::Reading => api::VolumeState::Reading,
         VolumeState::Empty => api::VolumeState::Empty,
-        VolumeState::Saving(_) => api::VolumeState::Saving,
+        VolumeState::Saving => api::VolumeState::Saving,
         VolumeState::Saved(_) => api::VolumeState::Saved,
-        VolumeState::Failed(_) => api::VolumeState::Failed,
+        VolumeState::Failed(_) | VolumeState::BackupLost(_) => api::VolumeState::Failed,
         VolumeState::Released => api::VolumeState::Released,
     };
     let mut backups = Vec::new();
-    if let VolumeState::Saved(saved) = &volume.state {
+    if let VolumeState::Saved(saved) = &row.state {
         backups.extend(saved.iter().map(|backup| api::VolumeBackup {
             id: backup.id.clone(),
             is_database_only: backup.is_database_only,
         }));
     }
     api::RetainedVolume {
-        host: volume.host.0.clone(),
-        reservation_id: volume.reservation_id.0.clone(),
+        host: row.volume.placement().hostname.0.clone(),
+        reservation_id: row.volume.id().0.clone(),
         state,
-        detail: volume.detail.clone(),
+        detail: row.detail.clone(),
         backups,
     }
 }

@@ -13,8 +13,8 @@ use etcd_conditions::Condition;
 use etcd_config::Options;
 use etcd_keys::Scratch;
 use etcd_planner::Event;
-use etcd_planner::changes::restore::retained::RetainedVolume;
 use etcd_planner::health::alarms::megabytes;
+use etcd_planner::view::volumes::Row;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -93,7 +93,7 @@ pub(crate) struct Context {
     /// To the event loop. It is closed unless the start has connected it.
     pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
     /// Only the event loop writes them.
-    pub(crate) retained_volumes: watch::Sender<Vec<RetainedVolume>>,
+    pub(crate) volumes: watch::Sender<Vec<Row>>,
     /// Whether the planner needs the master's list of tasks. Only the event loop writes it.
     pub(crate) needs_task_list: watch::Sender<bool>,
     /// For the event loop, which words the next such failure with them.
@@ -133,7 +133,7 @@ impl Context {
             task_faults: watch::Sender::default(),
             save_requests: watch::Sender::new(mpsc::channel(1).0),
             volume_orders: mpsc::channel(1).0,
-            retained_volumes: watch::Sender::default(),
+            volumes: watch::Sender::default(),
             needs_task_list: watch::Sender::default(),
             fetch_errors: watch::Sender::default(),
             #[cfg(test)]
@@ -156,11 +156,14 @@ impl Context {
             .is_some_and(|sandbox| sandbox.is_temporary)
     }
 
-    /// The IDs of the backups that have been made of retained volumes.
+    /// The backups that have data of the volumes that pods have left. Retention must not delete them.
     pub(crate) fn volume_backups(&self) -> BTreeSet<String> {
-        let volumes = self.retained_volumes.borrow();
-        let backups = volumes.iter().flat_map(|volume| volume.state.backups());
-        backups.map(|backup| backup.id.clone()).collect()
+        let rows = self.volumes.borrow();
+        let left = rows.iter().filter(|row| row.slot.is_none());
+        let copies = left.flat_map(|row| &row.volume.contents().copies);
+        copies
+            .filter_map(|copy| copy.backup_id().cloned())
+            .collect()
     }
 
     /// Looks up what an executor's request refers to. The event loop publishes a pass only after its effects, so an
@@ -172,7 +175,7 @@ impl Context {
         const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
 
         // These are published last.
-        let mut passes = self.retained_volumes.subscribe();
+        let mut passes = self.volumes.subscribe();
         let search = async {
             loop {
                 if let Some(found) = find() {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_launch::SlotName;
-use etcd_planner::changes::restore::retained;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
@@ -16,6 +15,7 @@ use etcd_planner::model::effect::CompactionScope;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::offer::Offer;
+use etcd_planner::view::volumes;
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, PersistedState, Timestamp, Turn,
     WaitingReason, needs_task_list,
@@ -419,9 +419,7 @@ impl EventLoop {
         let published = Arc::new(published);
         let before = self.wiring.published.send_replace(Arc::clone(&published));
         let context = &self.wiring.backups.context;
-        context
-            .retained_volumes
-            .send_replace(retained::volumes(&self.model));
+        context.volumes.send_replace(volumes::rows(&self.model));
         context
             .needs_task_list
             .send_replace(needs_task_list(&self.model));

@@ -10,7 +10,7 @@ use etcd_config::GivenOptions;
 use etcd_launch::SlotName;
 use etcd_planner::model::observed::{MesosLink, Probe, TaskState};
 use etcd_planner::model::refusal::OfferRefusal;
-use etcd_planner::model::state::{AbandonedPlacement, Cluster, EndKind, LaunchEnd};
+use etcd_planner::model::state::{Cluster, EndKind, LaunchEnd, Volume};
 use etcd_planner::words::OffersRefused;
 use etcd_planner::{Model, Timestamp, WaitingReason};
 use serde_json::{Value, json};

@@ -8,8 +8,8 @@ use etcd_api::sealed;
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::PersistedState;
 use etcd_planner::model::state::{
-    Fate, Membership, ReplaceCause, ReplaceMethod, Replacement, RestoreSource,
-    RestoreStage, TargetId,
+    Membership, ReplaceCause, ReplaceMethod, Replacement, RestoreSource, RestoreStage,
+    TargetId,
 };
 
 use crate::release_1_7_0::{
@@ -88,20 +88,20 @@ fn an_idle_service() {
 #[test]
 fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
     let state = record("entries/current.json");
-    let [replaced, second, first] = state.abandoned() else {
-        panic!("{:?}", state.abandoned());
+    let [replaced, second, first] = state.left_volumes() else {
+        panic!("{:?}", state.left_volumes());
     };
-    assert_eq!(replaced.placement.hostname.0, "127.0.0.4");
-    assert_eq!(replaced.superseded.len(), 2);
+    assert_eq!(replaced.placement().hostname.0, "127.0.0.4");
+    assert_eq!(replaced.former_members().count(), 2);
     // 1.7.0 had approved its release, and waited for the host to return.
-    assert_eq!(replaced.fate, Fate::Superseded);
+    assert!(replaced.is_unowned() && !replaced.is_given_up());
     assert_eq!(
-        (first.pod, first.fate),
-        (etcd_launch::PodIndex(1), Fate::KeepForOperator)
+        (first.pod(), first.awaits_operator()),
+        (etcd_launch::PodIndex(1), true)
     );
     assert_eq!(
-        (second.pod, second.fate),
-        (etcd_launch::PodIndex(2), Fate::KeepForOperator)
+        (second.pod(), second.awaits_operator()),
+        (etcd_launch::PodIndex(2), true)
     );
 }
 
@@ -129,7 +129,7 @@ fn a_restored_cluster_that_forms_in_format_3() {
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
     // An operator has discarded the replaced data.
     assert_eq!(state.replaced()[0].cluster_id.to_string(), RESTORED_CLUSTER);
-    assert!(state.replaced()[0].is_released);
+    assert_eq!(state.unsaved().count(), 0);
 }
 
 #[test]
@@ -163,15 +163,16 @@ fn replaced_data_that_is_in_no_backup_in_format_4() {
         panic!("{:?}", state.replaced());
     };
     assert_eq!(data.cluster_id.to_string(), FIRST_CLUSTER);
-    assert!(!data.is_released && data.releases.is_empty());
-    assert_eq!((data.read_quorum, data.copies.len()), (2, 3));
-    for copy in &data.copies {
-        let (_, end) = copy.found.unwrap();
+    assert!(state.unsaved().eq([data]) && data.successor.is_none());
+    let copies = state.copies_of(data);
+    assert_eq!((data.read_quorum, copies.unsaved().count()), (2, 3));
+    for (_, copy) in copies.iter() {
+        let end = copy.found.unwrap().log_end;
         assert_eq!((end.term, end.index), (3, 46));
-        assert!(copy.is_voter && !copy.is_expendable);
+        assert!(copy.origin.is_voter && !copy.origin.is_expendable);
     }
-    let upload = data.upload.as_ref().unwrap();
-    assert_eq!(upload.from, data.copies[0].reservation_id);
+    // The upload was for the earlier scheduler.
+    assert!(state.export().is_none());
 }
 
 #[test]

@@ -147,7 +147,7 @@ pub(super) async fn build(
     let master = Arc::default();
     context.sandbox_opener = sandbox_files::opener(Arc::clone(&master));
     let backups = Backups::open(options, context, &store)?;
-    backups.resume_saves(&mut beginning.model);
+    backups.publish_volumes(&beginning.model);
     let api = ApiState {
         published,
         commands,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use etcd_launch::SlotName;
-use etcd_planner::changes::restore::retained::SaveError;
+use etcd_planner::changes::volumes::save::SaveError;
 use tokio::sync::oneshot;
 
 pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};

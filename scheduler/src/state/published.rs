@@ -118,7 +118,7 @@ pub(crate) struct PublishedMember {
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
     let known = model.observed.agents.as_ref()?;
     let pods = model.state.slots().values();
-    let kept = model.state.abandoned().iter().map(|old| &old.placement);
+    let kept = model.state.left_volumes().iter().map(|old| old.placement());
     let places = pods.filter_map(|pod| pod.placement()).chain(kept);
     let ids = places.map(|place| &place.agent_id);
     let facts = ids.filter_map(|id| Some((id.clone(), known.get(id)?.clone())));

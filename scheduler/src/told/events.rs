@@ -27,7 +27,7 @@ use etcd_api::events::{Event, What};
 use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::offer::ReservationId;
-use etcd_planner::{Effect, PersistedState, release_ground};
+use etcd_planner::{Effect, PersistedState, ReleaseGround};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::state::commands::{Actor, Taken};
@@ -448,7 +448,8 @@ impl Journal {
                 agent_id: placement.agent_id.0.clone(),
                 host: placement.hostname.0.clone(),
             };
-            let why = release_ground(state, &placement.reservation_id).map(|ground| {
+            let why = state.volume(&placement.reservation_id).map(|volume| {
+                let ground = ReleaseGround::of(state, volume);
                 format!(
                     "volume {} is destroyed, since {ground}",
                     placement.volume_id

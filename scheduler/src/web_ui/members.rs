@@ -49,7 +49,11 @@ pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Who) -> 
 /// The zone that an agent was in when a pod got its place there.
 fn zone_of(published: &Published, agent: &Agent) -> String {
     let pods = published.state.slots().values();
-    let kept = published.state.abandoned().iter().map(|old| &old.placement);
+    let kept = published
+        .state
+        .left_volumes()
+        .iter()
+        .map(|old| old.placement());
     let mut places = pods.filter_map(|pod| pod.placement()).chain(kept);
     let is_there = |place: &&Placement| place.agent_id.0 == agent.agent_id;
     let domain = places

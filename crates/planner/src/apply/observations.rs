@@ -3,7 +3,6 @@
 use etcd_launch::SlotName;
 
 use crate::changes::lifecycle::adoption;
-use crate::changes::restore::retained;
 use crate::changes::{authentication, defragment};
 use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
 use crate::health::{answers, history, quorum};
@@ -48,10 +47,9 @@ impl Model {
             Observation::SnapshotPrecedes(version) => {
                 self.inventory.snapshot_precedes = Some(version)
             }
-            Observation::VolumeUploaded(secret, result) => {
-                retained::record_upload(self, &secret, result)
+            Observation::VolumeBackups(checks) => {
+                self.inventory.backup_checks.extend(checks)
             }
-            Observation::VolumeBackups(checks) => retained::record_checks(self, &checks),
             Observation::Tasks(list) => self.inventory.labels.record(list, began),
             Observation::RecoveredAgents(agents) => {
                 self.observed.recovered_agents = Some((began, agents))

@@ -315,8 +315,11 @@ fn is_unfinished(
             own.is_some_and(|placement| placement.over_since.is_some())
         }
         OperationKind::ResizeVolume => resize.is_some() && !model.runs(pod),
-        OperationKind::Release => model.state.abandoned().iter().any(|former| {
-            is_attempted(&&former.placement) && former.absent_since.is_none()
+        OperationKind::Release => model.state.left_volumes().iter().any(|former| {
+            is_attempted(&former.placement())
+                && former
+                    .departure()
+                    .is_some_and(|left| left.absent_since.is_none())
         }),
     }
 }

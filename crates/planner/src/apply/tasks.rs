@@ -4,7 +4,7 @@ use etcd_config::Megabytes;
 use etcd_launch::{Phase, Refusal, SlotName};
 
 use crate::changes::agents;
-use crate::changes::lifecycle::readers;
+use crate::changes::volumes::readers;
 use crate::health::history;
 use crate::members::ended_launches::STEADY_AFTER;
 use crate::members::reached;
@@ -159,9 +159,9 @@ impl Model {
         now: Timestamp,
         find: impl Fn(&Placement, bool) -> Option<Host>,
     ) {
-        for old in self.state.abandoned_mut() {
-            if let Some(host) = find(&old.placement, false) {
-                host.has(&mut old.placement);
+        for old in self.state.left_volumes_mut() {
+            if let Some(host) = find(old.placement(), false) {
+                host.has(old.placement_mut());
             }
         }
         let mut ended = Vec::new();

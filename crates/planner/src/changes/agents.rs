@@ -17,8 +17,8 @@ use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::state::{
-    AbandonedPlacement, Fate, Lifecycle, NewPlace, PersistedState, Placement,
-    PlacementStage, ReplaceCause, ReplaceOptions, ReplaceRequest, Slot,
+    Lifecycle, NewPlace, PersistedState, Placement, PlacementStage, ReplaceCause,
+    ReplaceOptions, ReplaceRequest, Slot, Volume,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -81,14 +81,10 @@ fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, AgentRe
 }
 
 /// Whether this retained volume is on the host, and the advice waits for it because no cluster is known.
-fn is_awaited_on(
-    state: &PersistedState,
-    former: &AbandonedPlacement,
-    host: &Hostname,
-) -> bool {
+fn is_awaited_on(state: &PersistedState, former: &Volume, host: &Hostname) -> bool {
     (state.is_adopting() || state.lifecycle().lacks_source())
-        && former.fate != Fate::GiveBack
-        && is_on(&former.placement, host)
+        && !former.is_given_up()
+        && is_on(former.placement(), host)
 }
 
 /// The pods of a host that is gone for good.
@@ -100,10 +96,10 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, Agent
     let model = &assess(model);
     let state = &model.state;
     let retained = state
-        .abandoned()
+        .left_volumes()
         .iter()
         .filter(|former| is_awaited_on(state, former, host));
-    let retained: Vec<SlotName> = retained.map(|former| former.pod.slot()).collect();
+    let retained: Vec<SlotName> = retained.map(|former| former.pod().slot()).collect();
     if pods_on(state, host).is_empty() && !retained.is_empty() {
         return Ok(retained);
     }
@@ -121,9 +117,10 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, Agent
 
 /// Notes that a host is gone for good.
 pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
-    for position in 0..state.abandoned().len() {
-        if is_awaited_on(state, &state.abandoned()[position], host) {
-            state.abandoned_mut()[position].placement.stage = PlacementStage::GivenUp;
+    for position in 0..state.left_volumes().len() {
+        if is_awaited_on(state, &state.left_volumes()[position], host) {
+            state.left_volumes_mut()[position].placement_mut().stage =
+                PlacementStage::GivenUp;
         }
     }
     for index in pods_on(state, host) {
@@ -207,9 +204,9 @@ fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
     if let Some((busy, _)) = state.slots().iter().find(at_work) {
         return Some(Cause::JoiningOrLeaving(busy.current()));
     }
-    let mut others = state.abandoned().iter();
+    let mut others = state.left_volumes().iter();
     let is_needed =
-        others.any(|old| old.fate == Fate::Keep && !is_on(&old.placement, host));
+        others.any(|old| old.awaits_replacement() && !is_on(old.placement(), host));
     is_needed.then_some(Cause::LastReplacement)
 }
 

@@ -5,7 +5,7 @@
 use etcd_launch::SlotName;
 
 use crate::members::{giving_up, removal};
-use crate::model::state::{Fate, PersistedState, Slots};
+use crate::model::state::{PersistedState, Slots};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
@@ -33,9 +33,11 @@ pub(crate) fn remove_decommissioned_pods(draft: &mut Draft<'_>) {
         let had_place = draft.slot(index).placement().is_some();
         giving_up::abandon_placement(draft, index, removal::DECOMMISSIONED);
         draft.state.slots_mut().remove(index);
-        let left = draft.state.abandoned_mut().last_mut();
-        if let Some(place) = left.filter(|it| had_place && it.fate == Fate::Keep) {
-            place.fate = Fate::KeepForOperator;
+        let left = draft.state.left_volumes_mut().last_mut();
+        if let Some(volume) =
+            left.filter(|volume| had_place && volume.awaits_replacement())
+        {
+            volume.retain_for_operator();
         }
     }
 }

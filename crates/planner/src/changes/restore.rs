@@ -6,7 +6,7 @@ pub(crate) mod jobs;
 pub(crate) mod judging;
 pub mod notices;
 pub mod preview;
-pub mod retained;
+
 pub(crate) mod saving;
 pub mod staging;
 

@@ -12,11 +12,10 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname};
 use crate::model::retries::Call;
-use crate::model::state::{
-    AbandonedPlacement, PersistedState, Placement, StopCause, Uninstall,
-};
+use crate::model::state::{Decision, Volume};
+use crate::model::state::{PersistedState, Placement, StopCause, Uninstall};
 use crate::model::time::Timestamp;
-use crate::places::{giving_back, release_guard};
+use crate::places::giving_back;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
@@ -75,7 +74,7 @@ pub(crate) fn note_framework_removed(state: &mut PersistedState) {
     uninstall.left_behind.extend(hosts);
     uninstall.complete = true;
     state.slots_mut().clear();
-    state.abandoned_mut().clear();
+    state.take_left_volumes(|_| true);
 }
 
 /// Does the next steps. Quorum does not matter any more, so all members stop at once.
@@ -83,11 +82,15 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         remove_pod(draft, index);
     }
-    // While a place was kept, its offers were declined.
-    draft.wants_declined_offers |= release_guard::release_for_uninstall(&mut draft.state);
+    for volume in draft.state.left_volumes_mut() {
+        // While it was kept, its offers were declined.
+        draft.wants_declined_offers |= !volume.is_given_up();
+        volume.disown(Some(Decision::Discard));
+    }
     giving_back::give_back_places(draft);
     leave_lost_agents(draft);
-    let is_empty = draft.state.slots().is_empty() && draft.state.abandoned().is_empty();
+    let is_empty =
+        draft.state.slots().is_empty() && draft.state.left_volumes().is_empty();
     let is_asked = |effect: &Effect| *effect == Effect::TearDown;
     if is_empty
         && !draft.model.is_in_flight(is_asked)
@@ -112,15 +115,18 @@ fn remove_pod(draft: &mut Draft<'_>, index: SlotName) {
 
 /// Leaves out unwritable volumes and the places on lost agents, and remembers their hosts for the operator.
 fn leave_lost_agents(draft: &mut Draft<'_>) {
-    let places = std::mem::take(draft.state.abandoned_mut());
-    let is_lost = |place: &AbandonedPlacement| {
-        is_given_up(draft, &place.placement.agent_id)
-            || draft.state.is_unwritable(&place.placement)
-    };
-    let (lost, left): (Vec<_>, Vec<_>) = places.into_iter().partition(is_lost);
-    *draft.state.abandoned_mut() = left;
+    let left = draft.state.left_volumes().iter();
+    let lost = left.filter(|volume| {
+        is_given_up(draft, &volume.placement().agent_id) || volume.is_unwritable()
+    });
+    let lost: Vec<Volume> = lost.cloned().collect();
+    draft
+        .state
+        .take_left_volumes(|volume| lost.contains(volume));
     if let Some(uninstall) = draft.state.uninstall_mut() {
-        let hosts = lost.into_iter().map(|place| place.placement.hostname);
+        let hosts = lost
+            .iter()
+            .map(|volume| volume.placement().hostname.clone());
         uninstall.left_behind.extend(hosts);
     }
 }
@@ -144,10 +150,7 @@ fn is_lost(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
 }
 
 fn reason(draft: &Draft<'_>) -> WaitingReason {
-    let of_pods = draft.state.slots().values();
-    let of_pods = of_pods.filter_map(|slot| slot.placement());
-    let abandoned = draft.state.abandoned().iter().map(|place| &place.placement);
-    let places = of_pods.chain(abandoned);
+    let places = draft.state.placements();
     let (lost, present): (Vec<_>, Vec<_>) =
         places.partition(|place| is_lost(draft, &place.agent_id));
     let hosts = |places: Vec<&Placement>| -> BTreeSet<Hostname> {

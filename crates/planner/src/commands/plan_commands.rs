@@ -18,7 +18,7 @@ use etcd_launch::SlotName;
 
 use crate::changes;
 use crate::changes::lifecycle::adoption;
-use crate::changes::restore::retained::{ReleaseError, release};
+use crate::changes::volumes::{ReleaseError, release};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;

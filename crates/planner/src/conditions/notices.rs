@@ -4,18 +4,19 @@ use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::SlotName;
 
 use crate::changes::replacement;
-use crate::changes::restore::retained;
+use crate::changes::volumes::save;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
 use crate::model::state::{
-    AbandonedPlacement, Fate, NewPlace, PlacementStage, ReplaceCause, ReplaceOptions,
+    NewPlace, PlacementStage, ReplaceCause, ReplaceOptions, Volume,
 };
 use crate::places::{exclusion, placing};
 use crate::view::kept_volumes;
 use crate::view::notes;
 use crate::view::plans::left_undone;
+use crate::view::volumes;
 
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions = notes::conditions(model);
@@ -167,56 +168,38 @@ fn volumes(model: &Model) -> Vec<Condition> {
             .with([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
     });
     // A volume that only an operator releases has a condition of its own.
-    let is_explained = |old: &&AbandonedPlacement| {
-        persisted.kept_for_operator().any(|kept| kept == *old)
-            && !persisted.is_unwritable(&old.placement)
+    let is_explained = |old: &&Volume| {
+        persisted.kept_for_operator().any(|kept| kept == *old) && !old.is_unwritable()
     };
     // It is only remembered in case Mesos grants it late. A host can also die before it confirms one that has data.
-    let was_never_granted = |old: &&AbandonedPlacement| {
-        matches!(old.placement.stage, PlacementStage::Requested(_))
-            && old.fate == Fate::GiveBack
-            && persisted
-                .protection(&old.placement.reservation_id)
-                .is_none()
+    let was_never_granted = |old: &&Volume| {
+        matches!(old.placement().stage, PlacementStage::Requested(_))
+            && old.is_given_up()
+            && !old.has_unsaved_data()
     };
     let left = persisted
-        .abandoned()
+        .left_volumes()
         .iter()
         .filter(|old| !is_explained(old) && !was_never_granted(old))
         .map(|old| {
             if let Some(save) = kept_volumes::of_save(model, old) {
                 return save;
             }
-            let is_protected = persisted.protection(&old.placement.reservation_id).is_some();
-            let what_follows = if persisted.is_unwritable(&old.placement) {
-                "The volume is unwritable, and is kept until you release it."
-            } else if old.absent_since.is_some() {
-                "The agent no longer offers the volume."
-            } else if is_protected && old.fate.is_due() {
-                "The volume may have data from before a restore, and is kept until that is saved or you release it by naming its pod in the plan decommission."
-            } else if is_protected {
-                "The volume may have data that is in no backup, and is kept."
-            } else if persisted.is_held_by_restore(old) {
-                "The volume is kept until the data from before the restore is saved and the new cluster serves."
-            } else if old.fate == Fate::Superseded && retained::may_have_only_copy(model, old) {
-                "The volume may have the only copy of the data, and is kept until the cluster has a quorum."
-            } else if old.fate.is_due() {
-                "The volume is deleted when the agent offers it."
-            } else {
-                "The volume is kept until all members are healthy without it."
-            };
-            let (volume, host) = (&old.placement.volume_id, &old.placement.hostname);
+            let what_follows = volumes::outlook(model, old);
+            let (volume, host) = (&old.placement().volume_id, &old.placement().hostname);
             let mut cause = format!(
                 "{} left its volume {volume} on agent {host} ({}). {what_follows}",
-                old.pod, old.why
+                old.pod(),
+                old.departure().map_or("", |left| &left.why)
             );
-            if let Some(result) = kept_volumes::describe_success(retained::state(model, old)) {
+            if let Some(result) = kept_volumes::describe_success(&save::state(model, old))
+            {
                 cause += &format!(" It {result}.");
             }
             let release = persisted
                 .is_held_by_restore(old)
-                .then(|| kept_volumes::release_remedy(model, old.pod.slot()));
-            Condition::new(Code::VolumeLeft, old.pod, cause).with(release)
+                .then(|| kept_volumes::release_remedy(model, old.pod().slot()));
+            Condition::new(Code::VolumeLeft, old.pod(), cause).with(release)
         });
     unknown.chain(left).collect()
 }

@@ -1,4 +1,4 @@
-//! Finds the copies in what members, executors, the ledger and the backup store have reported.
+//! Finds the copies in what the table of volumes has, and in what members and the backup store have reported.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::health::{links, quorum_loss};
 use crate::model::Model;
 use crate::model::inventory::{Reader, StoredBackup, StoredBackups};
 use crate::model::offer::ReservationId;
-use crate::model::state::{Holds, Placement, PlacementStage, Slot, VolumeFault};
+use crate::model::state::{self, Holds, Placement, PlacementStage, Slot, VolumeFault};
 use crate::model::time::Timestamp;
 
 /// A volume on a listed agent counts as unreadable if no executor has reported it for this long. With its default
@@ -32,16 +32,8 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
         }
         copies.extend(set_aside_beside(model, slot));
     }
-    for volume in idle::volumes(state, &model.inventory) {
+    for volume in idle::volumes(state) {
         copies.extend(on_idle_volume(model, volume));
-    }
-    for copy in in_ledger(model) {
-        let is_same = |known: &KnownCopy| {
-            known.volume() == copy.volume() && known.cluster == copy.cluster
-        };
-        if !copies.iter().any(is_same) {
-            copies.push(copy);
-        }
     }
     let backups = backups(model, &copies);
     copies.extend(backups);
@@ -188,20 +180,23 @@ fn unread(model: &Model, wanted_since: Timestamp) -> Access {
     }
 }
 
-/// What the executor in a member slot has reported of former members.
+/// What the volume of a slot keeps of former members, unless a reader has listed it.
 fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
-    let pod = slot.name();
-    let (Some(placement), Some((_, report))) =
-        (slot.placement(), &model.seen(pod).volume)
-    else {
+    let is_read =
+        |row: &&state::Volume| idle::is_idle(slot) && model.inventory.has_read(row.id());
+    let Some(row) = slot.volume().filter(|row| !is_read(row)) else {
         return Vec::new();
     };
-    if !slot.runs() || !model.state.is_current_executor(pod, report.generation) {
-        return Vec::new();
-    }
-    let copy =
-        |kept| set_aside(volume(pod, placement, false), in_slot(model, slot), kept);
-    report.kept.iter().flatten().map(copy).collect()
+    let found = row.contents().copies.iter().filter_map(|copy| copy.found);
+    found
+        .map(|kept| {
+            set_aside(
+                volume(slot.name(), row.placement(), false),
+                in_slot(model, slot),
+                &kept,
+            )
+        })
+        .collect()
 }
 
 fn in_slot(model: &Model, slot: &Slot) -> Access {
@@ -217,12 +212,14 @@ fn in_slot(model: &Model, slot: &Slot) -> Access {
 }
 
 fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
-    let volume = volume(idle.pod, idle.placement, idle.is_retained);
+    let volume = volume(
+        idle.pod,
+        idle.volume.placement(),
+        idle.volume.departure().is_some(),
+    );
     let reader = model.inventory.readers.get(&volume.reservation);
     let access = idle_access(model, idle, reader);
-    let Some((reader, contents)) =
-        reader.and_then(|reader| Some((reader, reader.contents()?)))
-    else {
+    let Some(reader) = reader.filter(|reader| reader.has_listed) else {
         let label = label_on(model, &volume.reservation);
         let copy = unknown(Location::InPlace(volume), access);
         return vec![match label {
@@ -231,9 +228,14 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
         }];
     };
 
-    let mut copies: Vec<KnownCopy> = contents
+    let found = idle
+        .volume
+        .contents()
+        .copies
         .iter()
-        .map(|kept| set_aside(volume.clone(), access.clone(), kept))
+        .filter_map(|copy| copy.found);
+    let mut copies: Vec<KnownCopy> = found
+        .map(|kept| set_aside(volume.clone(), access.clone(), &kept))
         .collect();
     if let Some((member, holds)) = reader.in_place {
         let is_in_place = |copy: &KnownCopy| {
@@ -270,7 +272,7 @@ fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
 }
 
 fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> Access {
-    let placement = idle.placement;
+    let placement = idle.volume.placement();
     let agents = model.observed.agents.as_ref();
     let is_listed = agents.is_none_or(|agents| agents.contains_key(&placement.agent_id));
     if !is_listed {
@@ -283,7 +285,7 @@ fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> 
         };
     }
     match reader {
-        Some(reader) if reader.contents().is_some() => Access::Readable,
+        Some(reader) if reader.has_listed => Access::Readable,
         _ if !idle::are_awaited(model) => Access::NotRead,
         Some(reader) if reader.failures.in_a_row >= READER_ATTEMPTS => {
             Access::Unreadable(reader.failures.last.clone().unwrap_or_default())
@@ -291,37 +293,6 @@ fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> 
         Some(reader) => unread(model, reader.wanted_since),
         None => Access::Reading,
     }
-}
-
-/// The replaced data in member slots. The ledger knows it also while no executor runs there.
-fn in_ledger(model: &Model) -> Vec<KnownCopy> {
-    let state = &model.state;
-    let slot_with = |volume: &ReservationId| {
-        let mut slots = state.slots().values();
-        slots.find(|slot| state.reservation_of(slot.name()) == Some(volume))
-    };
-    let is_read = |volume: &ReservationId| {
-        let reader = model.inventory.readers.get(volume);
-        reader.is_some_and(|reader| reader.contents().is_some())
-    };
-
-    let mut copies = Vec::new();
-    for entry in state.replaced() {
-        for copy in &entry.copies {
-            let (Some(kept), Some(slot)) =
-                (entry.kept(copy), slot_with(&copy.reservation_id))
-            else {
-                continue;
-            };
-            if let Some(placement) = slot.placement()
-                && !is_read(&copy.reservation_id)
-            {
-                let volume = volume(slot.name(), placement, false);
-                copies.push(set_aside(volume, in_slot(model, slot), &kept));
-            }
-        }
-    }
-    copies
 }
 
 fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {

@@ -6,9 +6,8 @@ use etcd_launch::SlotName;
 
 use crate::health::quorum;
 use crate::model::Model;
-use crate::model::inventory::Inventory;
 use crate::model::state::{
-    Fate, Lifecycle, PersistedState, Placement, Protection, Slot, SwitchStep,
+    DataCopy, Lifecycle, PersistedState, Slot, SwitchStep, Volume,
 };
 
 /// An election or a restart of the scheduler has ended after this time, and should not cause any reader task.
@@ -18,39 +17,31 @@ const READ_AFTER_OUTAGE_OF: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy)]
 pub(crate) struct IdleVolume<'r> {
     pub(crate) pod: SlotName,
-    pub(crate) placement: &'r Placement,
-    /// Whether its pod has left it. Otherwise it waits in a member slot for the next cluster.
-    pub(crate) is_retained: bool,
+    pub(crate) volume: &'r Volume,
 }
 
-pub(crate) fn volumes<'r>(
-    state: &'r PersistedState,
-    inventory: &Inventory,
-) -> impl Iterator<Item = IdleVolume<'r>> {
+/// Those that wait in a member slot for the next cluster, and those that pods have left.
+pub(crate) fn volumes(state: &PersistedState) -> impl Iterator<Item = IdleVolume<'_>> {
     let in_slots = state.slots().values().filter(|slot| is_idle(slot));
     let in_slots = in_slots.filter_map(|slot| {
         Some(IdleVolume {
             pod: slot.name(),
-            placement: slot.placement()?,
-            is_retained: false,
+            volume: slot.volume()?,
         })
     });
-    let former = state.abandoned().iter();
-    // A release waits for the end of an export.
-    let retained = former.filter(|former| {
-        let volume = &former.placement.reservation_id;
-        former.fate != Fate::GiveBack
-            || inventory.is_being_saved(volume)
-            || state.protection(volume) == Some(Protection::Unsaved)
+    let left = state.left_volumes().iter().filter(|volume| {
+        let contents = volume.contents();
+        !volume.is_given_up()
+            || contents.is_being_saved()
+            || contents.copies.iter().any(DataCopy::is_unsaved)
     });
-    in_slots.chain(retained.map(|former| IdleVolume {
-        pod: former.pod.slot(),
-        placement: &former.placement,
-        is_retained: true,
+    in_slots.chain(left.map(|volume| IdleVolume {
+        pod: volume.pod().slot(),
+        volume,
     }))
 }
 
-fn is_idle(slot: &Slot) -> bool {
+pub(super) fn is_idle(slot: &Slot) -> bool {
     slot.notes().was_used && slot.membership().enrolled().is_none() && !slot.runs()
 }
 

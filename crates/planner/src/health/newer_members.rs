@@ -58,9 +58,11 @@ fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
     let began_before = |time| task.started_ms < model.to_calendar(time).0;
     // An adoption does not learn who the former members were, whose tasks may return with their hosts.
     let precedes_adoption = state.adopted().is_some_and(began_before);
-    let was_left_behind = state.abandoned().iter().any(|former| {
-        former.placement.reservation_id == task.reservation_id
-            && began_before(former.since)
+    let was_left_behind = state.left_volumes().iter().any(|former| {
+        former.placement().reservation_id == task.reservation_id
+            && former
+                .departure()
+                .is_some_and(|left| began_before(left.since))
     });
     // The list may be older than the release.
     let is_released = !state.has_reservation(&task.reservation_id)
@@ -98,8 +100,11 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
 fn has_had(state: &PersistedState, member: MemberId) -> bool {
     let mut current = state.slots().values();
     let in_slots = state.slots().values().map(|slot| slot.superseded());
-    let on_volumes = state.abandoned().iter().map(|former| &former.superseded);
-    let mut former = in_slots.chain(on_volumes).flatten();
+    let on_volumes = state
+        .left_volumes()
+        .iter()
+        .flat_map(|volume| volume.former_members());
+    let mut former = in_slots.flatten().chain(on_volumes);
     current.any(|slot| slot.membership().member_id() == Some(member))
         || former.any(|former| former.member_id == member)
 }

@@ -89,9 +89,9 @@ pub(crate) fn hold(model: &Assessment<'_>) -> Option<Hold> {
 fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     let state = &model.state;
     model.inventory.labels.tasks().iter().filter(|task| {
-        let mut former = state.abandoned().iter();
+        let mut former = state.left_volumes().iter();
         let is_on_former_volume =
-            former.any(|former| former.placement.reservation_id == task.reservation_id);
+            former.any(|former| former.placement().reservation_id == task.reservation_id);
         // An adoption has ranked such a task. Otherwise its volume was given up knowingly, unless it has started since.
         let is_accounted_for = is_on_former_volume
             && (state.cluster().is_unknown()
@@ -113,20 +113,20 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
                 .is_some_and(|holds| holds.cluster_id == cluster)
     });
     let is_on_former_volume = state
-        .abandoned()
+        .left_volumes()
         .iter()
-        .any(|former| former.superseded.iter().any(names_it));
+        .any(|former| former.former_members().any(names_it));
     let is_in_restore = state.restore().is_some_and(|restore| {
         restore
             .rollback_sources
             .iter()
             .any(|source| names_it(&source.identity))
     });
-    let is_in_ledger = state
+    let is_replaced = state
         .replaced()
         .iter()
         .any(|data| data.cluster_id == cluster);
-    is_current || is_in_slot || is_on_former_volume || is_in_restore || is_in_ledger
+    is_current || is_in_slot || is_on_former_volume || is_in_restore || is_replaced
 }
 
 /// Whether a task was launched after the recorded data was chosen. This compares the clocks of two hosts.

@@ -7,7 +7,7 @@ use etcd_launch::SlotName;
 
 use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
-use crate::model::state::{Clearance, EndKind, PlacementStage};
+use crate::model::state::{EndKind, PlacementStage};
 use crate::turn::draft::Draft;
 
 /// After a member has been healthy for this long, its failures are forgotten.
@@ -84,10 +84,6 @@ pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
         slot.complete_deployment();
         if steady {
             slot.clear_failures();
-            // The executor of 1.0.0 keeps no data, and does not answer.
-            if let Some(id) = draft.state.reservation_of(index).cloned() {
-                draft.state.clear_unread(&id, Clearance::Serving);
-            }
         }
     }
 }

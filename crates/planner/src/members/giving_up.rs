@@ -6,12 +6,11 @@ use etcd_launch::SlotName;
 
 use crate::floor::stopping;
 use crate::model::offer::AgentId;
+use crate::model::state::Departure;
 use crate::model::state::{
-    AbandonedPlacement, AvoidedAgent, Fate, Membership, PlacementStage, ReplaceCause,
-    VolumeFault, back_off,
+    AvoidedAgent, Membership, PlacementStage, ReplaceCause, VolumeFault, back_off,
 };
 use crate::places::placing::AVOIDED_IS_FORGOTTEN_AFTER;
-use crate::places::release_guard;
 use crate::turn::draft::Draft;
 
 /// The back-off step for an agent on which a place could not be reserved: 16 seconds, so
@@ -87,14 +86,10 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
         Membership::Learner(_) | Membership::Adding { .. } | Membership::Absent => false,
     };
     // An initial member from an earlier attempt to form the cluster may have started there.
-    let fate = if is_hung {
-        // Its disk may hang, and so would the agent that deletes the volume.
-        Fate::KeepForOperator
-    } else {
-        release_guard::fate_on_leaving(has_voted || slot.notes().was_used)
-    };
+    let had_voter = has_voted || slot.notes().was_used;
     let is_drained = slot.replacement().cause() == Some(ReplaceCause::Drain);
-    if let Some(mut placement) = slot.vacate() {
+    if let Some(mut volume) = slot.vacate() {
+        let placement = volume.placement_mut();
         // Without a cluster, a recovery would wait for this volume.
         if !draft.state.cluster().is_formed() {
             placement.keep_host_gone();
@@ -114,10 +109,13 @@ pub(crate) fn abandon_placement(draft: &mut Draft<'_>, index: SlotName, why: &st
             let agent_id = placement.agent_id.clone();
             draft.state.avoided_mut().insert(agent_id, drained);
         }
-        draft.state.abandoned_mut().push(AbandonedPlacement {
-            superseded,
-            ..AbandonedPlacement::new(index.pod(), placement, now, why, fate)
-        });
+        let volume = draft
+            .state
+            .leave_volume(volume, Departure::new(now, why, superseded, had_voter));
+        if is_hung {
+            // Its disk may hang, and so would the agent that deletes the volume.
+            volume.retain_for_operator();
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
 use crate::model::retries::Call;
-use crate::model::state::{Enrolled, Fate, Membership, PlacementStage};
+use crate::model::state::{Enrolled, Membership, PlacementStage};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -323,7 +323,10 @@ fn missing_third(draft: &Draft<'_>, index: SlotName) -> Option<SlotName> {
     let state = &draft.state;
     // The third may need the agent of an old volume, which is released only after the growth.
     let grows = !draft.slot(index).is_deployed()
-        && state.abandoned().iter().all(|old| old.fate != Fate::Keep)
+        && state
+            .left_volumes()
+            .iter()
+            .all(|old| !old.awaits_replacement())
         && quorum::voter_count(state) == 1
         && !state.slots().names().any(SlotName::is_leaving);
     let mut others = draft

@@ -3,8 +3,9 @@
 
 use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
-use etcd_launch::{ClusterId, Report, RoomReport, SlotName, TrialAnswer};
+use etcd_launch::{Report, RoomReport, SlotName, TrialAnswer};
 
+use super::state::VolumeBackup;
 use crate::model::adoption::NotAdopted;
 use crate::model::effect::{EffectId, Outcome};
 use crate::model::observed::{CertificatesSeen, TaskEnd, TaskState, Verification};
@@ -68,14 +69,12 @@ pub enum Event {
     HealthReported(HealthReport),
     /// An executor reported the jobs on its volume.
     VolumeTold(Box<VolumeReport>),
-    /// An upload of replaced data has ended.
-    ReplacedDataReceived {
-        /// The replaced cluster.
-        cluster_id: ClusterId,
+    /// The upload of a copy of the data has ended.
+    UploadEnded {
         /// The secret of the upload.
         secret: String,
-        /// Whether it is a verified backup now, or why not.
-        result: Result<(), String>,
+        /// The backup that it has become, or why there is none.
+        result: Result<VolumeBackup, String>,
     },
     /// An operator gives up all replaced data that is in no backup.
     KeptDataDiscarded,

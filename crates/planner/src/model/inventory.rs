@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::volume_jobs::{KeptData, VolumeReport};
+use etcd_launch::volume_jobs::Job;
 use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, SlotName};
 
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
-use super::retained::VolumeState;
+
 use super::state::{Failures, Holds};
 use super::task_list::Labels;
 use super::time::Timestamp;
+
+/// For each backup ID, whether the catalog can restore it now, or why not.
+pub type BackupChecks = BTreeMap<String, Result<(), String>>;
 
 /// The best backup of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,8 +78,10 @@ pub(crate) struct Inventory {
     pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
     /// The volumes that are being read, or have been.
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
-    /// The retained volumes that an operator has wanted saved, or has released.
-    pub(crate) retained: BTreeMap<ReservationId, VolumeState>,
+    /// What the catalog has said of the backups that the table of volumes names.
+    pub(crate) backup_checks: BackupChecks,
+    /// The volumes that Mesos was told to destroy.
+    pub(crate) destroyed: BTreeSet<ReservationId>,
     /// Which clusters the service's tasks name.
     pub(crate) labels: Labels,
     /// The target that an operator lets go on where its trial cannot get the new etcd.
@@ -98,11 +103,11 @@ impl Inventory {
         reader.is_some_and(|reader| reader.task.is_some())
     }
 
-    /// Whether the save of a retained volume has been requested, and has no result yet.
-    pub(crate) fn is_being_saved(&self, volume: &ReservationId) -> bool {
-        self.retained
+    /// Whether a reader has listed the volume for this scheduler. An older listing may miss what a member has written since.
+    pub(crate) fn has_read(&self, volume: &ReservationId) -> bool {
+        self.readers
             .get(volume)
-            .is_some_and(VolumeState::is_in_progress)
+            .is_some_and(|reader| reader.has_listed)
     }
 }
 
@@ -114,8 +119,10 @@ pub(crate) struct Reader {
     pub(crate) task: Option<ReaderTask>,
     /// The member whose data is in place, if there is one.
     pub(crate) in_place: Option<(MemberId, Holds)>,
-    /// The newest report of a reader, which outlasts its task.
-    pub(crate) report: Option<VolumeReport>,
+    /// Whether the table has what a reader task has reported.
+    pub(crate) has_listed: bool,
+    /// The export of the last report.
+    pub(crate) export: Option<Job>,
     pub(crate) failures: Failures,
 }
 
@@ -134,8 +141,8 @@ pub(crate) struct ReaderTask {
 }
 
 impl Reader {
-    /// All data on the volume whose cluster has had a leader, in place or set aside.
-    pub(crate) fn contents(&self) -> Option<&[KeptData]> {
-        self.report.as_ref()?.kept.as_deref()
+    /// Whether its executor takes requests.
+    pub(crate) fn is_running(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| task.is_running)
     }
 }

@@ -11,10 +11,10 @@ use etcd_launch::SlotName;
 
 use super::adoption::PlaceFound;
 use super::evidence::{AuthState, ClientCheckError};
+use super::inventory::BackupChecks;
 use super::inventory::StoredBackups;
 use super::observed::{HashSeen, MemberAnswer, NoAnswer};
 use super::offer::AgentId;
-use super::retained::{BackupChecks, VolumeBackup};
 use super::revisions::HistoryReading;
 use super::task_list::TaskList;
 use super::time::Timestamp;
@@ -72,9 +72,7 @@ pub enum Observation {
     Reservations(Vec<PlaceFound>),
     /// The etcd version of the update that the recorded snapshot precedes. The state has only the ID of that target.
     SnapshotPrecedes(EtcdVersion),
-    /// The upload of a retained volume that had this secret has become a backup, or why not.
-    VolumeUploaded(String, Result<VolumeBackup, String>),
-    /// Whether the backups of retained volumes can be restored now.
+    /// Whether the backups that the table of volumes names can be restored now.
     VolumeBackups(BackupChecks),
     /// The service's tasks, as the master lists them.
     Tasks(TaskList),

@@ -20,14 +20,13 @@ use crate::model::overrides::Overrides;
 use crate::model::time::Timestamp;
 mod authority;
 mod cluster;
-#[allow(dead_code, reason = "nothing writes the table yet")]
-pub mod contents;
-pub(crate) mod derived;
+mod contents;
+mod custody;
 mod desired;
 mod edits;
 mod initiator;
 mod launch;
-mod ledger;
+
 mod maintenance;
 mod membership;
 mod placement;
@@ -44,31 +43,32 @@ mod times;
 mod transition;
 mod update;
 mod view;
-#[allow(dead_code, reason = "nothing writes the table yet")]
-pub mod volume;
+mod volume;
 mod volume_fault;
-mod volume_save;
+mod volumes;
 
 pub use authority::{Authority, Rotation, RotationStage};
 pub use cluster::{Cluster, Incarnation, MembersPhase};
 pub(crate) use cluster::{Lifecycle, SwitchStep};
+pub use contents::{
+    Contents, Custody, DataCopy, Listing, Origin, Successor, Upload, VolumeBackup,
+};
+pub use custody::Export;
 pub use desired::{Paused, RestartRequest};
 pub use initiator::Initiator;
 pub(crate) use launch::back_off;
 pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
-pub(crate) use ledger::{Clearance, LedgerInput, Protection};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
 pub use membership::{Enrolled, LossCause, Membership, Reached, UnmanagedMember};
 pub use placement::{
-    AbandonedPlacement, AvoidedAgent, Fate, Holds, PlaceNotes, Placement, PlacementStage,
-    Resize, ResizeStage,
+    AvoidedAgent, Holds, PlaceNotes, Placement, PlacementStage, Resize, ResizeStage,
 };
 pub use pods::{SlotId, Slots};
 pub use previous_targets::PreviousTargets;
 pub use reclaim::{AutomaticRound, Compaction, Reclaim};
-pub use replaced::{DataCopy, ReplacedData, Staging, Upload};
+pub use replaced::{ReplacedCluster, ReplacedCopies, Staging};
 pub(crate) use replacement::ReplaceInput;
 pub use replacement::{
     NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions, ReplaceRequest, Replacement,
@@ -80,8 +80,8 @@ pub use test_support::SlotFields;
 pub(crate) use transition::{ClusterInput, RestoreRequest};
 pub use update::{FailureCause, FailureOutcome, Update, UpdateAttempt, UpdateFailure};
 pub(crate) use update::{UpdateInput, UpdatePermit, UpdateRestart, UpdateStage};
+pub use volume::{Decision, Departure, Owner, Retention, Volume};
 pub use volume_fault::VolumeFault;
-pub(crate) use volume_save::VolumeSave;
 
 /// The format of the state that this release writes. The scheduler's state store converts the earlier ones.
 pub const STATE_FORMAT: u32 = 5;
@@ -101,7 +101,8 @@ pub struct PersistedState {
     previous_targets: PreviousTargets,
     cluster: Cluster,
     slots: Slots,
-    abandoned: Vec<AbandonedPlacement>,
+    /// The rows of the table of volumes that no slot has, in the order in which their pods have left them.
+    left_volumes: Vec<Volume>,
     #[serde(default)]
     avoided: BTreeMap<AgentId, AvoidedAgent>,
     #[serde(default)]
@@ -112,7 +113,7 @@ pub struct PersistedState {
     snapshot: Option<SnapshotTaken>,
     staging: Option<Staging>,
     #[serde(default)]
-    replaced: Vec<ReplacedData>,
+    replaced: Vec<ReplacedCluster>,
     #[serde(default)]
     authority: Authority,
     #[serde(default)]
@@ -129,14 +130,6 @@ pub struct PersistedState {
     client_addresses: BTreeSet<String>,
     #[serde(default)]
     unmanaged: Vec<UnmanagedMember>,
-    /// The volumes on which etcd could not start.
-    #[serde(default)]
-    volume_faults: BTreeMap<ReservationId, VolumeFault>,
-    /// Volumes that may have data of a replaced cluster, and that no executor has read since.
-    #[serde(default)]
-    unread_volumes: BTreeSet<ReservationId>,
-    /// The retained volumes whose save was requested.
-    volume_saves: BTreeMap<ReservationId, VolumeSave>,
 }
 
 impl PersistedState {
@@ -150,7 +143,7 @@ impl PersistedState {
             previous_targets: PreviousTargets::default(),
             cluster: Cluster::default(),
             slots: Slots::default(),
-            abandoned: Vec::new(),
+            left_volumes: Vec::new(),
             avoided: BTreeMap::new(),
             overrides: Overrides::default(),
             rolling_restart: None,
@@ -168,9 +161,6 @@ impl PersistedState {
             shown_as_left: BTreeSet::new(),
             client_addresses: BTreeSet::new(),
             unmanaged: Vec::new(),
-            unread_volumes: BTreeSet::new(),
-            volume_faults: BTreeMap::new(),
-            volume_saves: BTreeMap::new(),
         }
     }
 }

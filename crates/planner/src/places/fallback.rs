@@ -91,11 +91,11 @@ fn previous_placement<'r>(
                 .filter(|own| own.notes.was_used),
         );
         let former = state
-            .abandoned()
+            .left_volumes()
             .iter()
-            .rfind(|old| old.pod.slot() == pod && !old.fate.is_due());
+            .rfind(|old| old.pod().slot() == pod && !old.is_unowned());
         if !slot.votes() {
-            placements.extend(former.map(|old| &old.placement));
+            placements.extend(former.map(|old| old.placement()));
         }
     }
     let voters = state.slots().values().filter(|other| other.votes());

@@ -12,15 +12,16 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::release_guard::{self, Retention};
+use super::release_guard::{self, Hold, Subject, Voters};
 use crate::health::{member_list, quorum};
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::{OfferId, OperationId, ReservationId};
 use crate::model::retries::{Call, OperationKind};
-use crate::model::state::{AbandonedPlacement, Fate, Membership, PersistedState};
+use crate::model::state::{Lifecycle, Membership, PersistedState, Slot, Volume};
 use crate::turn::draft::Draft;
 use crate::words::Cause;
+use std::collections::BTreeSet;
 
 /// A member that barely works gives a good answer now and then. So only one that was healthy in
 /// every answer for this long may displace another member, or its data.
@@ -40,102 +41,135 @@ const REST_AFTER: Duration = Duration::from_secs(20);
 /// that were declined.
 const REFUSE_FOR: Duration = Duration::from_secs(60);
 
-/// Gives back places that are no longer needed if an offer shows them. Forgets places
-/// that are gone.
+/// Releases the volumes that are no longer needed if an offer shows them, and forgets those that are gone.
 pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
-    draft.state.forget_released_volumes();
-    let is_undecided = |place: &AbandonedPlacement| place.fate == Fate::Keep;
-    if draft.state.abandoned().iter().any(is_undecided) {
-        let voters_have_all = voters_have_all(draft);
-        // While a place was kept, its offers were declined, so they are requested again.
-        draft.wants_declined_offers |= release_guard::mark_unneeded(
-            &mut draft.state,
-            &draft.model.target,
-            voters_have_all,
-        );
+    if draft.state.left_volumes().is_empty() {
+        return;
     }
-    let has_quorum = has_proved_quorum(draft);
-    if cfg!(debug_assertions) {
-        compare_with_table(draft, has_quorum);
-    }
-    let abandoned = std::mem::take(draft.state.abandoned_mut());
-    let mut kept = Vec::with_capacity(abandoned.len());
-    for mut place in abandoned {
-        let reservation_id = &place.placement.reservation_id;
-        if release_guard::is_needed(&draft.state, &place)
-            || is_being_given_back(draft, reservation_id)
-            || draft.model.inventory.is_being_saved(reservation_id)
-            || draft.model.inventory.has_reader_task(reservation_id)
+    let voters = voters(draft);
+    end_claims(draft, &voters);
+    for volume in draft.state.left_volumes().to_vec() {
+        let catalog = &draft.model.inventory.backup_checks;
+        if release_guard::permit(Subject::Reservation(&volume), catalog, &voters).is_ok()
+            && !is_being_given_back(draft, volume.id())
+            && !draft.model.inventory.has_reader_task(volume.id())
         {
-            kept.push(place);
+            release_if_offered(draft, &volume, &voters);
+        }
+    }
+}
+
+/// The voters, as the release of a volume needs them.
+fn voters(draft: &Draft<'_>) -> Voters {
+    Voters::of(&draft.state, has_proved_quorum(draft))
+}
+
+/// Ends the claim of each pod that has no more use for a volume. The release guard still decides about its data.
+fn end_claims(draft: &mut Draft<'_>, voters: &Voters) {
+    let has_never_formed = draft.state.lifecycle() == Lifecycle::Absent;
+    let mut kept_for = BTreeSet::new();
+    // The newest volume of a pod is last.
+    for position in (0..draft.state.left_volumes().len()).rev() {
+        let volume = &draft.state.left_volumes()[position];
+        if !volume.awaits_replacement() || voters.need_copy_on(volume) {
             continue;
         }
-        // An agent's resources may come in several offers, one for each role.
-        let mut could_show = draft.untaken_offers();
-        could_show.retain(|offer| place.placement.would_be_in(offer));
-        let shown: Vec<(OfferId, RoomSeen)> = could_show
-            .iter()
-            .filter(|offer| offer.reserved.contains_key(reservation_id))
-            .filter_map(|it| Some((it.id.clone(), RoomSeen::of(it, &place.placement)?)))
-            .collect();
-        if let [(offer_id, seen)] = shown.as_slice() {
-            // Without the volume, the rest is complete only if the volume was never
-            // created.
-            let is_whole = seen.reserved.covers(&place.placement.amounts());
-            place.absent_since = None;
-            place.partial_since = match is_whole {
-                true => None,
-                false => place.partial_since.or(Some(seen.at)),
-            };
-            // An executor and its task end one after the other, and an offer between them
-            // shows only a part. If the part does not grow, the rest was given back
-            // before.
-            let is_rest = place
-                .partial_since
-                .is_some_and(|since| seen.at.since(since) >= REST_AFTER);
-            let call = Call::Operation(place.pod.slot(), OperationKind::Release);
-            match release_guard::request_permit(
-                &draft.state,
-                &place,
-                seen.has_volume,
-                has_quorum,
-            ) {
-                Ok(permit)
-                    if (is_whole || seen.has_volume && is_rest)
-                        && draft.backs_off(call).is_none() =>
-                {
-                    draft
-                        .effects
-                        .push(permit.into_effect(offer_id.clone(), seen));
-                }
-                Err(Retention::NeedsOperator) => place.fate = Fate::KeepForOperator,
-                Ok(_) | Err(Retention::Needed) => {}
-            }
-        } else if !shown.is_empty() {
-            // The parts are in several offers. Those are declined, and Mesos then offers
-            // the parts together.
-            place.absent_since = None;
-        } else if let Some(newest) = could_show.iter().map(|offer| offer.received).max() {
-            let absent_since = *place.absent_since.get_or_insert(newest);
-            if newest.since(absent_since) >= ABSENT_AFTER {
-                continue;
-            }
+        let pod = volume.pod().slot();
+        let is_unneeded = draft.state.slots().get(pod).is_some_and(Slot::votes)
+            || !draft.model.target.wants(pod)
+            || kept_for.contains(&pod);
+        if !(has_never_formed || is_unneeded && voters_have_all(draft)) {
+            kept_for.insert(pod);
+            continue;
         }
-        kept.push(place);
+        let volume = &mut draft.state.left_volumes_mut()[position];
+        if let Some(departure) = volume.departure_mut().filter(|_| has_never_formed) {
+            // No client has written anything.
+            departure.had_voter = false;
+        }
+        volume.disown(None);
+        // While it was kept, its offers were declined.
+        draft.wants_declined_offers = true;
     }
-    *draft.state.abandoned_mut() = kept;
+}
+
+fn release_if_offered(draft: &mut Draft<'_>, volume: &Volume, voters: &Voters) {
+    let (id, placement) = (volume.id(), volume.placement());
+    let Some(mut departure) = volume.departure().cloned() else {
+        return;
+    };
+    // An agent's resources may come in several offers, one for each role.
+    let mut could_show = draft.untaken_offers();
+    could_show.retain(|offer| placement.would_be_in(offer));
+    let shown: Vec<(OfferId, RoomSeen)> = could_show
+        .iter()
+        .filter(|offer| offer.reserved.contains_key(id))
+        .filter_map(|offer| Some((offer.id.clone(), RoomSeen::of(offer, placement)?)))
+        .collect();
+    let mut needs_operator = false;
+    if let [(offer_id, seen)] = shown.as_slice() {
+        // Without the volume, the rest is complete only if the volume was never created.
+        let is_whole = seen.reserved.covers(&placement.amounts());
+        departure.absent_since = None;
+        departure.partial_since = if is_whole {
+            None
+        } else {
+            departure.partial_since.or(Some(seen.at))
+        };
+        // An executor and its task end one after the other, and an offer between them shows only a part. If the part
+        // does not grow, the rest was given back before.
+        let is_rest = departure
+            .partial_since
+            .is_some_and(|since| seen.at.since(since) >= REST_AFTER);
+        let call = Call::Operation(volume.pod().slot(), OperationKind::Release);
+        let subject = if seen.has_volume {
+            Subject::Volume(volume)
+        } else {
+            Subject::Reservation(volume)
+        };
+        match release_guard::permit(subject, &draft.model.inventory.backup_checks, voters)
+        {
+            Ok(permit)
+                if (is_whole || seen.has_volume && is_rest)
+                    && draft.backs_off(call).is_none() =>
+            {
+                draft
+                    .effects
+                    .extend(permit.into_effect(offer_id.clone(), seen));
+            }
+            Ok(_) => {}
+            Err(hold) => needs_operator = hold.needs_operator(),
+        }
+    } else if !shown.is_empty() {
+        // The parts are in several offers. Those are declined, and Mesos then offers the parts together.
+        departure.absent_since = None;
+    } else if let Some(newest) = could_show.iter().map(|offer| offer.received).max() {
+        let absent_since = *departure.absent_since.get_or_insert(newest);
+        if newest.since(absent_since) >= ABSENT_AFTER {
+            draft.state.take_left_volumes(|volume| volume.id() == id);
+            return;
+        }
+    }
+    draft.state.change_volume(id, |volume| {
+        if let Some(stored) = volume.departure_mut() {
+            *stored = departure;
+        }
+        if needs_operator {
+            volume.retain_for_operator();
+        }
+    });
 }
 
 /// Forgets a place after its agent has unreserved everything. If a disk provider is
 /// involved, only offers show that both are done.
 pub(crate) fn forget_what_was_given_back(state: &mut PersistedState, done: &OperationId) {
-    state.abandoned_mut().retain(|place| {
-        let disk = place.placement.disk.as_ref();
+    state.take_left_volumes(|place| {
+        let disk = place.placement().disk.as_ref();
         let has_provider = disk.is_some_and(|disk| disk.source.provider_id.is_some());
-        let is_done = place.placement.unreserve_operation() == *done;
+        let is_done = place.placement().unreserve_operation() == *done;
         // If the place was being resized, a part of it may have been in another offer.
-        let is_all = !has_provider && place.placement.is_as_recorded();
-        !(place.fate.is_due() && is_done && is_all)
+        let is_all = !has_provider && place.placement().is_as_recorded();
+        place.is_unowned() && is_done && is_all
     });
 }
 
@@ -144,24 +178,34 @@ pub(crate) fn forget_what_was_given_back(state: &mut PersistedState, done: &Oper
 pub(crate) fn are_looked_for(draft: &Draft<'_>) -> bool {
     draft
         .state
-        .abandoned()
+        .left_volumes()
         .iter()
-        .any(|place| place.fate.is_due())
+        .any(|place| place.is_unowned())
 }
 
 /// How long declined resources are refused while offers are needed only to give back old
 /// places. A part of a place is among the declined resources, and is needed again soon.
 pub(crate) fn look_again_after(draft: &Draft<'_>) -> Duration {
-    let has_quorum = has_proved_quorum(draft);
-    let awaits_voters = |place: &AbandonedPlacement| {
-        place.fate == Fate::Superseded
-            && !release_guard::is_covered(&draft.state, place, has_quorum)
+    let (left, voters) = (draft.state.left_volumes(), voters(draft));
+    let is_held = |volume: &Volume| {
+        let permit = release_guard::permit(
+            Subject::Volume(volume),
+            &draft.model.inventory.backup_checks,
+            &voters,
+        );
+        matches!(
+            permit,
+            Err(Hold::NoQuorum | Hold::SafetyBackup | Hold::BackupUnchecked)
+        )
     };
-    if draft.state.abandoned().iter().any(awaits_voters) {
+    if left.iter().any(is_held) {
         return PROVED_AFTER;
     }
-    let mut places = draft.state.abandoned().iter();
-    match places.any(|place| place.partial_since.is_some()) {
+    match left
+        .iter()
+        .filter_map(Volume::departure)
+        .any(|left| left.partial_since.is_some())
+    {
         true => REST_AFTER,
         false => REFUSE_FOR,
     }
@@ -222,12 +266,9 @@ mod tests {
     use crate::model::target::Needs;
     use crate::model::time::Timestamp;
 
-    fn place(
-        reservation: &str,
-        fate: Fate,
-        provider: Option<&str>,
-    ) -> AbandonedPlacement {
-        let disk = provider.map(|provider| Disk {
+    fn place(reservation: &str, provider: Option<&str>) -> Volume {
+        let mut placement = Placement::sample(reservation);
+        placement.disk = provider.map(|provider| Disk {
             source: DiskSource {
                 kind: DiskKind::Mount,
                 root: None,
@@ -239,60 +280,23 @@ mod tests {
             },
             size: Megabytes(1),
         });
-        AbandonedPlacement {
-            pod: etcd_launch::PodIndex(0),
-            placement: Placement {
-                agent_id: AgentId("a".into()),
-                hostname: Hostname("h".into()),
-                address: "10.0.0.1".into(),
-                reservation_id: ReservationId(reservation.into()),
-                volume_id: VolumeId("v".into()),
-                needs: Needs {
-                    cpus: MilliCpus(1),
-                    mem: Megabytes(1),
-                    volume: Megabytes(1),
-                    executor_cpus: MilliCpus(1),
-                    executor_mem: Megabytes(1),
-                    executor_disk: Megabytes(1),
-                    client_port: 1,
-                    peer_port: 2,
-                    metrics_port: None,
-                },
-                disk,
-                role: None,
-                base: Vec::new(),
-                user: None,
-                network: None,
-                domain: None,
-                attributes: Default::default(),
-                stage: PlacementStage::Confirmed,
-                resize: None,
-                over_since: None,
-                notes: Default::default(),
-            },
-            since: Timestamp(1),
-            why: String::new(),
-            fate,
-            superseded: Default::default(),
-            partial_since: None,
-            absent_since: None,
-        }
+        Volume::left_by(etcd_launch::PodIndex(0), placement, Timestamp(1), "")
     }
 
     #[test]
     fn what_the_agent_has_taken_back_is_forgotten() {
         let check = |done: &str, expected: &[&str]| {
             let mut state = PersistedState::new(TargetId("t".into()));
-            *state.edit_abandoned() = vec![
-                place("given-back", Fate::GiveBack, None),
-                place("kept", Fate::Keep, None),
-                place("in-part", Fate::GiveBack, Some("provider")),
+            *state.edit_left_volumes() = vec![
+                place("given-back", None).unused(),
+                place("kept", None),
+                place("in-part", Some("provider")).unused(),
             ];
             forget_what_was_given_back(&mut state, &OperationId(done.into()));
             let left: Vec<&str> = state
-                .abandoned()
+                .left_volumes()
                 .iter()
-                .map(|place| place.placement.reservation_id.0.as_str())
+                .map(|place| place.placement().reservation_id.0.as_str())
                 .collect();
             assert_eq!(left, expected, "{done}");
         };
@@ -300,65 +304,5 @@ mod tests {
         check("destroy__given-back", &["given-back", "kept", "in-part"]);
         check("unreserve__kept", &["given-back", "kept", "in-part"]);
         check("unreserve__in-part", &["given-back", "kept", "in-part"]);
-    }
-}
-
-/// Asserts that the table of volumes gives the same permits, and the same copies for the ranking.
-fn compare_with_table(draft: &Draft<'_>, has_quorum: bool) {
-    use super::release_permit::{Subject, Voters, permit};
-    use crate::model::state::derived;
-
-    let (model, state) = (draft.model, &draft.state);
-    let voters = Voters::of(state, has_quorum);
-    for former in state.abandoned() {
-        let (row, catalog) = derived::row(model, state, former);
-        let old = release_guard::request_permit(state, former, true, has_quorum).is_ok()
-            && !model.inventory.is_being_saved(row.id());
-        let new = permit(Subject::Volume(&row), &catalog, &voters).is_ok();
-        assert_eq!(old, new, "{row:?} {voters:?}");
-    }
-    let state = &model.state;
-    let idle: Vec<_> = crate::copies::idle::volumes(state, &model.inventory).collect();
-    let voters = Voters::of(state, has_quorum);
-    for former in state
-        .abandoned()
-        .iter()
-        .filter(|_| state.uninstall().is_none())
-    {
-        let (row, _) = derived::row(model, state, former);
-        let old = idle
-            .iter()
-            .any(|idle| idle.placement.reservation_id == *row.id());
-        let new = !row.is_given_up()
-            || row.contents().is_being_saved()
-            || voters.need_copy_on(&row);
-        // The table also ranks a volume whose copy is not awaited any more, and not one whose backups are being looked up.
-        assert!(
-            old == new || row.has_unsaved_data() || !row.contents().copies.is_empty(),
-            "{row:?}"
-        );
-    }
-    if state.replaced().is_empty() {
-        return;
-    }
-    let ranking = crate::copies::rank(model);
-    for id in state
-        .slots()
-        .names()
-        .filter_map(|pod| state.reservation_of(pod))
-    {
-        let is_read = model.inventory.readers.contains_key(id);
-        for copy in derived::copies(state, id)
-            .iter()
-            .filter(|copy| copy.found.is_some() && !is_read)
-        {
-            let is_ranked = ranking.iter().any(|ranked| {
-                ranked.cluster == Some(copy.cluster_id)
-                    && ranked
-                        .volume()
-                        .is_some_and(|volume| volume.reservation == *id)
-            });
-            assert!(is_ranked, "{copy:?}");
-        }
     }
 }

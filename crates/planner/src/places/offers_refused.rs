@@ -98,13 +98,17 @@ fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
     if let Some((slot, _)) = member {
         return Some(PortCause::OfPod(slot));
     }
-    let mut abandoned = state.abandoned().iter();
-    let old = abandoned.find(|old| old.placement.reservation_id == *id)?;
+    let mut abandoned = state.left_volumes().iter();
+    let old = abandoned.find(|old| old.id() == id)?;
+    // One command releases all retained volumes of a pod. With an unwritable one, only the advice to repair it may name that command.
+    let mut left = state.left_volumes().iter();
+    let has_unwritable =
+        left.any(|volume| volume.pod() == old.pod() && volume.is_unwritable());
     Some(PortCause::Kept {
-        pod: old.pod.slot(),
+        pod: old.pod().slot(),
         awaits_approval: (state.kept_for_operator().any(|it| it == old)
             || state.is_held_by_restore(old))
-            && !state.retains_unwritable_volume(old.pod.slot()),
+            && !has_unwritable,
     })
 }
 

@@ -1,34 +1,125 @@
-//! The release guard. A volume is destroyed only with a [`ReleasePermit`], and only this module can create one.
+//! The release guard: the one function that decides whether a volume, or a copy of the data on it, may be destroyed.
 //!
-//! An agent may offer a volume long after its pod has left it, and the cluster may have lost its data meanwhile. The
-//! record's [`Fate`] therefore says only that a release is due. Whether it is safe is decided when the volume is offered:
+//! An agent may offer a volume long after its pod has left it. Meanwhile a backup may have been deleted, or the cluster may
+//! have lost its data. So the state has only facts and operators' decisions, and [`permit`] compares them with the backup
+//! catalog and the voters at the moment of the deletion. The first row that applies decides.
 //!
-//! | The volume | Fate | Is destroyed |
-//! |---|---|---|
-//! | has had no voter, or no cluster has formed | `GiveBack` | always |
-//! | has had a voter, and its pod no longer needs it | `Superseded` | while the voters have a quorum, and with it every acknowledged write |
-//! | was released by an operator, and is saved | `GiveBack` | while its backups can be restored |
-//! | was discarded by an operator, or the service is uninstalled | `GiveBack` | always |
+//! | The volume | May be destroyed |
+//! |---|---|
+//! | has an owner | no |
+//! | is of a pod whose lost member etcd still lists | no |
+//! | is being saved | no |
+//! | has a copy that a safety backup still waits for | no |
+//! | is not in the offer of its reservation | yes: only the reservation is left |
+//! | is unwritable | no: its agent would exit |
+//! | was discarded by an operator | yes |
+//! | is unread, or has a copy that may not be destroyed | no |
+//! | was released by an operator, to be deleted once saved | if a reader has listed it |
+//! | has had no voter, or no cluster has ever formed | yes |
+//! | has had a voter | while the voters have a quorum, and no safety backup of its cluster is outstanding |
 //!
-//! A volume that is unread or unwritable, or has replaced data that is not saved, stays whatever its fate.
+//! | The copy | May be destroyed |
+//! |---|---|
+//! | is unsaved, or being saved | no |
+//! | is saved, or superseded by a backup | while the catalog can restore that backup |
+//! | is superseded by a reseeded cluster | while that cluster is the current one, and has a quorum |
+//! | is superseded by the voters | while they have a quorum, and no safety backup of its cluster is outstanding |
+//! | was discarded by an operator | yes |
 
-use etcd_launch::SlotName;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::model::effect::Effect;
-use crate::model::observed::RoomSeen;
-use crate::model::offer::{OfferId, ReservationId};
-use crate::model::state::{
-    AbandonedPlacement, Clearance, Fate, Lifecycle, PersistedState, Protection, Slot,
-};
-use crate::model::target::Target;
+use etcd_launch::{ClusterId, PodIndex};
 
-/// Why releasing a former reservation loses no write.
+use crate::model::effect::Effect;
+use crate::model::inventory::BackupChecks;
+use crate::model::observed::RoomSeen;
+use crate::model::offer::OfferId;
+use crate::model::state::{
+    Custody, DataCopy, Decision, Departure, Lifecycle, Listing, Owner, PersistedState,
+    Retention, Successor, Volume, VolumeBackup,
+};
+use etcd_launch::volume_jobs::Release;
+
+/// What is to be destroyed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject<'a> {
+    /// A volume with its reservation.
+    Volume(&'a Volume),
+    /// A reservation that Mesos offers without its volume.
+    Reservation(&'a Volume),
+    /// One copy, which its executor deletes.
+    Copy(&'a DataCopy),
+}
+
+/// What the cluster is now.
+#[derive(Clone, Debug)]
+pub(crate) struct Voters {
+    service: Service,
+    /// The pods with a member that must never start again. It may even become a voter until it is removed.
+    with_lost_member: BTreeSet<PodIndex>,
+    /// The replaced clusters whose safety backup is outstanding.
+    unsaved: Vec<ClusterId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Service {
+    /// No client can have written anything.
+    NeverFormed,
+    /// A cluster is bootstrapped, adopted or replaced.
+    Unknown,
+    WithoutQuorum(ClusterId),
+    Serving(ClusterId),
+}
+
+impl Voters {
+    pub(crate) fn of(state: &PersistedState, has_quorum: bool) -> Self {
+        let service = match state.known_cluster() {
+            Some(cluster) if has_quorum => Service::Serving(cluster),
+            Some(cluster) => Service::WithoutQuorum(cluster),
+            None if state.lifecycle() == Lifecycle::Absent => Service::NeverFormed,
+            None => Service::Unknown,
+        };
+        let lost = state
+            .slots()
+            .values()
+            .filter(|slot| slot.membership().is_lost());
+        Voters {
+            service,
+            with_lost_member: lost.map(|slot| slot.pod()).collect(),
+            unsaved: state
+                .unsaved()
+                .map(|replaced| replaced.cluster_id)
+                .collect(),
+        }
+    }
+
+    /// Checks that the voters have every acknowledged write of former members of these clusters. A quorum does, unless a
+    /// restore has replaced such a cluster: then only its safety backup will.
+    pub(crate) fn cover(
+        &self,
+        mut clusters: impl Iterator<Item = ClusterId>,
+    ) -> Result<(), Hold> {
+        match self.service {
+            Service::NeverFormed => Ok(()),
+            _ if clusters.any(|cluster| self.unsaved.contains(&cluster)) => {
+                Err(Hold::SafetyBackup)
+            }
+            Service::Serving(_) => Ok(()),
+            Service::Unknown | Service::WithoutQuorum(_) => Err(Hold::NoQuorum),
+        }
+    }
+
+    /// Whether a safety backup may still have to be made from this volume.
+    pub(crate) fn need_copy_on(&self, volume: &Volume) -> bool {
+        let mut copies = volume.contents().copies.iter();
+        copies.any(|copy| copy.is_unsaved() && self.unsaved.contains(&copy.cluster_id))
+    }
+}
+
+/// Why a deletion loses no write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseGround {
-    /// The reservation has no volume.
-    NoVolume,
     /// An operator removes the service.
     Uninstall,
     /// No member has been on the volume.
@@ -37,10 +128,23 @@ pub enum ReleaseGround {
     Superseded,
 }
 
+impl ReleaseGround {
+    /// The ground on which a volume that was released has gone, for the event that reports it.
+    #[must_use]
+    pub fn of(state: &PersistedState, volume: &Volume) -> Self {
+        if state.uninstall().is_some() {
+            ReleaseGround::Uninstall
+        } else if volume.is_given_up() && volume.former_members().next().is_none() {
+            ReleaseGround::NeverUsed
+        } else {
+            ReleaseGround::Superseded
+        }
+    }
+}
+
 impl fmt::Display for ReleaseGround {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            ReleaseGround::NoVolume => "the reservation has no volume",
             ReleaseGround::Uninstall => "the service is being uninstalled",
             ReleaseGround::NeverUsed => "no member has used it",
             ReleaseGround::Superseded => "its data is no longer needed",
@@ -48,179 +152,155 @@ impl fmt::Display for ReleaseGround {
     }
 }
 
-/// The fate of a volume that its pod leaves now. A member without a vote has acknowledged no write.
-pub(crate) fn fate_on_leaving(has_had_voter: bool) -> Fate {
-    if has_had_voter {
-        Fate::Keep
-    } else {
-        Fate::GiveBack
-    }
-}
-
-/// Makes the release of each kept volume due that its pod no longer needs. Returns whether there was one.
-pub(super) fn mark_unneeded(
-    state: &mut PersistedState,
-    target: &Target,
-    voters_have_all: bool,
-) -> bool {
-    let mut kept_for = BTreeSet::new();
-    let mut changes = Vec::new();
-    // The newest volume of a pod is last.
-    for (position, former) in state.abandoned().iter().enumerate().rev() {
-        let protection = state.protection(&former.placement.reservation_id);
-        if former.fate != Fate::Keep || protection == Some(Protection::Unsaved) {
-            continue;
-        }
-        let is_unneeded = state
-            .slots()
-            .get(former.pod.slot())
-            .is_some_and(Slot::votes)
-            || !target.wants(former.pod.slot())
-            || kept_for.contains(&former.pod);
-        if state.lifecycle() == Lifecycle::Absent {
-            // No cluster has formed, and no restore has replaced one, so no client has written anything.
-            changes.push((position, Fate::GiveBack));
-        } else if voters_have_all && is_unneeded {
-            changes.push((position, Fate::Superseded));
-        } else {
-            kept_for.insert(former.pod);
-        }
-    }
-    for &(position, fate) in &changes {
-        state.abandoned_mut()[position].fate = fate;
-    }
-    !changes.is_empty()
-}
-
-/// Whether the voters have every acknowledged write that a former voter's volume has. A quorum does, unless a restore has
-/// replaced the volume's cluster: then only the safety backup will.
-pub(crate) fn is_covered(
-    state: &PersistedState,
-    former: &AbandonedPlacement,
-    has_quorum: bool,
-) -> bool {
-    state.lifecycle() == Lifecycle::Absent
-        || has_quorum
-            && state.known_cluster().is_some()
-            && !state.awaits_safety_backup(former)
-}
-
-/// Takes in an operator's release of a retained volume. `GiveBack` needs a backup or the order to discard it.
-pub(crate) fn release_for_operator(
-    state: &mut PersistedState,
-    volume: &ReservationId,
-    fate: Fate,
-) {
-    state.clear_unread(volume, Clearance::Released);
-    for former in state.abandoned_mut() {
-        if former.placement.reservation_id == *volume {
-            former.fate = fate;
-        }
-    }
-}
-
-/// Protects a volume whose save has failed. A release that was approved in the meantime counted on the backup.
-pub(crate) fn withdraw_approval(state: &mut PersistedState, volume: &ReservationId) {
-    if state.uninstall().is_some() {
-        return;
-    }
-    state.mark_unread(volume);
-    for former in state.abandoned_mut() {
-        if former.placement.reservation_id == *volume && former.fate.is_due() {
-            former.fate = Fate::KeepForOperator;
-        }
-    }
-}
-
-/// Approves the release of all former volumes of a service that is being uninstalled. Returns whether one was kept.
-pub(crate) fn release_for_uninstall(state: &mut PersistedState) -> bool {
-    let mut was_kept = false;
-    if state.uninstall().is_some() {
-        for former in state.abandoned_mut() {
-            was_kept |= former.fate != Fate::GiveBack;
-            former.fate = Fate::GiveBack;
-        }
-    }
-    was_kept
-}
-
-/// Why a former reservation stays.
+/// Why a volume or a copy stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Retention {
-    /// The cluster or a safety backup may still need it.
-    Needed,
-    /// It is unread or unwritable.
-    NeedsOperator,
+pub(crate) enum Hold {
+    InUse,
+    /// Its pod has left it, and keeps it.
+    Retained(Retention),
+    StillMember,
+    BeingSaved,
+    SafetyBackup,
+    NoQuorum,
+    /// The catalog has not been asked for its backup yet.
+    BackupUnchecked,
+    Unwritable,
+    Unread,
+    Unsaved,
+    /// The backup or the cluster that had its data is gone.
+    SuccessorLost,
 }
 
-/// The permission to release one reservation in this pass.
-#[must_use]
-pub(super) struct ReleasePermit<'a> {
-    former: &'a AbandonedPlacement,
-    ground: ReleaseGround,
+impl Hold {
+    /// Whether the hold on a volume ends only by an operator's command.
+    pub(crate) fn needs_operator(self) -> bool {
+        matches!(
+            self,
+            Hold::Unwritable | Hold::Unread | Hold::Unsaved | Hold::SuccessorLost
+        )
+    }
 }
+
+/// The permission to destroy something in this pass. Only [`permit`] can create one.
+#[must_use]
+pub(crate) struct ReleasePermit<'a>(Subject<'a>);
 
 impl ReleasePermit<'_> {
-    /// The only way to an [`Effect::Release`].
-    pub(super) fn into_effect(self, offer_id: OfferId, offered: &RoomSeen) -> Effect {
-        Effect::Release {
+    /// The only way to an [`Effect::Release`]. `None` for a copy.
+    pub(super) fn into_effect(
+        self,
+        offer_id: OfferId,
+        offered: &RoomSeen,
+    ) -> Option<Effect> {
+        let (Subject::Volume(volume) | Subject::Reservation(volume)) = self.0 else {
+            return None;
+        };
+        Some(Effect::Release {
             offer_id,
-            pod: self.former.pod.slot(),
-            placement: Box::new(self.former.placement.clone()),
-            has_volume: self.ground != ReleaseGround::NoVolume,
+            pod: volume.pod().slot(),
+            placement: Box::new(volume.placement().clone()),
+            has_volume: matches!(self.0, Subject::Volume(_)),
             shown: offered.reserved.clone(),
+        })
+    }
+
+    /// What tells an executor to delete a copy. `None` for a volume, and for a copy that was not reported.
+    pub(crate) fn into_release(self) -> Option<Release> {
+        match self.0 {
+            Subject::Copy(copy) => copy.found.map(Release::Copy),
+            Subject::Volume(_) | Subject::Reservation(_) => None,
         }
     }
 }
 
-pub(super) fn request_permit<'a>(
-    state: &PersistedState,
-    former: &'a AbandonedPlacement,
-    has_volume: bool,
-    has_quorum: bool,
-) -> Result<ReleasePermit<'a>, Retention> {
-    if is_needed(state, former) {
-        return Err(Retention::Needed);
-    }
-    let volume = &former.placement.reservation_id;
-    let needs_operator =
-        state.protection(volume).is_some() || state.is_unwritable(&former.placement);
-    let ground = match former.fate {
-        Fate::Keep | Fate::KeepForOperator => return Err(Retention::Needed),
-        _ if !has_volume => ReleaseGround::NoVolume,
-        _ if needs_operator => return Err(Retention::NeedsOperator),
-        Fate::Superseded if is_covered(state, former, has_quorum) => {
-            ReleaseGround::Superseded
+/// Applies the rules at the top of this file.
+pub(crate) fn permit<'a>(
+    subject: Subject<'a>,
+    catalog: &BackupChecks,
+    voters: &Voters,
+) -> Result<ReleasePermit<'a>, Hold> {
+    match subject {
+        Subject::Volume(volume) => {
+            let (departure, decision) = check_claims(volume, voters)?;
+            check_data(volume, departure, decision, catalog, voters)?;
         }
-        Fate::Superseded => return Err(Retention::Needed),
-        Fate::GiveBack if state.uninstall().is_some() => ReleaseGround::Uninstall,
-        Fate::GiveBack if former.superseded.is_empty() => ReleaseGround::NeverUsed,
-        Fate::GiveBack => ReleaseGround::Superseded,
-    };
-    Ok(ReleasePermit { former, ground })
+        Subject::Reservation(volume) => drop(check_claims(volume, voters)?),
+        Subject::Copy(copy) => check_copy(copy, catalog, voters)?,
+    }
+    Ok(ReleasePermit(subject))
 }
 
-/// Whether a reservation stays, whatever the offers show.
-pub(super) fn is_needed(state: &PersistedState, former: &AbandonedPlacement) -> bool {
-    // The cluster counts on a lost member until it is removed. It may even become a voter at this moment.
-    let is_still_member = [former.pod.slot(), SlotName::Leaving(former.pod)]
-        .into_iter()
-        .filter_map(|pod| state.slots().get(pod))
-        .any(|slot| slot.membership().is_lost());
-    !former.fate.is_due()
-        || is_still_member
-        || state.protection(&former.placement.reservation_id) == Some(Protection::Unsaved)
+fn check_claims<'a>(
+    volume: &'a Volume,
+    voters: &Voters,
+) -> Result<(&'a Departure, Option<Decision>), Hold> {
+    match volume.owner() {
+        Owner::Slot => Err(Hold::InUse),
+        Owner::Pod(_, retention) => Err(Hold::Retained(*retention)),
+        _ if voters.with_lost_member.contains(&volume.pod()) => Err(Hold::StillMember),
+        _ if volume.contents().is_being_saved() => Err(Hold::BeingSaved),
+        _ if voters.need_copy_on(volume) => Err(Hold::SafetyBackup),
+        Owner::Nobody(departure, decision) => Ok((departure, *decision)),
+    }
 }
 
-/// The ground of a release that the planner has just issued, for the event that reports it.
-#[must_use]
-pub fn release_ground(
-    state: &PersistedState,
-    id: &ReservationId,
-) -> Option<ReleaseGround> {
-    let former = state
-        .abandoned()
-        .iter()
-        .find(|former| former.placement.reservation_id == *id)?;
-    Some(request_permit(state, former, true, true).ok()?.ground)
+fn check_data(
+    volume: &Volume,
+    departure: &Departure,
+    decision: Option<Decision>,
+    catalog: &BackupChecks,
+    voters: &Voters,
+) -> Result<(), Hold> {
+    let contents = volume.contents();
+    if volume.is_unwritable() {
+        return Err(Hold::Unwritable);
+    }
+    if decision == Some(Decision::Discard) {
+        return Ok(());
+    }
+    if contents.is_unread() {
+        return Err(Hold::Unread);
+    }
+    for copy in &contents.copies {
+        check_copy(copy, catalog, voters)?;
+    }
+    match (decision, &contents.listing) {
+        (Some(_), Listing::Listed(_)) => Ok(()),
+        (Some(_), _) => Err(Hold::Unread),
+        (None, _) if !departure.had_voter => Ok(()),
+        (None, _) => {
+            voters.cover(departure.members.iter().map(|member| member.cluster_id))
+        }
+    }
 }
+
+fn check_copy(
+    copy: &DataCopy,
+    catalog: &BackupChecks,
+    voters: &Voters,
+) -> Result<(), Hold> {
+    match &copy.custody {
+        Custody::Unsaved => Err(Hold::Unsaved),
+        Custody::Saving(_) => Err(Hold::BeingSaved),
+        Custody::Saved(VolumeBackup { id, .. })
+        | Custody::Superseded(Successor::Backup(id)) => match catalog.get(id) {
+            Some(Ok(())) => Ok(()),
+            Some(Err(_)) => Err(Hold::SuccessorLost),
+            None => Err(Hold::BackupUnchecked),
+        },
+        Custody::Superseded(Successor::Cluster(successor)) => match voters.service {
+            Service::Serving(cluster) if cluster == *successor => Ok(()),
+            Service::WithoutQuorum(cluster) if cluster == *successor => {
+                Err(Hold::NoQuorum)
+            }
+            _ => Err(Hold::SuccessorLost),
+        },
+        Custody::Superseded(Successor::Voters) => {
+            voters.cover([copy.cluster_id].into_iter())
+        }
+        Custody::Discarded => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -3,11 +3,12 @@
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Precondition, Remedy};
 use etcd_launch::SlotName;
 
-use crate::changes::restore::retained;
+use crate::changes::volumes::release;
+use crate::changes::volumes::save::{self, VolumeState};
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::model::retained::{VolumeBackup, VolumeState};
-use crate::model::state::{AbandonedPlacement, PersistedState};
+
+use crate::model::state::{Volume, VolumeBackup};
 
 pub(crate) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
     let kept = model.state.kept_for_operator();
@@ -15,19 +16,21 @@ pub(crate) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
 }
 
 /// The progress or the failure of `backup create --retained`, if it has named this volume.
-pub(crate) fn of_save(model: &Model, place: &AbandonedPlacement) -> Option<Condition> {
-    let (persisted, pod, host) = (&model.state, place.pod, &place.placement.hostname);
-    let VolumeState::Failed(failure) = retained::state(model, place) else {
-        let progress = retained::progress(model, place)?;
+pub(crate) fn of_save(model: &Model, place: &Volume) -> Option<Condition> {
+    let (pod, host, state) = (
+        place.pod(),
+        &place.placement().hostname,
+        save::state(model, place),
+    );
+    let Some(failure) = state.failure() else {
+        let progress = save::progress(model, place)?;
         let cause =
             format!("saving the former volume of {pod} on agent {host}: {progress}");
         return Some(Condition::new(Code::SavingReplacedData, pod, cause));
     };
-    let cause = format!(
-        "the former volume of {pod} on agent {host} is not saved: {}",
-        failure.cause
-    );
-    let is_releasable = persisted.releasable().any(|other| other == place);
+    let cause =
+        format!("the former volume of {pod} on agent {host} is not saved: {failure}");
+    let is_releasable = release::releasable(model).any(|other| other == place);
     let release = is_releasable.then(|| release_remedy(model, pod.slot()));
     let remedies = save_remedy(model, place).into_iter().chain(release);
     Some(Condition::new(Code::VolumeUnread, pod, cause).with(remedies))
@@ -53,16 +56,16 @@ pub(crate) fn describe_success(state: &VolumeState) -> Option<String> {
     }
 }
 
-fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
-    let (persisted, pod, host) = (&model.state, place.pod, &place.placement.hostname);
-    if persisted.is_unwritable(&place.placement) {
+fn condition(model: &Model, place: &Volume) -> Condition {
+    let (persisted, pod, host) = (&model.state, place.pod(), &place.placement().hostname);
+    if place.is_unwritable() {
         let cause = format!(
             "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent exit"
         );
         return Condition::new(Code::VolumeUnwritable, pod, cause)
             .with([release_remedy(model, pod.slot())]);
     }
-    if is_unread(persisted, place) {
+    if save::has_unsaved_data(model, place) {
         let cause = format!(
             "a former volume of {pod} on agent {host} may have data that is in no backup"
         );
@@ -71,7 +74,7 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
             .chain([release_remedy(model, pod.slot())]);
         return Condition::new(Code::VolumeUnread, pod, cause).with(remedies);
     }
-    let cause = match describe_success(retained::state(model, place)) {
+    let cause = match describe_success(&save::state(model, place)) {
         Some(result) => {
             let release = release_remedy(model, pod.slot()).text;
             format!("its former volume on agent {host} {result}. {release}")
@@ -92,21 +95,21 @@ fn condition(model: &Model, place: &AbandonedPlacement) -> Condition {
 }
 
 /// How to save a volume, unless that is impossible for now.
-fn save_remedy(model: &Model, place: &AbandonedPlacement) -> Option<Remedy> {
-    let (pod, host) = (place.pod, &place.placement.hostname);
-    if !retained::is_agent_listed(model, place) {
+fn save_remedy(model: &Model, place: &Volume) -> Option<Remedy> {
+    let (pod, host) = (place.pod(), &place.placement().hostname);
+    if !save::is_agent_listed(model, place) {
         return Some(Remedy::manual(format!(
             "To save it, bring back agent {host} first"
         )));
     }
-    if !retained::can_be_saved(model, &place.placement.reservation_id) {
+    if !save::can_be_saved(model, place.id()) {
         return None;
     }
     let save = Action::SaveVolume {
         pod: Pod(pod.slot()),
     };
-    Some(match retained::state(model, place) {
-        VolumeState::Failed(failure) if failure.unusable.is_empty() => {
+    Some(match save::state(model, place) {
+        VolumeState::Failed(_) => {
             let text = format!("Repair that, then run {save}");
             let repair = Action::RepairHost {
                 host: host.0.clone(),
@@ -119,30 +122,23 @@ fn save_remedy(model: &Model, place: &AbandonedPlacement) -> Option<Remedy> {
 
 /// The command releases all retained volumes of the pod, so its advice depends on all of them.
 pub(crate) fn release_remedy(model: &Model, pod: SlotName) -> Remedy {
-    let persisted = &model.state;
     let plan = PlanName::Decommission;
     let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
-    let volumes_of_pod = || {
-        persisted
-            .releasable()
-            .filter(|place| place.pod.slot() == pod)
-    };
-    let unwritable =
-        volumes_of_pod().filter(|place| persisted.is_unwritable(&place.placement));
+    let volumes_of_pod =
+        || release::releasable(model).filter(|place| place.pod().slot() == pod);
+    let unwritable = volumes_of_pod().filter(|place| place.is_unwritable());
     let hosts: Vec<String> = unwritable
-        .map(|place| place.placement.hostname.0.clone())
+        .map(|place| place.placement().hostname.0.clone())
         .collect();
     let volumes = match volumes_of_pod().count() {
         1 => "the volume".to_owned(),
         count => format!("ALL {count} retained volumes of {pod}"),
     };
-    let has_failed =
-        |place| matches!(retained::state(model, place), VolumeState::Failed(_));
+    let has_failed = |place| save::state(model, place).failure().is_some();
     let is_unsavable =
-        volumes_of_pod().any(has_failed) || retained::release::keeps_any(model, &part);
+        volumes_of_pod().any(has_failed) || release::keeps_any(model, &part);
     let needs_save = volumes_of_pod().any(|place| {
-        retained::state(model, place).is_unsaved()
-            && retained::may_have_only_copy(model, place)
+        save::state(model, place).is_unsaved() && save::may_have_only_copy(model, place)
     });
     let (action, effect) = if is_unsavable {
         let discard = Action::DiscardVolumes { pod: Pod(pod) };
@@ -167,8 +163,4 @@ pub(crate) fn release_remedy(model: &Model, pod: SlotName) -> Remedy {
     } else {
         remedy
     }
-}
-
-fn is_unread(state: &PersistedState, place: &AbandonedPlacement) -> bool {
-    state.is_unread(&place.placement.reservation_id)
 }

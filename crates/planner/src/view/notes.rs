@@ -58,10 +58,13 @@ pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
 /// A pod that is down with its whole zone, and what keeps it from going elsewhere.
 fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
     let (name, state, target) = (slot.name(), &model.state, &model.target);
-    let last = state.abandoned().iter().rfind(|old| old.pod.slot() == name);
+    let last = state
+        .left_volumes()
+        .iter()
+        .rfind(|old| old.pod().slot() == name);
     let domain = slot
         .placement()
-        .or(last.map(|old| &old.placement))?
+        .or(last.map(|old| old.placement()))?
         .domain
         .as_ref()?;
     let mut agents = model.observed.agents.as_ref()?.values();

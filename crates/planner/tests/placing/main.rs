@@ -393,9 +393,9 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
         "0@b 1: no offer is suitable: a reservation failed there recently (1 agent \
          refused); just taken for another pod (1 agent refused)"
     );
-    let abandoned = &decision.state.abandoned()[0];
+    let abandoned = &decision.state.left_volumes()[0];
     assert_eq!(
-        abandoned.why,
+        abandoned.departure().unwrap().why,
         "the agent could not create the volume: OPERATION_FAILED: read-only file system"
     );
     let avoided = &decision.state.avoided()[&placement.agent_id];
@@ -408,7 +408,7 @@ fn a_volume_that_cannot_be_created_is_looked_for_elsewhere() {
             && outcome.why
                 == [format!(
                     "a reservation failed there recently: {}",
-                    abandoned.why
+                    abandoned.departure().unwrap().why
                 )]),
         "{:?}",
         decision.judged.outcomes
@@ -482,11 +482,11 @@ fn an_empty_place_on_a_silent_agent_is_left() {
     let decision = decide(&model, seconds(60));
     assert!(places(&decision).starts_with("0: "), "{decision}");
     assert_eq!(
-        decision.state.abandoned()[0].why,
+        decision.state.left_volumes()[0].departure().unwrap().why,
         "the agent is silent, and nothing was started there yet"
     );
     assert!(matches!(
-        decision.state.abandoned()[0].placement.stage,
+        decision.state.left_volumes()[0].placement().stage,
         PlacementStage::Requested(_)
     ));
 }
@@ -499,7 +499,7 @@ fn an_old_place_is_given_back_even_if_it_does_not_show_at_first() {
     let seconds = |seconds| T0.plus(Duration::from_secs(seconds));
     // The empty place on the silent agent is left, and its agent comes back late.
     let decision = decide(&model, seconds(60));
-    let old = decision.state.abandoned()[0].placement.clone();
+    let old = decision.state.left_volumes()[0].placement().clone();
     let _ = model.absorb(decision, seconds(60));
     let mut offered = |at: u64, shows: bool| {
         let mut offer = offer("a");
@@ -519,7 +519,7 @@ fn an_old_place_is_given_back_even_if_it_does_not_show_at_first() {
         let decision = decide(&model, seconds(at));
         let released = |effect: &Effect| matches!(effect, Effect::Release { .. });
         let (kept, gives_back) = (
-            !decision.state.abandoned().is_empty(),
+            !decision.state.left_volumes().is_empty(),
             decision.effects.iter().any(released),
         );
         let _ = model.absorb(decision, seconds(at));
@@ -546,7 +546,7 @@ fn an_old_place_that_never_shows_is_forgotten() {
         offer.received = seconds(at);
         model.apply(Event::Offers(vec![offer]), seconds(at));
         let decision = decide(&model, seconds(at));
-        assert_eq!(!decision.state.abandoned().is_empty(), is_kept, "{at}");
+        assert_eq!(!decision.state.left_volumes().is_empty(), is_kept, "{at}");
         let _ = model.absorb(decision, seconds(at));
     }
 }

@@ -114,8 +114,8 @@ fn in_words(state: &PersistedState) -> String {
         };
         writeln!(text, "{index}: {what} {id} at {place} {runs}").unwrap();
     }
-    for old in state.abandoned() {
-        let (pod, address) = (old.pod, &old.placement.address);
+    for old in state.left_volumes() {
+        let (pod, address) = (old.pod(), &old.placement().address);
         writeln!(text, "{pod} has left {address}").unwrap();
     }
     text
@@ -291,7 +291,7 @@ fn compare(volumes: &[Volume]) -> Vec<u16> {
         .values()
         .filter(|slot| slot.placement().is_some());
     assert_eq!(
-        in_slots.count() + state.abandoned().len(),
+        in_slots.count() + state.left_volumes().len(),
         volumes.iter().filter(|volume| **volume != SILENT).count(),
         "no volume is forgotten"
     );
@@ -465,7 +465,7 @@ fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     };
     let known = place(&mut model);
     let pod = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
-    pod.edit_placement().as_mut().unwrap().volume_id.0.clear();
+    pod.edit_placement().volume_id.0.clear();
     let shown = ReservedBundle {
         pod: Some(SlotName::of(2)),
         framework_id: None,

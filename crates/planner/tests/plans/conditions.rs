@@ -9,12 +9,13 @@ use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::NoAnswer;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::state::{AbandonedPlacement, Fate, VolumeFault};
+use etcd_planner::model::state::{Volume, VolumeFault};
 
 use super::lost_hosts::{facts, offer_of};
 use super::resizing::{Run, whole};
 use super::*;
 use crate::observing::ObserveAt;
+use etcd_planner::model::state::Listing;
 
 fn conditions(run: &mut Run) -> Vec<Condition> {
     run.model.apply(Event::MasterHeard, run.now);
@@ -65,22 +66,17 @@ fn a_former_volume_needs_an_operator() {
     let mut run = Run::new(|_| {});
     let placement = pod(7).placement().cloned().unwrap();
     let id = placement.reservation_id.clone();
-    run.model.state.edit_abandoned().push(AbandonedPlacement {
-        pod: etcd_launch::PodIndex(1),
-        placement,
-        since: run.now,
-        why: "replaced".to_owned(),
-        fate: Fate::KeepForOperator,
-        superseded: [].into(),
-        partial_since: None,
-        absent_since: None,
-    });
-    run.model.state.edit_unread_volumes().insert(id.clone());
+    run.model.state.edit_left_volumes().push(
+        Volume::left_by(etcd_launch::PodIndex(1), placement, run.now, "replaced")
+            .for_operator()
+            .unread(),
+    );
     assert_holds(&mut run, Code::VolumeUnread);
     run.model
         .state
-        .edit_volume_faults()
-        .insert(id, VolumeFault::Unwritable);
+        .edit_volume(&id)
+        .edit_fault()
+        .replace(VolumeFault::Unwritable);
     assert_holds(&mut run, Code::VolumeUnwritable);
 }
 
@@ -89,24 +85,16 @@ fn no_advice_releases_an_unwritable_volume_before_its_repair() {
     let (mut run, former) = (Run::new(|target| target.members = 5), SlotName::of(3));
     for agent in [3, 4] {
         let placement = pod(agent).placement().cloned().unwrap();
-        run.model
-            .state
-            .edit_abandoned()
-            .push(AbandonedPlacement::new(
-                former.pod(),
-                placement,
-                NOW,
-                "replaced",
-                Fate::KeepForOperator,
-            ));
+        run.model.state.edit_left_volumes().push(
+            Volume::left_by(former.pod(), placement, NOW, "replaced").for_operator(),
+        );
     }
     let state = &mut run.model.state;
     state
-        .edit_volume_faults()
-        .insert(ReservationId("r-3".into()), VolumeFault::Unwritable);
-    state
-        .edit_unread_volumes()
-        .insert(ReservationId("r-4".into()));
+        .edit_volume(&ReservationId("r-3".into()))
+        .edit_fault()
+        .replace(VolumeFault::Unwritable);
+    state.edit_left_volumes()[1].edit_contents().listing = Listing::Unread;
     let agents = (0..5).map(facts).map(|agent| (agent.id.clone(), agent));
     run.model.observed.agents = Some(agents.collect());
     let mut offer = offer_of(4, NOW);
@@ -190,8 +178,9 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
         seen.newest = seen.since.plus(Duration::from_secs(seconds));
         run.model
             .state
-            .edit_volume_faults()
-            .insert(id, VolumeFault::Missing);
+            .edit_volume(&id)
+            .edit_fault()
+            .replace(VolumeFault::Missing);
         let said = format!("{:?}", conditions(&mut run));
         assert_eq!(said.contains("no longer knows"), seconds == 10, "{said}");
     }
@@ -201,8 +190,11 @@ fn only_offers_over_some_time_show_that_an_agent_has_forgotten_a_reservation() {
 fn no_disk_is_to_be_mounted_during_a_restore() {
     let mut run = Run::new(|_| {});
     run.ends(1);
-    let faults = run.model.state.edit_volume_faults();
-    faults.insert(ReservationId("r-1".into()), VolumeFault::Missing);
+    run.model
+        .state
+        .edit_volume(&ReservationId("r-1".into()))
+        .edit_fault()
+        .replace(VolumeFault::Missing);
     let said = format!("{:?}", conditions(&mut run));
     assert!(said.to_lowercase().contains("mount"), "{said}");
     run.wait(1);
@@ -216,8 +208,11 @@ fn a_restore_from_an_unreadable_store_is_advised_only_after_its_repair() {
     let mut run = Run::new(|_| {});
     for index in 0..3 {
         run.ends(index);
-        let faults = run.model.state.edit_volume_faults();
-        faults.insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
+        run.model
+            .state
+            .edit_volume(&ReservationId(format!("r-{index}")))
+            .edit_fault()
+            .replace(VolumeFault::Missing);
     }
     let newest = StoredBackups::Unreadable("timeout".into());
     run.model.observe_at(Observation::Backups(newest), run.now);

@@ -56,7 +56,7 @@ fn a_cluster_with_a_quorum_is_not_given_up_for_a_lost_initial_member() {
     let born = model.state.cluster().incarnation().unwrap().clone();
     *model.state.edit_cluster() = Cluster::bootstrapping(born.clone());
     let lost = model.state.edit_slots().get_mut(ONE).unwrap();
-    lost.edit_placement().as_mut().unwrap().stage = PlacementStage::GivenUp;
+    lost.edit_placement().stage = PlacementStage::GivenUp;
     effects(&mut model, NOW);
     assert_eq!(model.state.cluster(), &Cluster::formed(born));
 }

@@ -9,8 +9,8 @@ use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{AgentFacts, Bundle};
 use etcd_planner::model::state::{
-    AbandonedPlacement, AvoidedAgent, Fate, Membership, NewPlace, ReplaceMethod,
-    ReplaceOptions, Replacement,
+    AvoidedAgent, Membership, NewPlace, ReplaceMethod, ReplaceOptions, Replacement,
+    Volume,
 };
 use etcd_planner::words::Cause;
 
@@ -68,7 +68,7 @@ fn one_host_is_drained_after_the_other() {
     assert!(judge_drain(&run.model, &host(0)).is_ok());
     // The new member votes, and the old data is still needed.
     let mut run = on_six_agents();
-    run.model.state.edit_abandoned().push(old_place(3, ZERO));
+    run.model.state.edit_left_volumes().push(old_place(3, ZERO));
     let second = judge_drain(&run.model, &host(1));
     assert_eq!(
         second,
@@ -91,17 +91,13 @@ fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
     assert_eq!(refused, Err(why));
 }
 
-fn old_place(agent: u16, pod: SlotName) -> AbandonedPlacement {
-    AbandonedPlacement {
-        pod: pod.pod(),
-        placement: super::pod(agent).placement().cloned().unwrap(),
-        since: NOW,
-        why: String::new(),
-        fate: Fate::Keep,
-        superseded: Default::default(),
-        partial_since: None,
-        absent_since: None,
-    }
+fn old_place(agent: u16, pod: SlotName) -> Volume {
+    Volume::left_by(
+        pod.pod(),
+        super::pod(agent).placement().cloned().unwrap(),
+        NOW,
+        "",
+    )
 }
 
 #[test]
@@ -145,17 +141,15 @@ fn whether_a_host_may_be_deleted() {
     check(0, stays, Err(not_moved));
 
     // Its member has left.
-    let keep = |fate| {
-        move |run: &mut Run| {
-            let mut old = old_place(4, ONE);
-            old.fate = fate;
-            run.model.state.edit_abandoned().push(old);
-        }
-    };
-    check(4, keep(Fate::Keep), Err(HostNeeded::HasOldVolume(ONE)));
+    let keep = |old| move |run: &mut Run| run.model.state.edit_left_volumes().push(old);
     check(
         4,
-        keep(Fate::KeepForOperator),
+        keep(old_place(4, ONE)),
+        Err(HostNeeded::HasOldVolume(ONE)),
+    );
+    check(
+        4,
+        keep(old_place(4, ONE).for_operator()),
         Err(HostNeeded::HasKeptVolume(ONE)),
     );
 }
@@ -333,16 +327,12 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
 fn old_data_is_kept_until_the_new_member_has_proved_itself() {
     for (healthy_for_ms, expected) in [(9_999, false), (10_000, true)] {
         let mut run = on_six_agents();
-        run.model.state.edit_abandoned().push(old_place(3, TWO));
+        run.model.state.edit_left_volumes().push(old_place(3, TWO));
         let since = Timestamp(run.now.0 - healthy_for_ms);
         run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
         take_turn(&mut run);
-        let old = &run.model.state.abandoned()[0];
-        assert_eq!(
-            old.fate == Fate::Superseded,
-            expected,
-            "{healthy_for_ms} ms"
-        );
+        let old = &run.model.state.left_volumes()[0];
+        assert_eq!(old.is_unowned(), expected, "{healthy_for_ms} ms");
     }
 }
 
@@ -411,7 +401,7 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
         model.apply(event, NOW);
         let slot = model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_replacement() = Default::default();
-        slot.edit_placement().as_mut().unwrap().address = format!("10.1.0.{step}");
+        slot.edit_placement().address = format!("10.1.0.{step}");
     }
     assert_eq!(warned, [false, false, true, false, false, true]);
 }

@@ -132,8 +132,9 @@ fn an_uninstall_leaves_an_unwritable_volume() {
     run.ends(1);
     run.model
         .state
-        .edit_volume_faults()
-        .insert(ReservationId("r-1".into()), VolumeFault::Unwritable);
+        .edit_volume(&ReservationId("r-1".into()))
+        .edit_fault()
+        .replace(VolumeFault::Unwritable);
     run.model.apply(
         Event::UninstallAsked {
             by: "alice".into(),

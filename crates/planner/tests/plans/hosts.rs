@@ -18,8 +18,8 @@ use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{TaskEnd, TaskState};
 use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
-use etcd_planner::model::retained::VolumeBackup;
 use etcd_planner::model::state::Holds;
+use etcd_planner::model::state::VolumeBackup;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::view::plans::plans;
 use etcd_planner::{Effect, Event, Outcome, Timestamp, adopt_remaining};
@@ -369,9 +369,15 @@ impl Hosts {
             self.exported.insert((agent, export.owner.cluster_id.0));
             let result = match self.store_error {
                 Some(why) => Err(why.to_owned()),
-                None => Ok(VolumeBackup::new(format!("of-{agent}"), false)),
+                None => Ok(VolumeBackup {
+                    id: format!("of-{agent}"),
+                    is_database_only: false,
+                }),
             };
-            self.observe(Observation::VolumeUploaded(export.url.clone(), result));
+            self.apply(Event::UploadEnded {
+                secret: export.url.clone(),
+                result,
+            });
         }
     }
 

@@ -2,33 +2,36 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SupersededIdentity;
-use etcd_planner::changes::restore::retained;
+use etcd_planner::changes::volumes::save;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{
-    AbandonedPlacement, Fate, Restore, RestoreSource, RestoreStage, VolumeFault,
+    Restore, RestoreSource, RestoreStage, Volume, VolumeFault,
 };
 
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;
 use super::*;
 use crate::observing::ObserveAt;
+use etcd_planner::model::state::Retention;
 
 const POD: SlotName = SlotName::of(1);
 const OLD_AGENT: u16 = 5;
 
 /// A healthy service beside a host that is off, and has a volume of etcd-1 with this last Raft index.
-fn beside_volume(fate: Option<Fate>, index: u64) -> Hosts {
+fn beside_volume(retention: Option<Retention>, index: u64) -> Hosts {
     let mut run = Run::new(|_| {});
-    if let Some(fate) = fate {
+    if let Some(retention) = retention {
         let member = SupersededIdentity {
             cluster_id: ClusterId(1),
             member_id: member_id(OLD_AGENT),
         };
         let placement = pod(OLD_AGENT).placement().cloned().unwrap();
-        run.model.state.edit_abandoned().push(AbandonedPlacement {
-            superseded: [member].into(),
-            ..AbandonedPlacement::new(POD.pod(), placement, NOW, "replaced", fate)
+        let volume =
+            Volume::left_by(POD.pod(), placement, NOW, "replaced").used_by(member);
+        run.model.state.edit_left_volumes().push(match retention {
+            Retention::UntilReplaced => volume,
+            Retention::UntilReleased => volume.for_operator(),
         });
     }
     let old = Host {
@@ -50,8 +53,9 @@ fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
             let volume = model.state.reservation_of(pod).unwrap().clone();
             model
                 .state
-                .edit_volume_faults()
-                .insert(volume, VolumeFault::Missing);
+                .edit_volume(&volume)
+                .edit_fault()
+                .replace(VolumeFault::Missing);
             Err("connection refused".into())
         } else {
             Ok(MemberAnswer {
@@ -88,8 +92,8 @@ fn release(hosts: &mut Hosts, phase: &[&str]) {
 
 #[test]
 fn a_former_voters_volume_is_destroyed_beside_a_quorum() {
-    let mut hosts = beside_volume(Some(Fate::Keep), 7);
-    assert_eq!(hosts.run.model.state.abandoned()[0].fate, Fate::Superseded);
+    let mut hosts = beside_volume(Some(Retention::UntilReplaced), 7);
+    assert!(hosts.run.model.state.left_volumes()[0].is_unowned());
     hosts.power_on(OLD_AGENT);
     assert_eq!(hosts.destroyed, [OLD_AGENT].into());
     assert!(hosts.exported.is_empty());
@@ -97,13 +101,13 @@ fn a_former_voters_volume_is_destroyed_beside_a_quorum() {
 
 #[test]
 fn it_stays_if_the_voters_have_lost_their_data_and_is_reseeded_from() {
-    let mut hosts = beside_volume(Some(Fate::Keep), 7);
+    let mut hosts = beside_volume(Some(Retention::UntilReplaced), 7);
     lose_data(&mut hosts, &[0, 1, 2]);
     hosts.power_on(OLD_AGENT);
     assert!(hosts.destroyed.is_empty());
     assert_eq!(advised(&hosts), [Action::Reseed { pod: Pod(POD) }]);
 
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(10);
     assert_eq!(hosts.exported, [(OLD_AGENT, 1)].into());
     assert!(hosts.destroyed.is_empty());
@@ -111,7 +115,7 @@ fn it_stays_if_the_voters_have_lost_their_data_and_is_reseeded_from() {
 
 #[test]
 fn the_release_after_a_scale_in_needs_a_quorum_too() {
-    let mut hosts = beside_volume(Some(Fate::KeepForOperator), 7);
+    let mut hosts = beside_volume(Some(Retention::UntilReleased), 7);
     release(&mut hosts, &[]);
     lose_data(&mut hosts, &[0, 1, 2]);
     hosts.power_on(OLD_AGENT);
@@ -125,7 +129,7 @@ fn the_release_after_a_scale_in_needs_a_quorum_too() {
 
 #[test]
 fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_volume() {
-    let mut hosts = beside_volume(Some(Fate::Keep), 7);
+    let mut hosts = beside_volume(Some(Retention::UntilReplaced), 7);
     let state = &mut hosts.run.model.state;
 
     for slot in state.edit_slots().values_mut() {
@@ -144,7 +148,7 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
     *state.edit_cluster() = Cluster::switching(restore, None);
     // No pod has a reservation that fits, so the restore waits.
     for slot in state.edit_slots().values_mut() {
-        *slot.edit_placement() = None;
+        slot.set_placement(None);
     }
     hosts.run.model.target.needs.mem = Megabytes(1 << 30);
     hosts.power_on(OLD_AGENT);
@@ -160,7 +164,7 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
 /// The state may be older than the volume, so one that it has never had counts too.
 #[test]
 fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
-    for fate in [None, Some(Fate::KeepForOperator)] {
+    for retention in [None, Some(Retention::UntilReleased)] {
         for (index, expected) in [
             (
                 7,
@@ -170,21 +174,21 @@ fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
             ),
             (40, Action::SaveVolume { pod: Pod(POD) }),
         ] {
-            let mut hosts = beside_volume(fate, index);
+            let mut hosts = beside_volume(retention, index);
             hosts.makes_offers = false;
             hosts.power_on(OLD_AGENT);
             hosts.run.model.target.reseed_after_ms = Some(1_000);
             lose_data(&mut hosts, &[1, 2]);
             for _ in 0..60 {
                 hosts.pass(1);
-                assert_eq!(advised(&hosts), [], "{fate:?}");
+                assert_eq!(advised(&hosts), [], "{retention:?}");
             }
             assert_eq!(hosts.run.model.state.restore(), None);
 
             hosts.run.model.target.reseed_after_ms = None;
             hosts.makes_offers = true;
             hosts.pass(5);
-            assert_eq!(advised(&hosts), [expected], "{fate:?}");
+            assert_eq!(advised(&hosts), [expected], "{retention:?}");
         }
     }
 }

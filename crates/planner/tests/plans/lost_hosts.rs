@@ -1,7 +1,6 @@
 //! Hosts that are lost for good, or that come back as others, while a member is on them.
 
 use etcd_planner::model::state::SlotFields;
-use std::collections::BTreeSet;
 
 use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
 use etcd_planner::changes::{replacement, restore};
@@ -13,9 +12,7 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::overrides::ForcedStep;
 use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{
-    AbandonedPlacement, Fate, NewPlace, ReplaceOptions, Replacement,
-};
+use etcd_planner::model::state::{NewPlace, ReplaceOptions, Replacement, Volume};
 
 use super::resizing::{Run, whole};
 use super::*;
@@ -135,7 +132,7 @@ fn an_agent_returns_with_another_id() {
         let launch = pod.launch().unwrap();
         assert_eq!((&launch.agent_id, &launch.end), (&agent_id, &None));
         assert_eq!(pod.placement().unwrap().agent_id, agent_id);
-        assert_eq!(run.model.state.abandoned(), []);
+        assert_eq!(run.model.state.left_volumes(), []);
     }
 }
 
@@ -147,14 +144,14 @@ fn the_agent_of_the_old_member_is_lost_in_the_end() {
     with_successor(&mut run, new);
     let old = run.model.state.edit_slots().get_mut(TWO.leaving()).unwrap();
     *old.edit_membership() = Membership::Absent;
-    *old.edit_placement() = pod(3).placement().cloned();
+    old.set_placement(pod(3).placement().cloned());
     take_turn(&mut run);
     assert!(run.model.state.slots().has(TWO.leaving()));
     lose_agent_of(&mut run, TWO.leaving());
     take_turn(&mut run);
     assert!(!run.model.state.slots().has(TWO.leaving()));
     // Its volume is known, and is given back if the agent returns.
-    assert_eq!(run.model.state.abandoned().len(), 1);
+    assert_eq!(run.model.state.left_volumes().len(), 1);
     assert!(
         replacement::validate(
             &assess(&run.model),
@@ -207,17 +204,16 @@ fn the_agent_of_the_new_member_is_lost_before_it_votes() {
 #[test]
 fn kept_volumes_on_all_free_agents_are_named() {
     let mut run = Run::new(|_| {});
-    let kept = |agent: u16| AbandonedPlacement {
-        pod: etcd_launch::PodIndex(agent),
-        placement: pod(agent).placement().cloned().unwrap(),
-        since: NOW,
-        why: "fewer members".into(),
-        fate: Fate::KeepForOperator,
-        superseded: BTreeSet::new(),
-        partial_since: None,
-        absent_since: None,
+    let kept = |agent: u16| {
+        Volume::left_by(
+            etcd_launch::PodIndex(agent),
+            pod(agent).placement().cloned().unwrap(),
+            NOW,
+            "fewer members",
+        )
+        .for_operator()
     };
-    *run.model.state.edit_abandoned() = [3, 4].map(kept).into();
+    *run.model.state.edit_left_volumes() = [3, 4].map(kept).into();
     run.model
         .apply(Event::Agents((0..5).map(facts).collect()), NOW);
     let told = |run: &mut Run| {
@@ -402,22 +398,15 @@ fn a_forced_step_ends_with_its_pod() {
 /// It may be the volume of a voter, since a pod had more volumes than slots.
 #[test]
 fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
-    for (is_adopting, expected) in
-        [(true, Fate::KeepForOperator), (false, Fate::Superseded)]
-    {
+    for (is_adopting, expected) in [(true, false), (false, true)] {
         let mut model = service(Parallel, 3);
         if is_adopting {
             *model.state.edit_cluster() = Cluster::adopting(NOW);
         }
-        let (place, fate) = (pod(7).placement().cloned().unwrap(), Fate::KeepForOperator);
-        let place = AbandonedPlacement::new(
-            etcd_launch::PodIndex(1),
-            place,
-            NOW,
-            "left over",
-            fate,
-        );
-        model.state.edit_abandoned().push(place);
+        let place = pod(7).placement().cloned().unwrap();
+        let place = Volume::left_by(etcd_launch::PodIndex(1), place, NOW, "left over")
+            .for_operator();
+        model.state.edit_left_volumes().push(place);
         let host = Hostname("10.0.0.7".into());
         let advice = agents::judge_deletion(&model, &host)
             .unwrap_err()
@@ -429,8 +418,8 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         };
         let is_taken = plan_commands::judge(&model, &command).is_ok();
         assert_eq!(advice.contains("`plan resume"), is_taken, "{advice}");
-        assert_eq!(is_taken, expected == Fate::Superseded);
+        assert_eq!(is_taken, expected);
         model.apply(Event::PlanCommand(command), NOW);
-        assert_eq!(model.state.abandoned()[0].fate, expected);
+        assert_eq!(model.state.left_volumes()[0].is_unowned(), expected);
     }
 }

@@ -26,7 +26,7 @@ fn a_task_that_has_ended_keeps_its_reservation() {
         .edit_slots()
         .get_mut(SlotName::of(1))
         .unwrap();
-    let placement = pod.edit_placement().as_mut().unwrap();
+    let placement = pod.edit_placement();
     placement.network = Some(Network::Virtual(VirtualNetwork {
         name: "dcos".into(),
         maps_ports: false,

@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::{ClusterId, SlotName};
-use etcd_planner::changes::restore::retained::{self, SaveError};
+use etcd_planner::changes::volumes::save::{self, SaveError};
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::RestoreSource;
@@ -186,7 +186,7 @@ fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
     ]);
     assert_eq!(started(&hosts), [1, 2]);
     assert_eq!(
-        hosts.run.model.state.abandoned()[0].pod,
+        hosts.run.model.state.left_volumes()[0].pod(),
         etcd_launch::PodIndex(0)
     );
 }
@@ -274,7 +274,7 @@ fn a_host_that_returns_after_it_was_declared_gone_counts_again() {
 fn a_retained_volume_is_saved_without_a_member() {
     let mut hosts = Hosts::adopted(&after_fenced_restore(true));
     let save =
-        |hosts: &mut Hosts, pod| retained::save(&mut hosts.run.model, SlotName::of(pod));
+        |hosts: &mut Hosts, pod| save::request(&mut hosts.run.model, SlotName::of(pod));
     assert_eq!(
         save(&mut hosts, 2),
         Err(SaveError::NoVolume(SlotName::of(2)))
@@ -323,7 +323,7 @@ fn an_unlabelled_task_holds_a_volume_back_until_its_host_is_gone() {
 #[test]
 fn a_volume_that_the_adoption_may_still_start_is_not_exported() {
     let mut hosts = Hosts::adopted(&after_two_replacements(NEW, false));
-    let refusal = retained::save(&mut hosts.run.model, SlotName::of(1)).unwrap_err();
+    let refusal = save::request(&mut hosts.run.model, SlotName::of(1)).unwrap_err();
     assert!(matches!(refusal, SaveError::MayStillStart(_)), "{refusal}");
 }
 

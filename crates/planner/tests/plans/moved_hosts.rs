@@ -228,7 +228,7 @@ fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
         let mut model = service(Parallel, 3);
         model.target.placement = rule.parse().unwrap();
         for slot in model.state.edit_slots().values_mut() {
-            slot.edit_placement().as_mut().unwrap().domain = zone(slot.pod().0);
+            slot.edit_placement().domain = zone(slot.pod().0);
         }
         fail(&mut model, 2);
         let agents = [0, 1, 3].into_iter().zip(zones);

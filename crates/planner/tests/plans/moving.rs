@@ -129,7 +129,7 @@ fn a_place_that_only_the_member_itself_stands_against() {
         });
         for pod in run.model.state.edit_slots().values_mut() {
             let index = pod.name();
-            let placement = pod.edit_placement().as_mut().unwrap();
+            let placement = pod.edit_placement();
             let rack = format!("rack-{}", index.pod().0);
             placement.attributes.insert("rack".into(), [rack].into());
         }
@@ -202,7 +202,7 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
     let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
-    slot.edit_placement().as_mut().unwrap().resize = Some(Resize {
+    slot.edit_placement().resize = Some(Resize {
         to: run.model.target.needs,
         stage: ResizeStage::Reserved,
         missing_since: None,
@@ -347,7 +347,7 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
     };
     let mut run = Run::new(|_| {});
     for slot in run.model.state.edit_slots().values_mut() {
-        slot.edit_placement().as_mut().unwrap().domain = Some(zone(slot.pod().0));
+        slot.edit_placement().domain = Some(zone(slot.pod().0));
     }
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
     run.model.apply(Event::ReplaceAsked { pod, how }, run.now);
@@ -440,7 +440,7 @@ fn a_cancelled_update_is_not_complete_before_its_failed_successor_is_replaced() 
     let mut run = Run::new(|_| {});
     let pod = SlotName::of(1);
     for slot in run.model.state.edit_slots().values_mut().take(2) {
-        slot.edit_placement().as_mut().unwrap().user = Some("etcd".into());
+        slot.edit_placement().user = Some("etcd".into());
     }
     let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     *slot.edit_membership() =

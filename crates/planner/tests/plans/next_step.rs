@@ -161,8 +161,12 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
     let survivor = SlotName::of(0);
     for pod in [ONE, SlotName::of(2)] {
         let reservation = service.model.state.reservation_of(pod).unwrap().clone();
-        let faults = service.model.state.edit_volume_faults();
-        faults.insert(reservation, VolumeFault::Missing);
+        service
+            .model
+            .state
+            .edit_volume(&reservation)
+            .edit_fault()
+            .replace(VolumeFault::Missing);
         let slot = service.slot(pod);
         slot.edit_failures().in_a_row = 1;
         *slot.edit_generation() = slot.generation().next();

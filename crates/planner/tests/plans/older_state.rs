@@ -5,12 +5,12 @@ use std::time::Duration;
 use etcd_conditions::{Code, Condition};
 use etcd_launch::ClusterId;
 use etcd_planner::Effect;
-use etcd_planner::changes::restore::retained;
+use etcd_planner::changes::volumes::save;
 use etcd_planner::model::adoption::TaskFound;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::TaskEnd;
-use etcd_planner::model::state::{AbandonedPlacement, Fate};
+use etcd_planner::model::state::Volume;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 
 use super::lost_hosts::offer_of_place;
@@ -133,14 +133,9 @@ fn a_master_that_does_not_answer_is_not_asked_for_ever_while_members_serve() {
 
 fn retain_volume_of_stray(run: &mut Run) {
     let placement = pod(7).placement().cloned().unwrap();
-    let former = AbandonedPlacement::new(
-        etcd_launch::PodIndex(0),
-        placement,
-        NOW,
-        "fenced",
-        Fate::KeepForOperator,
-    );
-    run.model.state.edit_abandoned().push(former);
+    let former = Volume::left_by(etcd_launch::PodIndex(0), placement, NOW, "fenced")
+        .for_operator();
+    run.model.state.edit_left_volumes().push(former);
 }
 
 /// Its member was fenced when the state knew no cluster, and a restore may need its volume.
@@ -160,7 +155,7 @@ fn the_hold_hides_a_save_like_all_other_conditions() {
     retain_volume_of_stray(&mut run);
     observe(&mut run, later());
     run.model.observed.agents = None;
-    retained::save(&mut run.model, SlotName::of(0)).unwrap();
+    save::request(&mut run.model, SlotName::of(0)).unwrap();
     let codes: Vec<Code> = conditions(&mut run)
         .iter()
         .map(|condition| condition.code)

@@ -28,7 +28,7 @@ fn check_kept(model: &Model, index: SlotName, code: &str) {
     let kept = &decision.state.slots()[index];
     assert_eq!(kept.placement(), model.state.slots()[index].placement());
     assert_eq!(kept.membership(), model.state.slots()[index].membership());
-    assert!(decision.state.abandoned().is_empty());
+    assert!(decision.state.left_volumes().is_empty());
     let harm = decision.effects.iter().find(|effect| {
         matches!(effect, Effect::Kill { .. } | Effect::RemoveMember { .. })
     });

@@ -5,7 +5,7 @@ use etcd_planner::Effect;
 use etcd_planner::model::event::{OperationStatus, OperationVerdict};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::state::{AbandonedPlacement, Fate};
+use etcd_planner::model::state::Volume;
 
 use super::resizing::{Run, whole};
 use super::*;
@@ -19,16 +19,10 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
         let mut former = slot.placement().cloned().unwrap();
         former.reservation_id = ReservationId("former".into());
         former.volume_id = VolumeId("former".into());
-        run.model.state.edit_abandoned().push(AbandonedPlacement {
-            pod: etcd_launch::PodIndex(2),
-            placement: former.clone(),
-            since: NOW,
-            why: "it moved".into(),
-            fate: Fate::GiveBack,
-            superseded: Default::default(),
-            partial_since: None,
-            absent_since: None,
-        });
+        run.model.state.edit_left_volumes().push(
+            Volume::left_by(etcd_launch::PodIndex(2), former.clone(), NOW, "it moved")
+                .unused(),
+        );
         let refusals = if refuses_destroy {
             vec![
                 (former.destroy_operation(), "not authorized"),
@@ -143,7 +137,7 @@ fn offer(run: &mut Run, former: &Placement, has_volume: bool) {
             .edit_slots()
             .get_mut(SlotName::of(2))
             .unwrap();
-        slot.edit_placement().replace(placement).unwrap()
+        std::mem::replace(slot.edit_placement(), placement)
     };
     let current = swap(run, former.clone());
     let mut reserved = whole(&former.needs);

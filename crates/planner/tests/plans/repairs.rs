@@ -8,7 +8,7 @@ use etcd_planner::health::member_status;
 use etcd_planner::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::model::state::{
-    Fate, MaintenanceRequest, NewPlace, ReplaceOptions, StopCause, VolumeFault,
+    MaintenanceRequest, NewPlace, ReplaceOptions, StopCause, VolumeFault,
 };
 
 use super::ticking::*;
@@ -459,8 +459,13 @@ fn a_failing_member_that_does_not_stop_is_removed() {
         service.apply(Event::ReplaceAsked { pod: ONE, how });
         service.pass(15, hangs());
         assert!(service.count("remove-member") > 0, "{place:?}");
-        let kept = service.model.state.abandoned().first().map(|old| old.fate);
-        assert_eq!(kept, moves.then_some(Fate::KeepForOperator));
+        let kept = service
+            .model
+            .state
+            .left_volumes()
+            .first()
+            .map(|old| old.awaits_operator());
+        assert_eq!(kept, moves.then_some(true));
 
         // In place, the successor waits for the end of the old task.
         let is_removed = |pod, sources: &mut Sources| {
@@ -580,8 +585,9 @@ fn a_broken_volume_on_an_unreachable_agent_does_not_hide_the_last_resort() {
         service
             .model
             .state
-            .edit_volume_faults()
-            .insert(id, VolumeFault::Unusable);
+            .edit_volume(&id)
+            .edit_fault()
+            .replace(VolumeFault::Unusable);
         service.model.see(pod, |seen| {
             seen.task.as_mut().unwrap().state = TaskState::Unreachable
         });

@@ -460,7 +460,7 @@ fn a_member_that_can_only_move_by_force_is_told_so() {
         agent.attributes = rack(index);
     }
     for slot in model.state.edit_slots().values_mut() {
-        slot.edit_placement().as_mut().unwrap().attributes = rack(slot.pod().0);
+        slot.edit_placement().attributes = rack(slot.pod().0);
     }
     let refusal = dry_run(&model, TWO, ANY).unwrap_err();
     assert!(refusal.contains("use --force"), "{refusal}");

@@ -13,7 +13,7 @@ use etcd_planner::model::offer::{
     Bundle, Disk, DiskKind, DiskSource, Offer, OfferId, OperationId, PortRange,
     ReservedBundle,
 };
-use etcd_planner::model::state::{AbandonedPlacement, Fate, ResizeStage};
+use etcd_planner::model::state::{ResizeStage, Volume};
 
 use super::changes::settle;
 use super::*;
@@ -642,26 +642,25 @@ fn a_resized_place_is_given_back() {
         .get_mut(SlotName::of(2))
         .unwrap();
     let placement = pod.placement().cloned().unwrap();
-    run.model.state.edit_abandoned().push(AbandonedPlacement {
-        pod: etcd_launch::PodIndex(2),
-        placement: Placement {
-            agent_id: AgentId("old".into()),
-            reservation_id: ReservationId("r-old".into()),
-            volume_id: VolumeId("v-old".into()),
-            over_since: Some(NOW),
-            ..placement
-        },
-        since: NOW,
-        why: "it moved".into(),
-        fate: Fate::GiveBack,
-        superseded: Default::default(),
-        partial_since: None,
-        absent_since: None,
-    });
+    run.model.state.edit_left_volumes().push(
+        Volume::left_by(
+            etcd_launch::PodIndex(2),
+            Placement {
+                agent_id: AgentId("old".into()),
+                reservation_id: ReservationId("r-old".into()),
+                volume_id: VolumeId("v-old".into()),
+                over_since: Some(NOW),
+                ..placement
+            },
+            NOW,
+            "it moved",
+        )
+        .unused(),
+    );
     let mut shown = whole(&needs());
     shown.mem = Megabytes(4096);
     let offer = |run: &mut Run, resources: Bundle, has_volume: bool| {
-        let place = run.model.state.abandoned()[0].placement.clone();
+        let place = run.model.state.left_volumes()[0].placement().clone();
         let volume = (place.volume_id.clone(), place.needs.volume);
         run.offers += 1;
         let ours = ReservedBundle {
@@ -720,7 +719,7 @@ fn a_resized_place_is_given_back() {
         words: "OPERATION_FINISHED".into(),
     };
     run.model.apply(Event::OperationStatus(status), run.now);
-    assert_eq!(run.model.state.abandoned().len(), 1);
+    assert_eq!(run.model.state.left_volumes().len(), 1);
 }
 
 /// A disk beside the ROOT disk, of which volumes take parts.
@@ -747,7 +746,7 @@ fn a_volume_grows_in_place() {
         let mut run = Run::new(|_| {});
         if on_path {
             for pod in run.model.state.edit_slots().values_mut() {
-                pod.edit_placement().as_mut().unwrap().disk = Some(shared_disk());
+                pod.edit_placement().disk = Some(shared_disk());
             }
         }
         run.wants(|target| {
@@ -789,7 +788,7 @@ fn a_volume_grows_in_place() {
                 .edit_slots()
                 .get_mut(SlotName::of(1))
                 .unwrap();
-            let placement = placement.edit_placement().as_mut().unwrap();
+            let placement = placement.edit_placement();
             placement.needs.volume = Megabytes(6000);
             run.offers(1, disk(20), whole(&needs()), true);
             run.turn(1, launches);

@@ -3,9 +3,7 @@
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::state::MembersPhase;
-use etcd_planner::model::state::{
-    AbandonedPlacement, Fate, Paused, RestoreSource, StopCause,
-};
+use etcd_planner::model::state::{Paused, RestoreSource, StopCause, Volume};
 use etcd_planner::view::plans::Status;
 use etcd_planner::{Effect, conditions};
 
@@ -75,7 +73,7 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
             state.identity_of(AWAY),
             Run::new(|_| {}).model.state.identity_of(AWAY)
         );
-        assert!(state.slots()[AWAY].runs() && state.abandoned().is_empty());
+        assert!(state.slots()[AWAY].runs() && state.left_volumes().is_empty());
     }
 
     let mut run = fenced_restore(1 << 40);
@@ -84,7 +82,7 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     let state = run.decides().state;
     assert!(state.cluster().phase() == MembersPhase::Forming);
     assert_eq!(state.reservation_of(AWAY), None);
-    assert_eq!(state.unread_volumes(), &[volume].into());
+    assert_eq!(state.unread_volumes(), [volume].into());
 }
 
 #[test]
@@ -135,37 +133,26 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
     let placement = pod(3).placement().cloned().unwrap();
     let volume = placement.reservation_id.clone();
     let mut run = Run::restoring(5000 * MB, |model| {
-        model.state.edit_abandoned().push(AbandonedPlacement::new(
-            etcd_launch::PodIndex(3),
-            placement,
-            NOW,
-            "decommissioned",
-            Fate::KeepForOperator,
-        ));
+        model.state.edit_left_volumes().push(
+            Volume::left_by(etcd_launch::PodIndex(3), placement, NOW, "decommissioned")
+                .for_operator(),
+        );
     });
     drop(run.decides());
     (0..3).for_each(|pod| run.ends(pod));
-    assert_eq!(run.decides().state.unread_volumes(), &[volume].into());
+    assert_eq!(run.decides().state.unread_volumes(), [volume].into());
 }
 
 #[test]
 fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
     let (mut run, former) = (Run::new(|_| {}), SlotName::of(3));
     let placement = pod(former.pod().0).placement().cloned().unwrap();
-    run.model
-        .state
-        .edit_unread_volumes()
-        .insert(placement.reservation_id.clone());
-    run.model
-        .state
-        .edit_abandoned()
-        .push(AbandonedPlacement::new(
-            former.pod(),
-            placement,
-            NOW,
-            "fenced",
-            Fate::GiveBack,
-        ));
+
+    run.model.state.edit_left_volumes().push(
+        Volume::left_by(former.pod(), placement, NOW, "fenced")
+            .unused()
+            .unread(),
+    );
     let plan = PlanName::Decommission;
     let resume = Event::PlanCommand(PlanCommand {
         verb: PlanVerb::Continue,
@@ -283,9 +270,19 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
         (0..3).for_each(|pod| run.ends(pod));
         drop(run.decides());
         run.model.state.edit_cluster().edit_restore().deletes_old = true;
+        run.copies(0)[0].origin.is_expendable = is_expendable;
+        // Two more volumes have yet to get their turn.
+        for agent in [3, 4] {
+            let mut volume = Volume::left_by(
+                etcd_launch::PodIndex(agent),
+                pod(agent).placement().cloned().unwrap(),
+                NOW,
+                "",
+            );
+            volume.edit_contents().copies = run.copies(0).clone();
+            run.model.state.edit_left_volumes().push(volume);
+        }
         let data = &mut run.model.state.edit_replaced()[0];
-        data.copies[0].is_expendable = is_expendable;
-        data.copies.resize(5, data.copies[0].clone());
         (data.failures.in_a_row, data.failures.last) = (3, Some("read-only".into()));
         assert_eq!(
             run.decides().state.restore().unwrap().error.is_none(),

@@ -239,8 +239,11 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
         run.wait(100);
         for pod in (0..3).map(SlotName::of) {
             let id = run.model.state.reservation_of(pod).unwrap().clone();
-            let faults = run.model.state.edit_volume_faults();
-            faults.insert(id, VolumeFault::Missing);
+            run.model
+                .state
+                .edit_volume(&id)
+                .edit_fault()
+                .replace(VolumeFault::Missing);
             run.model.see(pod, |seen| seen.set_probe(None));
             let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
             slot.edit_launch().as_mut().unwrap().issued = run.now;

@@ -2,13 +2,13 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SlotName;
-use etcd_planner::changes::restore::retained::{self, SaveError};
+use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::changes::volumes::save::{self, SaveError};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::retained::VolumeState;
-use etcd_planner::model::state::{AbandonedPlacement, Fate, PlacementStage};
+use etcd_planner::model::state::{PlacementStage, Volume};
 
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;
@@ -25,16 +25,12 @@ fn retaining(volumes: &[Host]) -> Hosts {
     for (agent, _) in retained.clone() {
         let placement = pod(agent).placement().cloned().unwrap();
         let state = &mut run.model.state;
-        state
-            .edit_unread_volumes()
-            .insert(placement.reservation_id.clone());
-        state.edit_abandoned().push(AbandonedPlacement::new(
-            POD.pod(),
-            placement,
-            NOW,
-            "fenced",
-            Fate::KeepForOperator,
-        ));
+
+        state.edit_left_volumes().push(
+            Volume::left_by(POD.pod(), placement, NOW, "fenced")
+                .for_operator()
+                .unread(),
+        );
     }
     let mut hosts = Hosts::beside(run, members.chain(retained).collect());
     hosts.pass(1);
@@ -70,12 +66,16 @@ fn discard(hosts: &mut Hosts) -> Option<String> {
 }
 
 fn state(hosts: &Hosts) -> VolumeState {
-    retained::volumes(&hosts.run.model).remove(0).state
+    etcd_planner::view::volumes::rows(&hosts.run.model)
+        .into_iter()
+        .find(|row| row.slot.is_none())
+        .unwrap()
+        .state
 }
 
 fn saved() -> Hosts {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(10);
     hosts
 }
@@ -90,7 +90,7 @@ fn check_backup(hosts: &mut Hosts, result: Result<(), &str>) {
 fn restart_scheduler(before: &Hosts) -> Hosts {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.run.model.state = before.run.model.state.clone();
-    retained::resume(&mut hosts.run.model);
+
     hosts.pass(5);
     hosts
 }
@@ -100,16 +100,15 @@ fn the_advice_ends_with_the_backup() {
     // An operator may have marked the agent as gone before it returned.
     for stage in [PlacementStage::Confirmed, PlacementStage::GivenUp] {
         let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
-        hosts.run.model.state.edit_abandoned()[0].placement.stage = stage;
+        hosts.run.model.state.edit_left_volumes()[0]
+            .edit_placement()
+            .stage = stage;
         assert!(advises_saving(&hosts));
-        retained::save(&mut hosts.run.model, POD).unwrap();
+        save::request(&mut hosts.run.model, POD).unwrap();
         hosts.pass(10);
         assert_eq!(hosts.exported, [(5, EARLIER)].into());
         assert!(hosts.started.is_empty() && !advises_saving(&hosts));
-        assert_eq!(
-            hosts.run.model.state.abandoned()[0].fate,
-            Fate::KeepForOperator
-        );
+        assert!(hosts.run.model.state.left_volumes()[0].awaits_operator());
     }
 }
 
@@ -118,7 +117,7 @@ fn a_release_waits_for_the_save_and_is_withdrawn_if_that_fails() {
     for store_error in [None, Some("the store is full")] {
         let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
         hosts.store_error = store_error;
-        retained::save(&mut hosts.run.model, POD).unwrap();
+        save::request(&mut hosts.run.model, POD).unwrap();
         let told = release(&mut hosts).unwrap();
         assert!(told.contains("kept if it fails"), "{told}");
         while state(&hosts).is_in_progress() {
@@ -151,7 +150,7 @@ fn an_operator_who_discards_an_unsaved_volume_is_told_so() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.makes_offers = false;
     hosts.run.model.observed.offers.clear();
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(125);
     let told = discard(&mut hosts).unwrap();
     assert!(
@@ -176,7 +175,7 @@ fn a_volume_is_saved_only_while_the_catalog_has_its_backup() {
         unread.contains("it was deleted") && advises_saving(&hosts),
         "{unread}"
     );
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(10);
     assert!(matches!(state(&hosts), VolumeState::Saved(_)));
 }
@@ -220,46 +219,31 @@ fn a_deleted_volume_does_not_return_when_its_backup_is_lost() {
 fn the_next_scheduler_calls_a_volume_saved_once_it_has_found_the_backup() {
     let mut hosts = restart_scheduler(&saved());
     assert!(state(&hosts).is_in_progress() && hosts.exported.is_empty());
-    assert_eq!(state(&hosts).backups()[0].id, "of-5");
+    assert!(hosts.run.model.state.backups_of_copies().eq(["of-5"]));
     check_backup(&mut hosts, Ok(()));
     assert!(matches!(state(&hosts), VolumeState::Saved(_)));
 }
 
 #[test]
-fn a_restart_of_the_scheduler_fails_a_save_and_withdraws_the_release() {
-    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
-    retained::save(&mut hosts.run.model, POD).unwrap();
-    release(&mut hosts);
-    let hosts = restart_scheduler(&hosts);
-    let unread = hosts.condition(Code::VolumeUnread).to_string();
-    assert!(unread.contains("restarted during the save"), "{unread}");
-    assert!(hosts.destroyed.is_empty());
-}
-
-#[test]
-fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
-    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
-    let state = &mut hosts.run.model.state;
-    let volume = state.edit_unread_volumes().pop_first().unwrap();
-    let end = serde_json::json!({"term": 2, "index": 40});
-    let entry = serde_json::json!({
-        "cluster_id": "7", "replaced_by": null, "read_quorum": 1, "is_released": true, "upload": null,
-        "copies": [{"reservation_id": volume, "is_voter": false, "reached": 0, "is_corrupt": false, "found": ["a", end]}],
-        "releases": [{"Copy": {"owner": {"cluster_id": "7", "member_id": "a"}, "log_end": end}}],
-        "failures": {"in_a_row": 0, "last": null, "retry_at": null},
-    });
-    state
-        .edit_replaced()
-        .push(serde_json::from_value(entry).unwrap());
-    hosts.pass(3);
-    assert!(advises_saving(&hosts) && hosts.run.model.state.replaced().is_empty());
+fn the_next_scheduler_continues_a_save_and_destroys_nothing_before_its_end() {
+    for store_error in [None, Some("the store is full")] {
+        let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+        save::request(&mut hosts.run.model, POD).unwrap();
+        release(&mut hosts);
+        let mut next = retaining(&[Host::new(1, EARLIER, 40)]);
+        (next.run.model.state, next.store_error) =
+            (hosts.run.model.state.clone(), store_error);
+        next.pass(60);
+        assert_eq!(next.exported, [(5, EARLIER)].into());
+        assert_eq!(next.destroyed.is_empty(), store_error.is_some());
+    }
 }
 
 #[test]
 fn a_volume_without_data_is_called_empty_only_after_it_was_read() {
     let mut hosts = retaining(&[Host::new(1, 0, 0)]);
     assert_eq!(state(&hosts), VolumeState::Unread);
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(10);
     assert_eq!(state(&hosts), VolumeState::Empty);
     assert!(hosts.condition(Code::VolumeKept).cause.contains("is empty"));
@@ -273,7 +257,7 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_discarded() 
     };
     let mut hosts = retaining(&[absent]);
     assert!(matches!(
-        retained::save(&mut hosts.run.model, POD),
+        save::request(&mut hosts.run.model, POD),
         Err(SaveError::AgentAway(_))
     ));
     let plan = PlanName::Decommission;
@@ -287,10 +271,10 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_discarded() 
         "{refusal}"
     );
     discard(&mut hosts);
-    assert_eq!(hosts.run.model.state.abandoned()[0].fate, Fate::GiveBack);
+    assert!(hosts.run.model.state.left_volumes()[0].is_given_up());
 
     let mut hosts = retaining(&[absent, Host::new(1, 0, 0)]);
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(10);
     assert!(!advises_saving(&hosts));
     assert!(
@@ -304,7 +288,7 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_discarded() 
 #[test]
 fn the_request_ends_when_the_host_is_lost() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.power_off(5);
     let unread = hosts.condition(Code::VolumeUnread).to_string();
     assert!(unread.contains("bring back agent 10.0.0.5"), "{unread}");
@@ -315,7 +299,7 @@ fn the_request_ends_when_the_host_is_lost() {
 fn a_failed_upload_is_reported_as_soon_as_the_save_ends() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.store_error = Some("the store is full");
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    save::request(&mut hosts.run.model, POD).unwrap();
     let is_saving = |hosts: &Hosts| {
         let mut conditions = hosts.conditions.iter();
         conditions.any(|condition| condition.code == Code::SavingReplacedData)
@@ -335,10 +319,10 @@ fn the_save_of_a_volume_that_was_never_confirmed_has_its_condition() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.makes_offers = false;
     hosts.run.model.observed.offers.clear();
-    let former = &mut hosts.run.model.state.edit_abandoned()[0];
-    (former.fate, former.placement.stage) =
-        (Fate::GiveBack, PlacementStage::Requested(NOW));
-    retained::save(&mut hosts.run.model, POD).unwrap();
+    let left = hosts.run.model.state.edit_left_volumes();
+    left[0] = left[0].clone().unused();
+    left[0].edit_placement().stage = PlacementStage::Requested(NOW);
+    save::request(&mut hosts.run.model, POD).unwrap();
     hosts.pass(1);
     let saving = hosts.condition(Code::SavingReplacedData);
     assert_eq!(saving.pod(), Some(POD));

@@ -198,7 +198,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
         for pod in [1, 2].map(SlotName::of) {
             let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
             *slot.edit_launch() = None;
-            slot.edit_placement().as_mut().unwrap().notes.host_gone = true;
+            slot.edit_placement().notes.host_gone = true;
         }
         tell(&mut run, 0, false);
         run.model.observe_at(Observation::Backups(newest), run.now);
@@ -239,7 +239,7 @@ fn sole_survivor_with(backups: StoredBackups) -> Run {
     for pod in [1, 2].map(SlotName::of) {
         let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_launch() = None;
-        slot.edit_placement().as_mut().unwrap().notes.host_gone = true;
+        slot.edit_placement().notes.host_gone = true;
     }
     tell(&mut run, 0, false);
     let now = MonotonicTime::new(run.now, Duration::ZERO);

@@ -4,15 +4,16 @@ use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequ
 use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
 use etcd_planner::model::offer::Bundle;
 use etcd_planner::model::state::MemberData;
-use etcd_planner::model::state::{
-    AbandonedPlacement, Fate, Paused, RestoreSource, RestoreStage,
-};
+use etcd_planner::model::state::{Paused, RestoreSource, RestoreStage, Volume};
 use etcd_planner::view::notes::notes;
 use etcd_planner::{Decision, Effect};
 
 use super::resizing::{Run, whole};
 use super::*;
+use crate::observing::ObserveAt;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::Initiator;
+use etcd_planner::model::state::{Custody, DataCopy, VolumeBackup};
 
 const MB: u64 = 1 << 20;
 
@@ -152,7 +153,11 @@ impl Run {
         let before = run.model.state.clone();
         let mut state = run.decides().state;
         let restore = state.restore().cloned();
+        let volumes: Vec<Volume> = state.volumes().cloned().collect();
         *state.edit_slots() = before.slots().clone();
+        for volume in volumes {
+            *state.edit_volume(volume.id()) = volume.clone();
+        }
         *state.edit_cluster() = before.cluster().clone();
         state.edit_cluster().set_restore(restore);
         state.edit_cluster().edit_restore().stage = RestoreStage::Complete;
@@ -184,20 +189,32 @@ impl Run {
     }
 
     pub(super) fn upload_ends(&mut self, result: Result<(), String>) {
-        let secret = self.model.state.replaced()[0]
-            .upload
-            .clone()
-            .unwrap()
-            .secret;
-        let cluster_id = ClusterId(1);
-        self.model.apply(
-            Event::ReplacedDataReceived {
-                cluster_id,
-                secret,
-                result,
-            },
-            self.now,
-        );
+        let secret = self.model.state.export().unwrap().upload.secret.clone();
+        let result = result.map(|()| safety_backup(&secret));
+        self.model
+            .apply(Event::UploadEnded { secret, result }, self.now);
+    }
+
+    /// The pods whose executors are told to delete a copy.
+    fn releases(&mut self) -> Vec<u16> {
+        let requests = self.requests().into_iter();
+        requests
+            .filter(|(_, request)| !request.releases.is_empty())
+            .map(|(pod, _)| pod)
+            .collect()
+    }
+
+    /// The copies that the table has on a pod's volume.
+    pub(super) fn copies(&mut self, pod: u16) -> &mut Vec<DataCopy> {
+        let volume = ReservationId(format!("r-{pod}"));
+        &mut self.model.state.edit_volume(&volume).edit_contents().copies
+    }
+}
+
+fn safety_backup(id: &str) -> VolumeBackup {
+    VolumeBackup {
+        id: id.to_owned(),
+        is_database_only: false,
     }
 }
 
@@ -359,7 +376,7 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
         ([Some((2, 9)), None, Some((2, 10))], 20, None),
     ] {
         let mut run = Run::restored();
-        run.model.state.edit_replaced()[0].copies[0].reached = reached;
+        run.copies(0)[0].origin.reached = reached;
         for (pod, end) in (0..).zip(ends) {
             end.into_iter().for_each(|end| run.keeps(pod, end));
         }
@@ -370,8 +387,8 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
 #[test]
 fn a_learner_may_have_been_promoted() {
     let mut run = Run::restored();
-    let data = &mut run.model.state.edit_replaced()[0];
-    (data.read_quorum, data.copies[2].is_voter) = (1, false);
+    run.model.state.edit_replaced()[0].read_quorum = 1;
+    run.copies(2)[0].origin.is_voter = false;
     // Of two voters, either would have every write.
     run.keeps(0, (2, 9));
     run.wait(60);
@@ -400,15 +417,14 @@ fn data_is_kept_and_named_until_a_backup_has_it() {
         "{note}"
     );
     let requests = run.requests();
-    assert!(requests.values().all(|it| it.released.is_empty()));
+    assert!(requests.values().all(|it| it.releases.is_empty()));
     assert!(
         requests[&1].export.is_some(),
         "the next attempt uses another copy"
     );
 
     run.upload_ends(Ok(()));
-    let released: Vec<_> = run.requests().into_values().map(|it| it.released).collect();
-    assert_eq!(released, [[ClusterId(1)]; 3]);
+    assert_eq!(run.releases(), [0, 1, 2]);
     (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
     assert_eq!(run.decides().state.replaced(), []);
     assert!(notes(&run.model).is_empty() && run.restore_plan().errors.is_empty());
@@ -439,26 +455,17 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
         .cloned()
         .unwrap();
     old.reservation_id = ReservationId("former".into());
-    run.model.state.edit_replaced()[0].copies[0].reservation_id =
-        old.reservation_id.clone();
-    run.model
-        .state
-        .edit_abandoned()
-        .push(AbandonedPlacement::new(
-            etcd_launch::PodIndex(0),
-            old,
-            NOW,
-            "replaced",
-            Fate::Keep,
-        ));
+    let mut old = Volume::left_by(etcd_launch::PodIndex(0), old, NOW, "replaced");
+    old.edit_contents().copies = std::mem::take(run.copies(0));
+    run.model.state.edit_left_volumes().push(old);
     (0..3).for_each(|pod| {
         run.model.see(SlotName::of(pod), |it| {
             it.set_healthy_since(Some(Timestamp(1)))
         })
     });
-    assert_eq!(run.decides().state.abandoned()[0].fate, Fate::Keep);
+    assert!(run.decides().state.left_volumes()[0].awaits_replacement());
     run.model.apply(Event::KeptDataDiscarded, run.now);
-    assert_eq!(run.decides().state.abandoned()[0].fate, Fate::Superseded);
+    assert!(run.decides().state.left_volumes()[0].is_unowned());
 }
 
 /// It had blocked the clients and saved their data before it persisted this state.
@@ -485,8 +492,11 @@ fn a_learner_with_the_last_copy_is_saved() {
             Membership::Learner(learner.membership().enrolled().unwrap().clone());
     });
     let state = run.decides().state;
-    let copies = state.unsaved().flat_map(|data| &data.copies);
-    let volumes: Vec<&str> = copies.map(|copy| copy.reservation_id.0.as_str()).collect();
+    let copies = state.copies_of(&state.replaced()[0]);
+    let volumes: Vec<&str> = copies
+        .iter()
+        .map(|(volume, _)| volume.id().0.as_str())
+        .collect();
     assert_eq!(volumes, ["r-1"]);
 }
 
@@ -515,7 +525,7 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
 #[test]
 fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
     let mut run = Run::restored();
-    run.model.state.edit_replaced()[0].copies.truncate(1);
+    (1..3).for_each(|pod| run.copies(pod).clear());
     run.keeps(0, (2, 20));
     assert_eq!(run.exporter(), Some(0));
     run.keeps(1, (2, 30));
@@ -531,18 +541,17 @@ fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
 fn an_upload_that_was_given_up_releases_nothing() {
     for has_next_upload_begun in [false, true] {
         let mut run = Run::restored();
-        run.model.state.edit_replaced()[0].copies.truncate(1);
+        (1..3).for_each(|pod| run.copies(pod).clear());
         run.keeps(0, (2, 20));
         assert_eq!(run.exporter(), Some(0));
-        run.model.state.edit_replaced()[0].upload = None;
+        run.copies(0)[0].custody = Custody::Unsaved;
         run.keeps(1, (2, 30));
         if has_next_upload_begun {
             assert_eq!(run.exporter(), Some(1));
         }
-        let late = Event::ReplacedDataReceived {
-            cluster_id: ClusterId(1),
+        let late = Event::UploadEnded {
             secret: "that of the first upload".into(),
-            result: Ok(()),
+            result: Ok(safety_backup("late")),
         };
         run.model.apply(late, run.now);
         assert_eq!(run.model.state.unsaved().count(), 1);
@@ -669,7 +678,8 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
         }
     });
     set_forming(&mut run.model);
-    assert_eq!(run.decides().state.replaced()[0].copies.len(), 3);
+    let state = run.decides().state;
+    assert_eq!(state.copies_of(&state.replaced()[0]).volume_count(), 3);
 }
 
 #[test]
@@ -721,27 +731,37 @@ fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
 #[test]
 fn a_release_without_a_position_is_saved_again() {
     let mut run = Run::restored();
-    run.model.state.edit_replaced()[0].is_released = true;
+    run.model.state.edit_replaced()[0].secured = Some(LogPosition::default());
     (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
     assert!(run.exporter().is_some());
     run.upload_ends(Ok(()));
-    assert!(
-        run.requests()
-            .values()
-            .map(|request| &request.released)
-            .eq([&[ClusterId(1)]; 3])
-    );
+    assert_eq!(run.releases(), [0, 1, 2]);
 }
 
 #[test]
 fn only_expendable_copies_are_discarded_when_saving_fails() {
     let mut run = Run::restored();
-    run.model.state.edit_replaced()[0].copies[0].is_expendable = true;
+    run.copies(0)[0].origin.is_expendable = true;
     (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
     for _ in 0..3 {
-        assert!(run.model.state.replaced()[0].releases.is_empty());
+        assert!(run.model.state.replaced()[0].secured.is_none());
         assert!(run.exporter().is_some());
         run.upload_ends(Err("the store is down".into()));
     }
     assert!(run.requests().keys().eq([&0]));
+}
+
+#[test]
+fn a_copy_whose_safety_backup_is_lost_stays_and_is_saved_again() {
+    let mut run = Run::restored();
+    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
+    assert!(run.exporter().is_some());
+    run.upload_ends(Ok(()));
+    let id = run.model.state.backups_of_copies().next().unwrap().clone();
+    let checks = [(id, Err("it was deleted".to_owned()))].into();
+    run.model
+        .observe_at(Observation::VolumeBackups(checks), run.now);
+    assert!(run.releases().is_empty() && run.exporter().is_some());
+    run.upload_ends(Ok(()));
+    assert_eq!(run.releases(), [0, 1, 2]);
 }

@@ -83,8 +83,9 @@ fn a_safety_backup_is_promised_only_if_the_volumes_have_it() {
     {
         model
             .state
-            .edit_volume_faults()
-            .insert(ReservationId(format!("r-{index}")), VolumeFault::Missing);
+            .edit_volume(&ReservationId(format!("r-{index}")))
+            .edit_fault()
+            .replace(VolumeFault::Missing);
         for without_saving in [false, true] {
             let remarks = request_restore(&model, without_saving).unwrap();
             assert!(
@@ -131,7 +132,7 @@ fn only_a_lost_member_is_placed_at_the_old_size() {
             .unwrap();
         (
             *slot.edit_membership(),
-            *slot.edit_placement(),
+            *slot.edit_volume(),
             *slot.edit_launch(),
             *slot.edit_deployed(),
         ) = (Membership::Absent, None, None, deployed);

@@ -73,7 +73,7 @@ fn members_come_first() {
         .unwrap();
     (
         *pod.edit_membership(),
-        *pod.edit_placement(),
+        *pod.edit_volume(),
         *pod.edit_launch(),
     ) = (Membership::Absent, None, None);
     run.model.apply(asked(), NOW);

@@ -194,7 +194,7 @@ mod tests {
         let mut state = samples::formed_state();
         let mut pods = state.edit_slots().values_mut();
         let mut place = |role: &str| {
-            let placement = pods.next().unwrap().edit_placement().as_mut().unwrap();
+            let placement = pods.next().unwrap().edit_placement();
             placement.role = Some(role.to_owned());
             placement.agent_id = AgentId("elsewhere".into());
         };

@@ -366,7 +366,7 @@ fn format_1_stays_readable() {
     );
     assert_eq!(pod.placement().unwrap().hostname.0, "agent-0.example");
     assert_eq!(state.slots().values().count(), 3);
-    assert_eq!(state.abandoned().len(), 1);
+    assert_eq!(state.left_volumes().len(), 1);
 }
 
 /// Frozen, too.
@@ -471,7 +471,7 @@ fn the_release_before_start_options_goes_on() {
     let Model { target, state, .. } = beginning.model;
     assert_eq!((target.members, target.user.as_str()), (5, "etcd"));
     assert_eq!(state.framework_user(), Some("root"));
-    let abandoned = state.abandoned().iter().map(|place| &place.placement);
+    let abandoned = state.left_volumes().iter().map(|place| place.placement());
     let of_pods = state.slots().values().filter_map(|pod| pod.placement());
     for place in of_pods.chain(abandoned) {
         assert_eq!(place.user.as_deref(), Some("root"));

@@ -7,9 +7,10 @@ use std::time::Duration;
 use etcd_api::What;
 use etcd_api::backups::{Backup, BackupList, BackupOverview};
 use etcd_backup::catalog::{Catalog, Latest, Trigger, Warning};
-use etcd_planner::changes::restore::retained::RetainedVolume;
+use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::model::inventory::BackupChecks;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::retained::{BackupChecks, VolumeState};
+use etcd_planner::view::volumes::Row;
 use tokio::time::{Instant, timeout};
 
 use super::full::FullBackups;
@@ -284,8 +285,9 @@ impl Monitor {
         let mut reported = BackupChecks::new();
         while !self.context.results.is_closed() {
             self.publish();
-            let checks =
-                check_backups(&self.repository.catalog(), self.context.volume_backups());
+            let published = self.context.published.borrow().clone();
+            let named = published.state.backups_of_copies().cloned().collect();
+            let checks = check_backups(&self.repository.catalog(), named);
             if checks != reported {
                 reported.clone_from(&checks);
                 let observation = Observation::VolumeBackups(checks);
@@ -301,7 +303,7 @@ impl Monitor {
     /// Lists the store before somebody relies on a saved volume, since a file can be deleted or cut short at any time.
     /// Returns false if a volume that counted as saved no longer does.
     pub(crate) async fn confirm_saved_volumes(&self) -> bool {
-        let mut volumes = self.context.retained_volumes.subscribe();
+        let mut volumes = self.context.volumes.subscribe();
         let saved = saved_backups(&volumes.borrow());
         if saved.is_empty() {
             return true;
@@ -311,7 +313,7 @@ impl Monitor {
         let mut defects = check_backups(&self.repository.catalog(), saved);
         defects.retain(|_, result| result.is_err());
         // `run` tells the planner.
-        let is_known = |volumes: &Vec<RetainedVolume>| {
+        let is_known = |volumes: &Vec<Row>| {
             saved_backups(volumes)
                 .iter()
                 .all(|id| !defects.contains_key(id))
@@ -359,10 +361,12 @@ impl Monitor {
     }
 }
 
-fn saved_backups(volumes: &[RetainedVolume]) -> BTreeSet<String> {
-    let states = volumes.iter().map(|volume| &volume.state);
-    let saved = states.filter(|state| matches!(state, VolumeState::Saved(_)));
-    let backups = saved.flat_map(VolumeState::backups);
+/// The backups of the retained volumes that count as saved.
+fn saved_backups(volumes: &[Row]) -> BTreeSet<String> {
+    let backups = volumes.iter().flat_map(|row| match &row.state {
+        VolumeState::Saved(backups) => backups.as_slice(),
+        _ => &[],
+    });
     backups.map(|backup| backup.id.clone()).collect()
 }
 

@@ -8,7 +8,7 @@ use etcd_api::backups::{Backup, BackupState, VerifiedMoment};
 use etcd_backup::catalog::TimelineInfo;
 use etcd_config::Options;
 use etcd_planner::Model;
-use etcd_planner::changes::restore::retained;
+use etcd_planner::view::volumes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -122,12 +122,9 @@ impl Backups {
         Ok(backups)
     }
 
-    /// Gives the planner the results of earlier saves. That has to precede any retention, since it pins their backups.
-    pub(crate) fn resume_saves(&self, model: &mut Model) {
-        retained::resume(model);
-        self.context
-            .retained_volumes
-            .send_replace(retained::volumes(model));
+    /// Publishes the volumes. That has to precede any retention, since it pins their backups.
+    pub(crate) fn publish_volumes(&self, model: &Model) {
+        self.context.volumes.send_replace(volumes::rows(model));
     }
 
     /// Runs as long as the event loop.

@@ -60,7 +60,7 @@ async fn published_on(etcd: &Etcd, port: u16, calendar: Timestamp) -> Published 
     cluster.cluster_id = ClusterId(status.cluster_id);
     cluster.since = calendar;
     for slot in published.state.edit_slots().values_mut() {
-        let placement = slot.edit_placement().as_mut().unwrap();
+        let placement = slot.edit_placement();
         (placement.address, placement.needs.client_port) = ("127.0.0.1".into(), port);
     }
     for probe in published.probes.values_mut() {

@@ -3,7 +3,7 @@
 
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::Event;
-use etcd_planner::changes::restore::retained::{self, SaveError};
+use etcd_planner::changes::volumes::save::{self, SaveError};
 use etcd_planner::commands::plan_commands;
 use etcd_planner::model::overrides::PlanName;
 use tokio::sync::oneshot;
@@ -82,7 +82,7 @@ impl EventLoop {
         self.apply(Event::Tick);
         let request = format!("save the retained volumes of {pod}");
         info!(%by, command = request, "an operator sent a command");
-        let answer = retained::save(&mut self.model, pod).map(|hosts| {
+        let answer = save::request(&mut self.model, pod).map(|hosts| {
             let hosts: Vec<String> = hosts.into_iter().map(|host| host.0).collect();
             format!(
                 "Saving the retained volume of {pod} on {}. See `status`.",

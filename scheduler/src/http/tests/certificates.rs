@@ -93,7 +93,7 @@ fn restarted_with_members_on(ports: [u16; 3], change: fn(&mut Model)) -> Service
     let launch_config = model.target.launch_config(TlsStage::On);
     for (slot, port) in model.state.edit_slots().values_mut().zip(ports) {
         *slot.edit_launch_config() = Some(launch_config.clone());
-        let placement = slot.edit_placement().as_mut().unwrap();
+        let placement = slot.edit_placement();
         placement.address = "127.0.0.1".into();
         placement.needs.client_port = port;
     }

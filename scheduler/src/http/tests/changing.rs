@@ -138,7 +138,7 @@ impl Changing {
             for slot in model.state.edit_slots().values_mut() {
                 *slot.edit_launch_config() =
                     Some(model.target.launch_config(model.target.tls));
-                let placement = slot.edit_placement().as_mut().unwrap();
+                let placement = slot.edit_placement();
                 placement.needs = model.target.needs;
                 placement.user = Some(model.target.user.clone());
             }

@@ -1,7 +1,6 @@
 //! `/v1/debug` and `/v2/debug`.
 
 use etcd_planner::model::offer::{AgentId, Hostname};
-use etcd_planner::model::state::Fate;
 use etcd_planner::turn::decision::{Judged, OfferOutcome};
 
 use super::*;
@@ -127,17 +126,13 @@ async fn task_statuses() {
 async fn reservations() {
     let mut model = samples::healthy_model();
     let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
-    let placement = pod.edit_placement().take().unwrap();
-    model.state.edit_abandoned().push(AbandonedPlacement {
-        pod: etcd_launch::PodIndex(1),
+    let placement = pod.edit_volume().take().unwrap().placement().clone();
+    model.state.edit_left_volumes().push(Volume::left_by(
+        etcd_launch::PodIndex(1),
         placement,
-        since: samples::NOW,
-        why: "its agent is gone".into(),
-        fate: Fate::Keep,
-        superseded: Default::default(),
-        partial_since: None,
-        absent_since: None,
-    });
+        samples::NOW,
+        "its agent is gone",
+    ));
     assert_eq!(
         Service::of(&model)
             .get("/v1/debug/reservations")

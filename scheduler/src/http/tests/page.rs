@@ -134,7 +134,7 @@ async fn the_browser_is_told_to_run_nothing_else() {
 async fn names_and_reasons_are_text() {
     let mut model = samples::healthy_model();
     let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
-    pod.edit_placement().as_mut().unwrap().hostname.0 = HTML.to_owned();
+    pod.edit_placement().hostname.0 = HTML.to_owned();
     let why = Cause::Silent(HTML.to_owned()).into();
     let waiting = BTreeMap::from([(SlotName::of(1), WaitingReason::NotHealthy { why })]);
     let published = Published::of(&model, waiting, None, samples::NOW);

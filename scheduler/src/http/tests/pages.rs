@@ -41,13 +41,12 @@ async fn endpoints() {
     let mut model = samples::healthy_model();
     // This member is still on the network of before.
     let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
-    pod.edit_placement().as_mut().unwrap().network =
-        Some(Network::Virtual(VirtualNetwork {
-            name: "dcos".into(),
-            labels: Vec::new(),
-            maps_ports: false,
-            dns_domain: "etcd.example.net".into(),
-        }));
+    pod.edit_placement().network = Some(Network::Virtual(VirtualNetwork {
+        name: "dcos".into(),
+        labels: Vec::new(),
+        maps_ports: false,
+        dns_domain: "etcd.example.net".into(),
+    }));
     let mut service = Service::of(&model);
     service.state.options = Arc::new(options);
     let endpoint = service.get("/v1/endpoints/api").await.json();

@@ -12,8 +12,8 @@ use etcd_planner::health::quorum;
 use etcd_planner::model::observed::TaskState;
 use etcd_planner::model::observed::{MesosLink, TaskSeen};
 use etcd_planner::model::state::{
-    Cluster, EndKind, Fate, Launch, Membership, PersistedState, Placement,
-    PlacementStage, Slot, Stage, StopCause,
+    Cluster, EndKind, Launch, Membership, PersistedState, Placement, PlacementStage,
+    Slot, Stage, StopCause,
 };
 use etcd_planner::words::Cause;
 
@@ -405,14 +405,13 @@ impl PodChange<'_> {
         let agent_id = place.agent_id.0.clone();
         let host = place.hostname.0.clone();
         let left = state
-            .abandoned()
+            .left_volumes()
             .iter()
-            .find(|left| left.placement.reservation_id == place.reservation_id);
+            .find(|left| *left.id() == place.reservation_id);
         let is_retained = left.is_some_and(|left| {
-            left.fate == Fate::KeepForOperator
-                && left.placement.stage == PlacementStage::Confirmed
+            left.awaits_operator() && left.placement().stage == PlacementStage::Confirmed
         });
-        let left = left.map(|left| &left.why);
+        let left = left.and_then(|left| Some(&left.departure()?.why));
         let avoided = state.avoided().get(&place.agent_id);
         if matches!(place.stage, PlacementStage::Requested(_)) {
             let why = avoided.map(|avoided| &avoided.why).or(left);

@@ -4,9 +4,7 @@ use etcd_launch::{Phase, Report};
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen, TaskState};
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::state::RestartRequest;
-use etcd_planner::model::state::{
-    AbandonedPlacement, AvoidedAgent, EndKind, Enrolled, Fate, LaunchEnd,
-};
+use etcd_planner::model::state::{AvoidedAgent, EndKind, Enrolled, LaunchEnd, Volume};
 use etcd_planner::{Model, WaitingReason};
 
 use super::narrator::*;
@@ -131,20 +129,16 @@ fn places() {
     use etcd_planner::model::state::PlacementStage;
     check(
         |model| {
-            let place = pod(model).edit_placement().as_mut().unwrap();
+            let place = pod(model).edit_placement();
             let old = place.clone();
             place.reservation_id = ReservationId("another".into());
             place.hostname.0 = "agent-9.example".into();
-            model.state.edit_abandoned().push(AbandonedPlacement {
-                pod: ONE.pod(),
-                placement: old,
-                since: samples::NOW,
-                why: "its agent is gone".into(),
-                fate: Fate::Keep,
-                superseded: Default::default(),
-                partial_since: None,
-                absent_since: None,
-            });
+            model.state.edit_left_volumes().push(Volume::left_by(
+                ONE.pod(),
+                old,
+                samples::NOW,
+                "its agent is gone",
+            ));
         },
         &[
             "etcd-1 no longer has its reservation on agent agent-1.example because its agent is gone",
@@ -153,11 +147,11 @@ fn places() {
     );
     // Never seen since it was asked for.
     let mut model = samples::healthy_model();
-    let place = pod(&mut model).edit_placement().as_mut().unwrap();
+    let place = pod(&mut model).edit_placement();
     place.stage = PlacementStage::Requested(samples::NOW);
     let agent_id = place.agent_id.clone();
     let before = samples::published(&model);
-    *pod(&mut model).edit_placement() = None;
+    pod(&mut model).set_placement(None);
     let avoided = AvoidedAgent {
         failures: 1,
         until: samples::NOW,
@@ -532,17 +526,16 @@ fn a_member_that_stops_for_a_restore_says_so() {
 fn the_volume_of_a_removed_pod_is_retained() {
     let mut model = samples::healthy_model();
     let before = samples::published(&model);
-    let placement = pod(&mut model).edit_placement().take().unwrap();
-    model.state.edit_abandoned().push(AbandonedPlacement {
-        pod: ONE.pod(),
-        placement,
-        since: samples::NOW,
-        why: "it was removed".into(),
-        fate: Fate::KeepForOperator,
-        superseded: Default::default(),
-        partial_since: None,
-        absent_since: None,
-    });
+    let placement = pod(&mut model)
+        .edit_volume()
+        .take()
+        .unwrap()
+        .placement()
+        .clone();
+    model.state.edit_left_volumes().push(
+        Volume::left_by(ONE.pod(), placement, samples::NOW, "it was removed")
+            .for_operator(),
+    );
     let told = lines(narrator().tell(&before, &samples::published(&model)));
     assert_eq!(
         told[0],

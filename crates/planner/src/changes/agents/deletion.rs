@@ -105,11 +105,11 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
     if let Some(pod) = pods_on(state, host).first() {
         return Err(why_there(*pod, &state.slots()[*pod]));
     }
-    let mut old = state.abandoned().iter();
-    if let Some(old) = old.find(|old| is_on(&old.placement, host)) {
+    let mut old = state.left_volumes().iter();
+    if let Some(old) = old.find(|old| is_on(old.placement(), host)) {
         return Err(match state.kept_for_operator().any(|it| it == old) {
-            true => HostNeeded::HasKeptVolume(old.pod.slot()),
-            false => HostNeeded::HasOldVolume(old.pod.slot()),
+            true => HostNeeded::HasKeptVolume(old.pod().slot()),
+            false => HostNeeded::HasOldVolume(old.pod().slot()),
         });
     }
     see_nothing_reserved(model, host)?;

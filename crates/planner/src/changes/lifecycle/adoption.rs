@@ -27,9 +27,9 @@ use crate::model::offer::{Hostname, Offer};
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::programs::EtcdVersion;
+use crate::model::state::{Departure, Volume};
 use crate::model::state::{
-    AbandonedPlacement, Enrolled, Fate, Launch, Membership, PersistedState, Placement,
-    Slot, TargetId,
+    Enrolled, Launch, Membership, PersistedState, Placement, Slot, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -106,10 +106,9 @@ fn take_over(
         .cluster_mut()
         .apply(ClusterInput::MembersNamed(newest.cluster_id, now));
     // Of a pod's places on unreachable agents, the first is taken for its member's. A replaced host's task is older.
-    let mut places: Vec<PlaceFound> =
-        found.places.iter().cloned().map(without_notes).collect();
+    let mut places: Vec<Volume> = volumes(found).map(without_notes).collect();
     places.sort_by_key(|place| {
-        let is_unreachable = place.placement.address.is_empty();
+        let is_unreachable = place.placement().address.is_empty();
         Reverse(
             task_in(found, place)
                 .filter(|_| is_unreachable)
@@ -127,9 +126,15 @@ fn take_over(
     }
 }
 
+/// The rows of the volumes that Mesos lists.
+fn volumes(found: &Found) -> impl Iterator<Item = Volume> {
+    let places = found.places.iter();
+    places.map(|place| Volume::found(place.pod, place.placement.clone()))
+}
+
 /// What a volume was thought to have no longer matters once a quorum has named the members.
-fn without_notes(mut place: PlaceFound) -> PlaceFound {
-    place.placement.notes.holds = None;
+fn without_notes(mut place: Volume) -> Volume {
+    place.placement_mut().notes.holds = None;
     place
 }
 
@@ -137,16 +142,16 @@ fn without_notes(mut place: PlaceFound) -> PlaceFound {
 fn assign_slots(
     state: &mut PersistedState,
     answer: &MemberAnswer,
-    mut places: Vec<PlaceFound>,
+    mut places: Vec<Volume>,
     now: Timestamp,
-    slot_of: impl Fn(&MemberSeen, Option<PlaceFound>) -> Slot,
+    slot_of: impl Fn(&MemberSeen, Option<Volume>) -> Slot,
 ) {
     let mut members: BTreeMap<SlotName, Vec<Slot>> = BTreeMap::new();
     for member in &answer.members {
         let named = SlotName::of_task_name(&member.name);
         let place = take_place(&mut places, member, named);
         // A member without either was added by hand.
-        if let Some(pod) = place.as_ref().map(|place| place.pod.slot()).or(named) {
+        if let Some(pod) = place.as_ref().map(|place| place.pod().slot()).or(named) {
             members.entry(pod).or_default().push(slot_of(member, place));
         }
     }
@@ -154,7 +159,10 @@ fn assign_slots(
     for (pod, members) in members {
         enter(state, pod, members, now);
     }
-    *state.abandoned_mut() = places.into_iter().map(|it| left_over(it, now)).collect();
+    state.take_left_volumes(|_| true);
+    for volume in places {
+        state.leave_volume(volume, without_member(now));
+    }
 }
 
 /// Whether a member that answers has no task in the state. Its task would be killed.
@@ -170,9 +178,7 @@ fn begin(
     now: Timestamp,
 ) -> PersistedState {
     let mut state = PersistedState::adopting(target_id.clone(), found, now);
-    for place in &found.places {
-        state.mark_unread(&place.placement.reservation_id);
-    }
+
     if target.tls.has_certificates() {
         state.doubt_authentication();
     }
@@ -197,13 +203,13 @@ fn without_quorum(
             .apply(ClusterInput::Select(answer.cluster_id));
     }
 
-    let is_reachable = |place: &PlaceFound| !place.placement.address.is_empty();
-    let mut places: Vec<&PlaceFound> = found.places.iter().collect();
+    let is_reachable = |place: &Volume| !place.placement().address.is_empty();
+    let mut places: Vec<Volume> = volumes(found).collect();
     places.sort_by_key(|place| {
         let task = task_in(found, place);
         Reverse(task.map(|task| (is_reachable(place), task.since)))
     });
-    for place in places {
+    for place in &places {
         let task = task_in(found, place);
         let mut slot = unknown_slot(place.clone(), task, (target_id, target), now);
         // An etcd that has answered may serve clients. One that starts may found a new cluster.
@@ -212,12 +218,12 @@ fn without_quorum(
         }
         // A member that was being replaced runs beside its successor.
         let runs_too = task.is_some() && is_reachable(place);
-        if !state.slots().has(place.pod.slot()) {
-            state.slots_mut().insert(place.pod, slot);
-        } else if runs_too && !state.slots().has(place.pod.slot().leaving()) {
+        if !state.slots().has(place.pod().slot()) {
+            state.slots_mut().insert(place.pod(), slot);
+        } else if runs_too && !state.slots().has(place.pod().slot().leaving()) {
             state
                 .slots_mut()
-                .insert(place.pod, slot.into_predecessor(now));
+                .insert(place.pod(), slot.into_predecessor(now));
         } else {
             retain(&mut state, place.clone(), now);
         }
@@ -238,13 +244,12 @@ pub(super) fn slot_without_volume(generation: PodGeneration) -> Slot {
 }
 
 /// Keeps a volume that has no slot, and whose data nobody has saved.
-pub(super) fn retain(state: &mut PersistedState, mut place: PlaceFound, now: Timestamp) {
-    place.placement.keep_host_gone();
-    state.mark_unread(&place.placement.reservation_id);
-    state.abandoned_mut().push(AbandonedPlacement {
-        fate: Fate::KeepForOperator,
-        ..left_over(place, now)
-    });
+pub(super) fn retain(state: &mut PersistedState, mut volume: Volume, now: Timestamp) {
+    volume.placement_mut().keep_host_gone();
+    volume.mark_unread();
+    state
+        .leave_volume(volume, without_member(now))
+        .retain_for_operator();
 }
 
 /// Retains the service's volumes that the state lacks, if they may have the newest data: their agents were away during an
@@ -273,7 +278,8 @@ pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
         return;
     }
     for place in places {
-        retain(&mut model.state, place, model.clock);
+        let volume = Volume::found(place.pod, place.placement);
+        retain(&mut model.state, volume, model.clock);
         model.inventory.grown_at = model.clock;
         // An offer may have shown it first. Those that stay unknown are offered again.
         model.observed.unknown_reservations.clear();
@@ -307,15 +313,18 @@ pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> boo
 
 /// The slot of whichever member the volume names.
 pub(super) fn unknown_slot(
-    place: PlaceFound,
+    place: Volume,
     task: Option<&TaskFound>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Slot {
-    let (address, port) = (&place.placement.address, place.placement.needs.peer_port);
+    let (address, port) = (
+        &place.placement().address,
+        place.placement().needs.peer_port,
+    );
     let member = MemberSeen {
         member_id: UNKNOWN_MEMBER,
-        name: place.pod.task_name(),
+        name: place.pod().task_name(),
         peer_urls: vec![format!("{}://{address}:{port}", target.tls.peer_scheme())],
         is_learner: false,
     };
@@ -348,17 +357,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     if !old.is_adopting() || !answer.linearizable {
         return;
     }
-    let places = old
-        .slots()
-        .values()
-        .filter_map(|it| Some((it.pod(), it.placement().cloned()?)));
-    let left = old
-        .abandoned()
-        .iter()
-        .map(|it| (it.pod, it.placement.clone()));
-    let places = places
-        .chain(left)
-        .map(|(pod, placement)| without_notes(PlaceFound { pod, placement }));
+    let places = old.volumes().cloned().map(without_notes);
     let mut learned = old.clone();
     learned
         .cluster_mut()
@@ -383,7 +382,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
             .holds
             .is_some_and(|holds| holds.cluster_id != answer.cluster_id);
         if let Some(placement) = slot.placement().filter(|_| is_of_other_cluster) {
-            learned.mark_unread(&placement.reservation_id);
+            learned.change_volume(&placement.reservation_id, Volume::mark_unread);
         }
     }
     // Former members have started, too. Mesos has told of their tasks before.
@@ -445,42 +444,45 @@ fn judge_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdo
 /// The place of a member: the one at its peer URL, or one of its pod on a lost agent, whose
 /// address nobody knows.
 fn take_place(
-    places: &mut Vec<PlaceFound>,
+    places: &mut Vec<Volume>,
     member: &MemberSeen,
     named: Option<SlotName>,
-) -> Option<PlaceFound> {
-    let is_at_url = |place: &PlaceFound| {
-        let (address, port) = (&place.placement.address, place.placement.needs.peer_port);
+) -> Option<Volume> {
+    let is_at_url = |place: &Volume| {
+        let (address, port) = (
+            &place.placement().address,
+            place.placement().needs.peer_port,
+        );
         let own = format!("http://{address}:{port}");
         member
             .peer_urls
             .iter()
             .any(|url| is_same_address(url, &own))
     };
-    let is_lost = |place: &PlaceFound| {
-        place.placement.address.is_empty() && Some(place.pod.slot()) == named
+    let is_lost = |place: &Volume| {
+        place.placement().address.is_empty() && Some(place.pod().slot()) == named
     };
     let at = places.iter().position(is_at_url);
     let mut place = places.remove(at.or_else(|| places.iter().position(is_lost))?);
-    if place.placement.address.is_empty()
+    if place.placement().address.is_empty()
         && let Some(url) = member.peer_urls.first()
     {
         let address = url.split_once("://").map_or(url.as_str(), |(_, it)| it);
         let address = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        place.placement.address = address.to_owned();
-        place.placement.hostname = Hostname(address.to_owned());
+        place.placement_mut().address = address.to_owned();
+        place.placement_mut().hostname = Hostname(address.to_owned());
     }
     Some(place)
 }
 
-fn task_in<'f>(found: &'f Found, place: &PlaceFound) -> Option<&'f TaskFound> {
-    let id = &place.placement.reservation_id;
+fn task_in<'f>(found: &'f Found, place: &Volume) -> Option<&'f TaskFound> {
+    let id = &place.placement().reservation_id;
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
 
 fn slot(
     member: &MemberSeen,
-    place: Option<PlaceFound>,
+    place: Option<Volume>,
     task: Option<&TaskFound>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
@@ -519,8 +521,8 @@ fn slot(
     } else {
         Membership::Voter(enrolled)
     };
-    let placement = place.map(|place| place.placement);
-    let mut slot = Slot::adopted(generation, membership, placement, launch);
+
+    let mut slot = Slot::adopted(generation, membership, place, launch);
     slot.set_launch_config(Some(target.launch_config(tls)));
     slot.note(|place| place.was_used = !member.is_learner);
     slot
@@ -546,13 +548,10 @@ fn enter(
     }
 }
 
-/// A place without a member. It may be kept for a pod that has none.
-fn left_over(place: PlaceFound, now: Timestamp) -> AbandonedPlacement {
+/// A volume without a member is kept for a pod that may have none.
+fn without_member(now: Timestamp) -> Departure {
     let why = cause!("found without a member").to_string();
-    AbandonedPlacement {
-        superseded: BTreeSet::from([SupersededIdentity::ANY]),
-        ..AbandonedPlacement::new(place.pod, place.placement, now, &why, Fate::Keep)
-    }
+    Departure::new(now, &why, BTreeSet::from([SupersededIdentity::ANY]), true)
 }
 
 /// Learns from offers what was not known of places on lost agents.

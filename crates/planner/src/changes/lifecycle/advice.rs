@@ -7,9 +7,8 @@ use etcd_launch::SlotName;
 use super::backup_comparison::{self, Uncertainty};
 use super::reseed;
 use super::selection::{self, Doubt, Selection};
-use crate::changes::restore::{
-    RestoreRefusal, judge, judge_member, judge_unsaved, retained,
-};
+use crate::changes::restore::{RestoreRefusal, judge, judge_member, judge_unsaved};
+use crate::changes::volumes::save::{self, VolumeState};
 use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume, idle};
 use crate::health::quorum_loss::{self, Outage};
 use crate::health::{links, quorum};
@@ -157,9 +156,13 @@ fn newest<'r>(
 /// Whether a retained copy has no command left while a voter has data: it can then only be saved, and that has been tried.
 pub(super) fn is_spent(model: &Model, copy: &KnownCopy) -> bool {
     let volume = copy.volume().filter(|volume| volume.is_retained);
-    let state =
-        volume.and_then(|volume| model.inventory.retained.get(&volume.reservation));
-    state.is_some_and(|state| !state.is_in_progress()) && !idle::are_candidates(model)
+    let row = volume.and_then(|volume| model.state.volume(&volume.reservation));
+    let has_result = row.is_some_and(|row| {
+        let state = save::state(model, row);
+        matches!(state, VolumeState::Saved(_) | VolumeState::Empty)
+            || state.failure().is_some()
+    });
+    has_result && !idle::are_candidates(model)
 }
 
 /// Whether a member has to report its WAL before it can be ranked with a backup. etcd's own answer names the commit
@@ -255,7 +258,7 @@ pub(super) fn command(
             };
             if is_source {
                 judge_member(model, volume.pod, &[]).map(|()| Action::Reseed { pod })
-            } else if retained::can_be_saved(model, &volume.reservation) {
+            } else if save::can_be_saved(model, &volume.reservation) {
                 Ok(Action::SaveVolume { pod })
             } else {
                 Err(RestoreRefusal::DataUnusable(volume.pod))

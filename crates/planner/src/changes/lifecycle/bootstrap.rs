@@ -325,9 +325,9 @@ fn is_lost(slot: &Slot) -> bool {
 }
 
 fn why_lost(draft: &Draft<'_>, pod: SlotName) -> String {
-    let mut former = draft.state.abandoned().iter();
-    match former.rfind(|former| former.pod.slot() == pod) {
-        Some(former) => former.why.clone(),
+    let mut former = draft.state.left_volumes().iter();
+    match former.rfind(|former| former.pod().slot() == pod) {
+        Some(former) => former.departure().map_or("", |left| &left.why).to_owned(),
         None => Cause::PlaceGone.into(),
     }
 }

@@ -6,7 +6,8 @@ use crate::model::state::ClusterInput;
 use etcd_launch::{ClusterId, Phase, SlotName};
 
 use super::selection::{self, Selection};
-use super::{readers, slots};
+use super::slots;
+use crate::changes::volumes::readers;
 use crate::copies::{self, Access, Ranking, Volume};
 use crate::floor::stopping;
 use crate::health::quorum_loss;

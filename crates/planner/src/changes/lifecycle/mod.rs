@@ -22,7 +22,7 @@
 //!    the initial members, and the service is **bootstrapping** until one of them proves a quorum. With
 //!    `backup.restore_from=latest`, [`rebuild`] begins a restore instead.
 //! 2. **Adopting.** If there is one, [`adoption`] rebuilds the state. Without a quorum to ask, [`comparison`] and
-//!    [`readers`] have the volumes read, and [`selection`] decides which may start. In doubt, an operator chooses.
+//!    [readers](crate::changes::volumes::readers) have the volumes read, and [`selection`] decides which may start. In doubt, an operator chooses.
 //! 3. **Running.** Members come and go, and other modules look after them. If no quorum can return, [`advice`] names
 //!    the newest copy.
 //! 4. **Staging.** An operator has asked for a restore or a [`reseed`]. [`switching`] has the source checked and staged
@@ -39,7 +39,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod candidates;
 pub(crate) mod comparison;
 pub(crate) mod fencing;
-pub(crate) mod readers;
+
 pub(crate) mod rebuild;
 pub(crate) mod reseed;
 mod reseed_policy;
@@ -49,6 +49,7 @@ mod slots;
 pub(crate) mod switching;
 
 use crate::changes::restore::{jobs, saving, staging};
+use crate::changes::volumes::export;
 use crate::health::quorum_loss;
 use crate::model::state::{Lifecycle, SwitchStep};
 use crate::turn::draft::Draft;
@@ -66,7 +67,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     fencing::leave_absent_hosts(draft);
     rollback::keep_source_usable(draft);
     staging::forget_unneeded(draft);
-    saving::go_on(draft);
+    saving::forget_deleted(&mut draft.state);
+    export::advance(draft);
     jobs::ask(draft);
 }
 

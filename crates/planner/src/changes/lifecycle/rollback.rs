@@ -21,6 +21,7 @@ use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::state::{PersistedState, Restore, RestoreStage, Slot, SwitchStep};
 use crate::turn::draft::Draft;
+use etcd_launch::volume_jobs::KeptData;
 
 /// Returns whether there was anything to roll back. `why` becomes the plan's error.
 pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
@@ -64,10 +65,9 @@ pub(super) fn can_resume(state: &PersistedState) -> bool {
 }
 
 fn resume(state: &mut PersistedState, why: &str) {
-    let stopping = state.cluster().reported_id();
-    state
-        .replaced_mut()
-        .pop_if(|data| Some(data.cluster_id) == stopping);
+    if let Some(stopping) = state.cluster().reported_id() {
+        state.withdraw_stop(stopping);
+    }
     state
         .cluster_mut()
         .apply(ClusterInput::Resume(why.to_owned()));
@@ -128,7 +128,8 @@ pub(crate) fn rank_sources(model: &mut Model) {
     let has_all_writes = model.state.replaced().iter().any(|entry| {
         let is_of_entry =
             |source: &MemberData| source.identity.cluster_id == entry.cluster_id;
-        reported.iter().any(is_of_entry) && reported.len() >= entry.copies_to_read()
+        reported.iter().any(is_of_entry)
+            && reported.len() >= model.state.copies_of(entry).to_read()
     });
     let ranked = if has_all_writes {
         [reported, unreported].concat()
@@ -154,18 +155,18 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
         {
             continue;
         }
-        for copy in entry
-            .copies
-            .iter()
-            .filter(|copy| copy.is_voter && !copy.is_corrupt)
-        {
-            let kept = entry
-                .kept(copy)
-                .filter(|kept| !kept.lacks_wal && kept.log_end.index >= copy.reached);
-            let mut pods = state.slots().names();
-            let pod =
-                pods.find(|pod| state.reservation_of(*pod) == Some(&copy.reservation_id));
-            if let Some((pod, kept)) = pod.zip(kept) {
+        for (volume, copy) in state.copies_of(entry).iter() {
+            let origin = copy.origin;
+            let is_intact = |kept: &KeptData| {
+                origin.is_voter
+                    && !origin.is_corrupt
+                    && !kept.lacks_wal
+                    && kept.log_end.index >= origin.reached
+            };
+            if let Some((pod, kept)) = state
+                .slot_with(volume.id())
+                .zip(copy.found.filter(is_intact))
+            {
                 sources.push(MemberData {
                     slot: state.slots()[pod].id(),
                     identity: kept.owner,
@@ -215,7 +216,8 @@ fn better_source(draft: &Draft<'_>) -> Option<ClusterInput> {
         .collect();
     // With fewer, the absent hosts may have the only copies of a write.
     let has_all_writes = state.replaced().iter().any(|data| {
-        saving::is_source(state, data) && reachable.len() >= data.copies_to_read()
+        saving::is_source(state, data)
+            && reachable.len() >= state.copies_of(data).to_read()
     });
     let may_have_served = state.lifecycle().step() == Some(SwitchStep::Starting)
         && slot.is_some_and(|slot| slot.launch().is_some());

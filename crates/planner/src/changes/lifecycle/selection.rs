@@ -175,9 +175,9 @@ fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool
             // A slot has the volume of the pod's last task. The master knows a volume on an unreachable agent only by
             // its task, and not its ID.
             volume.is_retained
-                && state.abandoned().iter().any(|former| {
-                    former.placement.reservation_id == other.reservation
-                        && former.placement.volume_id.0.is_empty()
+                && state.left_volumes().iter().any(|former| {
+                    *former.id() == other.reservation
+                        && former.placement().volume_id.0.is_empty()
                 })
         } else {
             state.slots()[other.pod].launch().is_some()

@@ -4,23 +4,17 @@ use etcd_launch::{MemberId, SlotName, SupersededIdentity, TlsStage};
 
 use super::adoption;
 use crate::model::Model;
-use crate::model::adoption::PlaceFound;
 use crate::model::offer::ReservationId;
-use crate::model::state::{AbandonedPlacement, PersistedState, PlacementStage};
+use crate::model::state::{Departure, Volume};
+use crate::model::state::{PersistedState, PlacementStage};
 use crate::model::time::Timestamp;
-use crate::places::release_guard;
 use crate::turn::draft::Draft;
 use crate::words::Cause;
 
-fn take_retained(
-    state: &mut PersistedState,
-    volume: &ReservationId,
-) -> Option<AbandonedPlacement> {
-    let is_it = |former: &AbandonedPlacement| former.placement.reservation_id == *volume;
-    let position = state.abandoned().iter().position(is_it)?;
-    let mut former = state.abandoned_mut().remove(position);
-    former.placement.stage = PlacementStage::Confirmed;
-    Some(former)
+fn take_retained(state: &mut PersistedState, id: &ReservationId) -> Option<Volume> {
+    let mut volume = state.take_left_volumes(|volume| volume.id() == id).pop()?;
+    volume.placement_mut().stage = PlacementStage::Confirmed;
+    Some(volume)
 }
 
 /// Gives a retained volume a free slot of its pod, if there is one, and lets its member start there.
@@ -37,12 +31,9 @@ pub(super) fn assign_adopted(
         return;
     };
     let (model, now) = (draft.model, draft.now());
-    let place = PlaceFound {
-        pod: pod.pod(),
-        placement: former.placement,
-    };
+
     let mut slot =
-        adoption::unknown_slot(place, None, (&model.target_id, &model.target), now);
+        adoption::unknown_slot(former, None, (&model.target_id, &model.target), now);
     // TLS may have been switched since the adoption, and it has to reach the peer that is furthest behind.
     let launch_configs = draft.state.launch_configs_in_use();
     let behind = match model.target.tls {
@@ -91,12 +82,8 @@ fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
     let Some(slot) = state.slots_mut().remove(name) else {
         return;
     };
-    if let Some(placement) = slot.placement().cloned() {
-        let place = PlaceFound {
-            pod: slot.pod(),
-            placement,
-        };
-        adoption::retain(state, place, now);
+    if let Some(volume) = slot.volume().cloned() {
+        adoption::retain(state, volume, now);
     }
     if !name.is_leaving() {
         let empty = adoption::slot_without_volume(slot.generation().next());
@@ -137,16 +124,15 @@ pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &Reservati
     let superseded = slot.superseded().iter().copied().chain(ids).collect();
     let left = slot.reassign(source);
 
-    if let Some(placement) = left {
-        if has_had_member {
-            state.mark_unread(&placement.reservation_id);
-        }
+    if let Some(volume) = left {
         let why = cause!("a reseed has chosen another volume").to_string();
-        let fate = release_guard::fate_on_leaving(has_had_member);
-        state.abandoned_mut().push(AbandonedPlacement {
-            superseded,
-            ..AbandonedPlacement::new(pod.pod(), placement, now, &why, fate)
-        });
+        let volume = state.leave_volume(
+            volume,
+            Departure::new(now, &why, superseded, has_had_member),
+        );
+        if has_had_member {
+            volume.mark_unread();
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::copies::{self, Access};
 use crate::health::quorum;
 use crate::members::launch_config;
 use crate::model::effect::Effect;
-use crate::model::state::{PersistedState, ReplacedData, Restore, RestoreSource, Slot};
+use crate::model::state::{PersistedState, Restore, RestoreSource, Slot};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
@@ -185,7 +185,7 @@ fn awaited_member(
 fn stop(
     draft: &mut Draft<'_>,
     restore: &Restore,
-    replaced: ReplacedData,
+    replaced: saving::CurrentCluster,
     is_saved: bool,
 ) {
     let before = if draft.state.cluster().is_formed() {

@@ -11,12 +11,11 @@ use crate::members::giving_up;
 use crate::members::removal::DueRemovals;
 use crate::model::Model;
 use crate::model::effect::Effect;
+use crate::model::state::Departure;
 use crate::model::state::{
-    AbandonedPlacement, Fate, Membership, PersistedState, ReplaceMethod, Replacement,
-    Slot, StopCause,
+    Membership, PersistedState, ReplaceMethod, Replacement, Slot, StopCause,
 };
 use crate::places::giving_back;
-use crate::places::release_guard;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -76,19 +75,22 @@ fn remove_slot(model: &mut Model, pod: SlotName) {
     let Some(mut new) = model.state.slots_mut().remove_successor(pod.pod()) else {
         return;
     };
-    if let Some(placement) = new.vacate() {
-        let fate = release_guard::fate_on_leaving(placement.notes.was_used);
+    let had_voter = new.notes().was_used;
+    if let Some(volume) = new.vacate() {
         let why = Cause::OldMemberStays.to_string();
-        model.state.abandoned_mut().push(AbandonedPlacement {
-            superseded: new.superseded().clone(),
-            ..AbandonedPlacement::new(pod.pod(), placement, model.clock, &why, fate)
-        });
+        model.state.leave_volume(
+            volume,
+            Departure::new(model.clock, &why, new.superseded().clone(), had_voter),
+        );
     }
 }
 
 /// Whether the last replacement's volume is still needed. Another replacement would make such volumes pile up.
 pub(super) fn retains_volume(state: &PersistedState) -> bool {
-    state.abandoned().iter().any(|old| old.fate == Fate::Keep)
+    state
+        .left_volumes()
+        .iter()
+        .any(|old| old.awaits_replacement())
 }
 
 fn has_effect_in_flight(model: &Model, name: SlotName) -> bool {

@@ -8,11 +8,15 @@ use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
 
 use super::{saving, staging};
 use crate::changes::lifecycle::rollback;
+use crate::changes::volumes::export;
+use crate::health::quorum;
 use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::state::{Lifecycle, SwitchStep};
 use crate::model::time::Timestamp;
+use crate::places::release_guard::{self, ReleasePermit, Subject, Voters};
 use crate::turn::draft::Draft;
+use etcd_launch::volume_jobs::Release;
 
 /// Executors report changes by themselves, so this only makes up for lost messages.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
@@ -34,14 +38,9 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
             export: draft
                 .state
                 .reservation_of(pod)
-                .and_then(|volume| saving::job(&draft.state, volume)),
-            released: saving::released(&draft.state, pod)
-                .filter(|data| data.is_released)
-                .map(|data| data.cluster_id)
-                .collect(),
-            releases: saving::released(&draft.state, pod)
-                .flat_map(|data| data.releases.clone())
-                .collect(),
+                .and_then(|volume| export::job(&draft.state, volume)),
+            released: Vec::new(),
+            releases: releases(draft, pod),
         };
         let has_job = report(draft.model, pod)
             .is_some_and(|it| it.stage.is_some() || it.export.is_some());
@@ -56,7 +55,10 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         let is_needed = has_job
             || is_before_stop
             || request != VolumeRequest::default()
-            || saving::awaits_report(&draft.state, pod);
+            || draft
+                .state
+                .volume_of(pod)
+                .is_some_and(|volume| saving::awaits_report(&draft.state, volume));
         let launch = draft
             .slot(pod)
             .running()
@@ -85,6 +87,25 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
     }
 }
 
+/// The copies that the executor of a slot may delete now.
+fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
+    let copies = draft
+        .state
+        .volume_of(pod)
+        .into_iter()
+        .flat_map(|volume| &volume.contents().copies);
+    let permits = copies.filter_map(|copy| {
+        let voters = Voters::of(&draft.state, quorum::is_confirmed(draft.model));
+        release_guard::permit(
+            Subject::Copy(copy),
+            &draft.model.inventory.backup_checks,
+            &voters,
+        )
+        .ok()
+    });
+    permits.filter_map(ReleasePermit::into_release).collect()
+}
+
 /// What a volume has set aside is evidence of which cluster has replaced which.
 fn awaits_comparison(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.slot(pod).is_being_compared() && report(draft.model, pod).is_none()
@@ -92,13 +113,9 @@ fn awaits_comparison(draft: &Draft<'_>, pod: SlotName) -> bool {
 
 /// Whether staging or an upload has begun since the last request, or the member has started and set former data aside.
 fn is_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
-    let uploads = draft
-        .state
-        .replaced()
-        .iter()
-        .filter_map(|data| data.upload.as_ref());
-    uploads
-        .map(|upload| upload.since)
+    let upload = draft.state.export().map(|export| export.upload.since);
+    upload
+        .into_iter()
         .chain(draft.state.staging().map(|staging| staging.since))
         .chain(draft.model.seen(pod).answering_since())
         .any(|begun| asked < begun && begun <= draft.now())
@@ -109,10 +126,19 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
     let Some(pod) = pod.filter(|pod| model.runs(*pod)) else {
         return;
     };
-    // The data in place there is in no report, so that volume stays unread.
-    let is_compared = model.state.slots()[pod].is_being_compared();
-    if let Some(kept) = report.kept.as_ref().filter(|_| !is_compared) {
-        saving::note_kept(model, pod, kept);
+    // A member that is being stopped has not set its own data aside.
+    let is_stopping = model.state.cluster().phase() == MembersPhase::Stopping;
+    if let Some(kept) = report.kept.as_ref().filter(|_| !is_stopping)
+        && let Some(volume) = model.state.reservation_of(pod).cloned()
+    {
+        if model.state.slots()[pod].is_being_compared() {
+            // The data in place there is in no report, so that volume stays unread.
+            model.state.record_listing(&volume, kept);
+        } else {
+            model
+                .state
+                .record_set_aside(&volume, kept, model.target.members.into());
+        }
     }
     let now = model.clock;
     model.see(pod, |seen| seen.volume = Some((now, report)));
@@ -130,7 +156,7 @@ pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
 }
 
 /// How long an executor that was first asked at `since` has not answered this scheduler.
-pub(super) fn silence(draft: &Draft<'_>, pod: SlotName, since: Timestamp) -> Duration {
+pub(crate) fn silence(draft: &Draft<'_>, pod: SlotName, since: Timestamp) -> Duration {
     let heard = draft.model.seen(pod).volume.as_ref().map(|(at, _)| *at);
     let connected = draft.model.session().map(|it| it.since);
     draft

@@ -34,12 +34,9 @@ pub fn newer_data(
 pub(crate) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
     let state = &model.state;
     to_be_saved(state).map(|data| {
-        let current = state.slots().values().filter_map(|it| Some((it.pod(), it.placement()?)));
-        let places = current.chain(state.abandoned().iter().map(|it| (it.pod, &it.placement)));
-        let volumes: Vec<String> = places
-            .filter(|(_, place)| data.uncovered().any(|it| it.reservation_id == place.reservation_id))
-            .map(|(pod, place)| format!("{pod} on {}", place.hostname))
-            .collect();
+        let copies = state.copies_of(data);
+        let mut volumes: Vec<String> = copies.unsaved().map(|(volume, _)| format!("{} on {}", volume.pod(), volume.placement().hostname)).collect();
+        volumes.dedup();
         let (id, volumes) = (data.cluster_id, volumes.join(", "));
         let kept = format!(
             "The data from before a restore (cluster {id}) is in no backup yet. It is kept on the volumes \

@@ -27,7 +27,7 @@ pub fn safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
     let copies = saving::copies(model, &model.state, fenced, true);
     let intact = copies
         .iter()
-        .filter(|copy| copy.is_voter && copy.reached != u64::MAX)
+        .filter(|(_, origin)| origin.is_voter && origin.reached != u64::MAX)
         .count();
     let voters = quorum::voter_count(&model.state);
     if intact + quorum::majority(voters) > voters {

@@ -1,21 +1,13 @@
 //! Saves the data that a restore has replaced.
 //!
 //! Stopped members acknowledge nothing, so their volumes have every acknowledged write. Executors keep
-//! that data and report where each WAL ends. The executor with the newest one uploads it, and so on until the
-//! [ledger](ReplacedData::step) covers all copies.
+//! that data and report where each WAL ends. The [exporter](crate::changes::volumes::export) then saves the newest copy.
 
-mod upload;
+use etcd_launch::volume_jobs::{JobState, KeptData};
+use etcd_launch::{ClusterId, SlotName};
 
-pub(crate) use upload::job;
-
-use crate::model::state::MembersPhase;
-use etcd_launch::volume_jobs::{JobState, KeptData, Release};
-use etcd_launch::{ClusterId, SlotName, SupersededIdentity};
-
-use self::upload::{
-    begin_upload, follow_upload, may_upload, set_former_volumes_apart, state,
-};
 use super::preview;
+use crate::changes::volumes::export;
 use crate::copies;
 use crate::health::readings::Readings;
 use crate::health::{links, quorum};
@@ -23,8 +15,8 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::state::{
-    Clearance, DataCopy, Fate, LedgerInput, Lifecycle, PersistedState, PlacementStage,
-    ReplacedData, Restore, RestoreSource, Slot, VolumeFault,
+    Custody, Lifecycle, Origin, PersistedState, PlacementStage, ReplacedCluster, Restore,
+    RestoreSource, Slot, Successor, Volume, VolumeFault,
 };
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -32,12 +24,18 @@ use crate::words::WaitingReason;
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
 
+/// A cluster that a restore is about to stop, and the volumes on which its data is expected.
+pub(crate) struct CurrentCluster {
+    replaced: ReplacedCluster,
+    pub(crate) copies: Vec<(ReservationId, Origin)>,
+}
+
 /// The data that a restore or its rollback would replace now. A cluster that is
 /// still forming may serve clients already, unseen by the scheduler.
 pub(crate) fn of_current_cluster(
     draft: &Draft<'_>,
     restore: &Restore,
-) -> Option<ReplacedData> {
+) -> Option<CurrentCluster> {
     let (model, state) = (draft.model, &draft.state);
     let cluster_id = state.cluster().reported_id()?;
     let replaced_by = match restore.source()? {
@@ -45,21 +43,19 @@ pub(crate) fn of_current_cluster(
         RestoreSource::Backup { id, .. } => Some(id.clone()),
         RestoreSource::Reseed(_) | RestoreSource::Rollback(_) => None,
     };
-    let mut data = ReplacedData::new(
-        cluster_id,
-        quorum::voters(state).len(),
-        copies(model, state, &model.state.fenced(), replaced_by.is_some()),
-    );
+    let mut copies = copies(model, state, &model.state.fenced(), replaced_by.is_some());
     // The operator has given up what `status` could rank, and not what turns up later.
-    for copy in data.copies.iter_mut().filter(|_| restore.without_saving) {
-        let end = pod_with(state, &copy.reservation_id)
+    for (volume, origin) in copies.iter_mut().filter(|_| restore.without_saving) {
+        let end = state
+            .slot_with(volume)
             .and_then(|pod| copies::last_entry(model, pod));
-        copy.is_expendable = end.is_some() || copy.reached == u64::MAX;
+        origin.is_expendable = end.is_some() || origin.reached == u64::MAX;
     }
-    Some(ReplacedData {
+    let replaced = ReplacedCluster {
         replaced_by,
-        ..data
-    })
+        ..ReplacedCluster::new(cluster_id, quorum::voters(state).len())
+    };
+    Some(CurrentCluster { replaced, copies })
 }
 
 /// The volumes that may have the current cluster's data.
@@ -68,7 +64,7 @@ pub(super) fn copies(
     state: &PersistedState,
     fenced: &[SlotName],
     is_for_backup: bool,
-) -> Vec<DataCopy> {
+) -> Vec<(ReservationId, Origin)> {
     let has_data = |(pod, slot): &(SlotName, &Slot)| {
         let serves = model.is_seen_serving(*pod);
         let is_gone = slot.notes().host_gone || fenced.contains(pod);
@@ -93,81 +89,76 @@ pub(super) fn copies(
                 _ if links::is_data_deleted(model, pod) => u64::MAX,
                 _ => slot.reached().map_or(0, |it| it.index),
             };
-            Some(DataCopy {
+            let origin = Origin {
                 is_voter: slot.votes(),
                 reached,
                 is_corrupt: model.readings(pod).is_some_and(Readings::is_corrupt),
-                ..DataCopy::unreported(state.reservation_of(pod)?)
-            })
+                is_expendable: false,
+            };
+            Some((state.reservation_of(pod)?.clone(), origin))
         });
     copies.collect()
 }
 
-/// Enters the cluster that stops into the ledger, with each volume that may have its data.
+/// Enters the cluster that stops into the table. A volume that may have its data, and will not report it, is unread.
 pub(crate) fn record_stop(
     draft: &mut Draft<'_>,
-    mut data: ReplacedData,
+    current: CurrentCluster,
     restore: &Restore,
 ) {
     let (model, state) = (draft.model, &mut draft.state);
-    // A retained volume of this cluster may have an entry of its own, and is unread again from now on.
-    state
-        .replaced_mut()
-        .retain(|entry| entry.cluster_id != data.cluster_id);
+    let CurrentCluster { replaced, copies } = current;
     let of_members = state
         .slots()
         .values()
-        .filter(|slot| slot.membership().member_id().is_some())
-        .filter_map(|slot| slot.placement());
+        .filter(|slot| slot.membership().member_id().is_some());
     // A removed member has nothing that the others lack, as long as enough of them are left.
     let is_complete = preview::safety_backup(model, &model.state.fenced())
         == preview::SafetyBackup::Complete;
     // Each voter has all that a superseded volume has, so one intact copy that is to be saved is enough.
-    let is_intact =
-        |copy: &DataCopy| copy.is_voter && !copy.is_corrupt && copy.reached != u64::MAX;
-    let saves_voter = !restore.without_saving && data.copies.iter().any(is_intact);
-    let former = state.abandoned().iter().filter(|former| {
-        let is_member = state
-            .slots()
-            .names()
-            .filter_map(|pod| state.ids_of(pod))
-            .any(|ids| former.superseded.contains(&ids));
-        let was_empty = state.fault_of_volume(&former.placement.reservation_id)
-            == Some(VolumeFault::Missing);
-        was_empty
-            || match former.fate {
-                Fate::Keep => is_member || !is_complete,
-                // An operator can release it at any time, also after the others were lost unsaved.
-                Fate::KeepForOperator => true,
-                Fate::Superseded => !saves_voter && former.has_data_of(data.cluster_id),
-                Fate::GiveBack => false,
-            }
-    });
+    let is_intact = |origin: &Origin| {
+        origin.is_voter && !origin.is_corrupt && origin.reached != u64::MAX
+    };
+    let saves_voter =
+        !restore.without_saving && copies.iter().any(|(_, origin)| is_intact(origin));
+    let may_have_more = |volume: &&Volume| {
+        // An operator can release it at any time, also after the others were lost unsaved.
+        if volume.awaits_operator() || volume.fault() == Some(VolumeFault::Missing) {
+            return true;
+        }
+        if volume.awaits_replacement() {
+            let mut members = state.slots().names().filter_map(|pod| state.ids_of(pod));
+            return !is_complete
+                || members
+                    .any(|ids| volume.former_members().any(|former| *former == ids));
+        }
+        !volume.is_given_up()
+            && !saves_voter
+            && volume.has_had_member_of(replaced.cluster_id)
+    };
     let unread: Vec<ReservationId> = of_members
-        .chain(former.map(|former| &former.placement))
-        .map(|placement| placement.reservation_id.clone())
-        .filter(|id| data.copies.iter().all(|copy| copy.reservation_id != *id))
+        .filter_map(Slot::volume)
+        .chain(state.left_volumes().iter().filter(may_have_more))
+        .map(|volume| volume.id().clone())
+        .filter(|id| copies.iter().all(|(expected, _)| expected != id))
         .collect();
-    for volume in &unread {
-        state.step_entry(&mut data, LedgerInput::Unread(volume));
+    for id in &unread {
+        state.change_volume(id, Volume::mark_unread);
     }
-    if !data.copies.is_empty() {
-        state.replaced_mut().push(data);
-    }
+    state.record_stop(replaced, &copies);
 }
 
 /// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
 pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<String> {
     let state = &model.state;
-    let data = ReplacedData::new(
-        state.cluster().reported_id()?,
-        quorum::voters(state).len(),
-        copies(model, state, fenced, true),
-    );
-    let pods = data
-        .copies
+    let replaced =
+        ReplacedCluster::new(state.cluster().reported_id()?, quorum::voters(state).len());
+    let copies = copies(model, state, fenced, true);
+    let to_read = replaced.read_quorum
+        + copies.iter().filter(|(_, origin)| !origin.is_voter).count();
+    let pods = copies
         .iter()
-        .filter_map(|it| pod_with(state, &it.reservation_id));
+        .filter_map(|(volume, _)| state.slot_with(volume));
     let (read, unread): (Vec<SlotName>, Vec<SlotName>) = pods.partition(|pod| {
         !pod.is_leaving()
             && model.target.wants(*pod)
@@ -176,7 +167,7 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<St
     let pod = unread
         .iter()
         .find(|pod| state.volume_fault(**pod).is_none())
-        .filter(|_| read.len() < data.copies_to_read())?;
+        .filter(|_| read.len() < to_read)?;
     Some(format!(
         "the current data cannot be saved: {pod} is paused or leaving, and may have the newest writes. \
          Nothing has changed. Resume the pod or let it leave first. If the cluster is down and that data \
@@ -201,195 +192,96 @@ pub(super) fn why_all_is_fenced(
     })
 }
 
-fn pod_with(state: &PersistedState, id: &ReservationId) -> Option<SlotName> {
-    state
-        .slots()
-        .names()
-        .find(|pod| state.reservation_of(*pod) == Some(id))
-}
-
-/// Takes in which data a volume keeps.
-pub(super) fn note_kept(model: &mut Model, pod: SlotName, kept: &[KeptData]) {
-    let state = &mut model.state;
-    // A member that is being stopped has not set its own data aside.
-    let is_stopping = state.cluster().phase() == MembersPhase::Stopping;
-    let Some(id) = state.reservation_of(pod).filter(|_| !is_stopping).cloned() else {
-        return;
-    };
-    state.clear_unread(&id, Clearance::Reported);
-    // After the loss of the state store, only the volumes know of it.
-    for cluster_id in kept.iter().map(|it| it.owner.cluster_id) {
-        if state
-            .replaced()
-            .iter()
-            .all(|it| it.cluster_id != cluster_id)
-        {
-            let volumes = state
-                .slots()
-                .names()
-                .filter_map(|pod| state.reservation_of(pod));
-            let data = ReplacedData::new(
-                cluster_id,
-                model.target.members.into(),
-                volumes.map(DataCopy::unreported).collect(),
-            );
-            // The entries are in the order in which this scheduler has replaced their clusters.
-            state.replaced_mut().insert(0, data);
-        }
-    }
-    state.step_entries(|_| true, LedgerInput::Reported(&id, kept));
-}
-
-/// Takes in how an upload has ended. One that was given up releases nothing: newer copies may have turned up.
-pub(crate) fn note_received(
-    model: &mut Model,
-    cluster_id: ClusterId,
-    secret: &str,
-    result: Result<(), String>,
-) {
-    let is_its = |data: &ReplacedData| data.cluster_id == cluster_id;
-    let Some(position) = model.state.replaced().iter().position(is_its) else {
-        return;
-    };
-    let (before, at) = (model.state.replaced()[position].releases.len(), model.clock);
-    let input = match &result {
-        Ok(()) => LedgerInput::Saved(secret),
-        Err(why) => LedgerInput::NotSaved { secret, why, at },
-    };
-    model.state.step_entries(is_its, input);
-    let data = &model.state.replaced()[position];
-    // The copy of a fenced member turns up only after the source's position is forgotten.
-    let mut former = model
-        .state
-        .restore()
-        .into_iter()
-        .flat_map(|restore| &restore.rollback_sources);
-    let has_turned_up = data.replaced_by.is_none()
-        && former.any(|source| source.identity.cluster_id == cluster_id);
-    let end = |release: &Release| match release {
-        Release::Through(_, end) | Release::Copy(KeptData { log_end: end, .. }) => {
-            (end.term, end.index)
-        }
-    };
-    let (earlier, added) = data.releases.split_at(before);
-    let is_newer = added.iter().map(end).max() > earlier.iter().map(end).max();
-    let is_saved = result.is_ok() && is_newer;
-    // Whoever restores a cluster that is down wants its newest data, and no rollback.
-    if let Some(restore) = model.state.restore()
-        && is_saved
-        && (data.is_reseeded()
-            || has_turned_up
-            || restore.rollback_sources.len() < data.read_quorum)
-    {
-        model.state.cluster_mut().note_newer_data_saved(at);
-    }
-}
-
-/// `backup discard-kept-data`.
-pub(crate) fn discard(state: &mut PersistedState) {
-    state.step_entries(|data| !data.is_released, LedgerInput::Discarded);
-}
-
-/// The member whose data the cluster has formed from, until that restore is complete.
-fn reseeded_from(state: &PersistedState) -> Option<SupersededIdentity> {
-    let source = state.restore()?.member()?;
-    (state.lifecycle() == Lifecycle::Joining).then_some(source.identity)
-}
-
-/// Lets a reseed release the copies that are no newer than its source.
-pub(crate) fn record_reseed(state: &mut PersistedState) {
-    let Some(source) = reseeded_from(state) else {
-        return;
-    };
-    state.step_entries(
-        |data| data.cluster_id == source.cluster_id,
-        LedgerInput::Reseeded(source.member_id),
-    );
-}
-
-/// The next step for all replaced data.
-pub(crate) fn go_on(draft: &mut Draft<'_>) {
-    forget_deleted(&mut draft.state);
-    // One upload at a time, the newest data first.
-    let uploads = draft
-        .state
+/// Whether this copy has later entries than the data that the current cluster began with. Whoever restores a cluster that
+/// is down wants its newest data, and no rollback.
+pub(crate) fn has_newer_data(state: &PersistedState, copy: KeptData) -> bool {
+    let cluster = copy.owner.cluster_id;
+    let replaced = state
         .replaced()
         .iter()
-        .position(|it| it.upload.is_some());
-    let mut all = std::mem::take(draft.state.replaced_mut());
-    if let Some(at) = uploads {
-        follow_upload(draft, &mut all[at]);
-    } else if may_upload(draft) {
-        for data in all.iter_mut().filter(|data| data.is_released) {
-            set_former_volumes_apart(draft, data);
-        }
-        for data in all.iter_mut().rev().filter(|it| !it.is_released) {
-            begin_upload(draft, data);
-            if data.upload.is_some() {
-                break;
+        .find(|replaced| replaced.cluster_id == cluster);
+    let (Some(replaced), Some(restore)) = (replaced, state.restore()) else {
+        return false;
+    };
+    let sources = &restore.rollback_sources;
+    // The copy of a fenced member turns up only after the source's position is forgotten.
+    let has_turned_up = replaced.replaced_by.is_none()
+        && sources
+            .iter()
+            .any(|source| source.identity.cluster_id == cluster);
+    let is_newer = replaced.secured.is_none_or(|end| {
+        (copy.log_end.term, copy.log_end.index) > (end.term, end.index)
+    });
+    is_newer
+        && (replaced.is_reseeded()
+            || has_turned_up
+            || sources.len() < replaced.read_quorum)
+}
+
+/// Lets the cluster that a reseed has formed supersede the copies that are no newer than its source.
+pub(crate) fn record_reseed(state: &mut PersistedState) {
+    if state.lifecycle() == Lifecycle::Joining
+        && let Some(source) = state.restore().and_then(Restore::member)
+        && let Some(successor) = state.known_cluster()
+    {
+        state.record_reseed(source.identity, successor);
+    }
+}
+
+/// Forgets the replaced clusters whose data the slots no longer have, and rules out a rollback to data that is deleted.
+pub(crate) fn forget_deleted(state: &mut PersistedState) {
+    // Until the next cluster has formed, the list also tells which cluster was the last one.
+    if state.cluster().is_formed() {
+        for replaced in state.forget_replaced() {
+            if replaced.secured.is_none()
+                && !is_on_left_volume(state, replaced.cluster_id)
+            {
+                record_loss(state, &replaced);
             }
         }
     }
-    *draft.state.replaced_mut() = all;
-    let is_deleted = draft.state.unsaved().next().is_none();
-    if let Some(restore) = draft.state.restore()
-        && restore.deletes_old
-        && is_deleted
-        && matches!(restore.source(), Some(RestoreSource::Backup { .. }))
+    let deletes_old = state.restore().is_some_and(|restore| restore.deletes_old);
+    if deletes_old
+        && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
+        && state.unsaved().next().is_none()
     {
-        draft.state.cluster_mut().set_rollback_sources(Vec::new());
+        state.cluster_mut().set_rollback_sources(Vec::new());
     }
+}
+
+fn is_on_left_volume(state: &PersistedState, cluster: ClusterId) -> bool {
+    let left = state
+        .left_volumes()
+        .iter()
+        .filter(|volume| volume.placement().stage != PlacementStage::GivenUp);
+    let mut copies = left.flat_map(|volume| &volume.contents().copies);
+    copies.any(|copy| {
+        copy.cluster_id == cluster
+            && copy.custody != Custody::Superseded(Successor::Voters)
+    })
 }
 
 /// The last members' copies of this cluster are lost unsaved, so its former voters may have all that is left.
-fn protect_former_volumes(state: &mut PersistedState, cluster: ClusterId) {
-    let volumes: Vec<ReservationId> = state
-        .abandoned()
-        .iter()
-        .filter(|former| former.fate != Fate::GiveBack && former.has_data_of(cluster))
-        .map(|former| former.placement.reservation_id.clone())
-        .collect();
-    for volume in &volumes {
-        state.mark_unread(volume);
-    }
-}
-
-/// Forgets copies whose volume is gone, and data without copies.
-fn forget_deleted(state: &mut PersistedState) {
-    let mut all = std::mem::take(state.replaced_mut());
-    for data in &mut all {
-        for copy in data.copies.clone() {
-            let current = state.slots().values().filter_map(|it| it.placement());
-            let exists = current
-                .chain(state.abandoned().iter().map(|it| &it.placement))
-                .any(|it| {
-                    it.reservation_id == copy.reservation_id
-                        && it.stage != PlacementStage::GivenUp
-                });
-            if !exists {
-                state.step_entry(data, LedgerInput::Lost(&copy.reservation_id));
-            }
+fn record_loss(state: &mut PersistedState, replaced: &ReplacedCluster) {
+    for volume in state.left_volumes_mut() {
+        if !volume.is_given_up() && volume.has_had_member_of(replaced.cluster_id) {
+            volume.mark_unread();
         }
     }
-    // Until the next cluster has formed, an entry also tells which cluster was the last one.
-    let is_formed = state.cluster().is_formed();
-    for data in all.extract_if(.., |it| it.copies.is_empty() && is_formed) {
-        if !data.is_released {
-            protect_former_volumes(state, data.cluster_id);
-        }
-        let was_known =
-            data.cluster_id != ClusterId::UNKNOWN && data.replaced_by.is_some();
-        let was_to_be_saved = state.restore().is_some_and(|it| !it.without_saving);
-        if was_to_be_saved && was_known && !data.is_released {
-            let why = "the data from before the restore was not saved, and no volume has it any more";
-            state.cluster_mut().note_error(why);
-        }
+    let was_known =
+        replaced.cluster_id != ClusterId::UNKNOWN && replaced.replaced_by.is_some();
+    if was_known
+        && state
+            .restore()
+            .is_some_and(|restore| !restore.without_saving)
+    {
+        let why = "the data from before the restore was not saved, and no volume has it any more";
+        state.cluster_mut().note_error(why);
     }
-    *state.replaced_mut() = all;
 }
 
 /// Whether initial members may be unable to start before the old data is deleted.
-fn waits_for_space(state: &PersistedState) -> bool {
+pub(crate) fn waits_for_space(state: &PersistedState) -> bool {
     let mut members = state
         .slots()
         .values()
@@ -404,8 +296,9 @@ pub(crate) fn why_no_space(state: &PersistedState) -> Option<String> {
     let data = state.unsaved().last().filter(|_| waits_for_space(state))?;
     // Expendable copies are discarded once each has had its turn.
     let failures = data.failures.in_a_row;
-    let awaits_discard = data.uncovered().any(|copy| copy.is_expendable)
-        && (failures as usize) < data.copies.len();
+    let copies = state.copies_of(data);
+    let awaits_discard = copies.unsaved().any(|(_, copy)| copy.origin.is_expendable)
+        && (failures as usize) < copies.volume_count();
     let why = data
         .failures
         .last
@@ -416,27 +309,17 @@ pub(crate) fn why_no_space(state: &PersistedState) -> Option<String> {
     ))
 }
 
-/// The released data that a pod's volume still keeps.
-pub(super) fn released(
-    state: &PersistedState,
-    pod: SlotName,
-) -> impl Iterator<Item = &ReplacedData> {
-    let volume = state.reservation_of(pod);
-    state
-        .replaced()
-        .iter()
-        .filter(move |data| volume.is_some_and(|volume| data.is_released_on(volume)))
-}
-
-/// Whether a pod's executor has yet to say which unsaved data its volume has.
-pub(super) fn awaits_report(state: &PersistedState, pod: SlotName) -> bool {
-    let mut copies = state.replaced().iter().flat_map(|it| &it.copies);
-    state
-        .reservation_of(pod)
-        .is_some_and(|id| state.is_unread(id))
-        || copies.any(|it| {
-            it.found.is_none() && Some(&it.reservation_id) == state.reservation_of(pod)
-        })
+/// Whether the executor on a volume has yet to say which data it has set aside.
+pub(super) fn awaits_report(state: &PersistedState, volume: &Volume) -> bool {
+    let is_replaced = |cluster| {
+        state
+            .replaced()
+            .iter()
+            .any(|replaced| replaced.cluster_id == cluster)
+    };
+    let mut copies = volume.contents().copies.iter();
+    volume.contents().is_unread()
+        || copies.any(|copy| copy.found.is_none() || !is_replaced(copy.cluster_id))
 }
 
 /// The pod whose step of the plan stands for the first attempt to save the data, and how far that is.
@@ -446,9 +329,14 @@ pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> 
     let data = to_be_saved(persisted)
         .filter(|it| it.failures.in_a_row == 0)
         .last()?;
-    let upload = data.upload.as_ref();
-    let uploader = upload.and_then(|it| Some((pod_with(persisted, &it.from)?, it)));
-    let progress = match uploader.map(|(pod, upload)| (pod, state(model, upload))) {
+    let export = persisted
+        .export()
+        .filter(|export| export.copy.owner.cluster_id == data.cluster_id);
+    let uploader = export
+        .and_then(|export| Some((persisted.slot_with(export.volume.id())?, export)));
+    let progress = match uploader
+        .map(|(pod, export)| (pod, export::progress(model, export)))
+    {
         None => "it is kept on the volumes until the members have reported it".to_owned(),
         Some((pod, Some(JobState::Transferring { percent }))) => {
             format!("{pod} has sent {percent}%")
@@ -467,17 +355,19 @@ pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> 
 }
 
 /// Unsaved data, but for that from which a reseed is just starting.
-pub(super) fn to_be_saved(state: &PersistedState) -> impl Iterator<Item = &ReplacedData> {
-    let on_volumes = state.unsaved().filter(|data| !data.copies.is_empty());
+pub(super) fn to_be_saved(
+    state: &PersistedState,
+) -> impl Iterator<Item = &ReplacedCluster> {
+    let on_volumes = state
+        .unsaved()
+        .filter(|data| state.copies_of(data).volume_count() > 0);
     on_volumes.filter(|data| {
-        !is_source(state, data)
-            || !data.releases.is_empty()
-            || data.failures.last.is_some()
+        !is_source(state, data) || data.secured.is_some() || data.failures.last.is_some()
     })
 }
 
 /// Whether the current restore begins with a copy of this data.
-pub(crate) fn is_source(state: &PersistedState, data: &ReplacedData) -> bool {
+pub(crate) fn is_source(state: &PersistedState, data: &ReplacedCluster) -> bool {
     let source = state.restore().and_then(Restore::member);
     source.is_some_and(|source| source.identity.cluster_id == data.cluster_id)
 }

@@ -40,10 +40,10 @@ fn previous_placement(state: &PersistedState, pod: SlotName) -> Option<&Placemen
         return slot.placement();
     }
     let former = state
-        .abandoned()
+        .left_volumes()
         .iter()
-        .rfind(|old| old.pod.slot() == pod && !old.fate.is_due())?;
-    Some(&former.placement)
+        .rfind(|old| old.pod().slot() == pod && !old.is_unowned())?;
+    Some(former.placement())
 }
 
 fn changed<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static str> {

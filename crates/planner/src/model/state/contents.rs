@@ -161,31 +161,24 @@ impl Contents {
         }
     }
 
-    /// Replaces the copies with those that an executor has reported. `custody` gives that of a new one.
-    pub(super) fn merge(
-        &mut self,
-        reported: &[KeptData],
-        custody: impl Fn(&KeptData) -> Custody,
-    ) {
-        let (mut unchanged, mut missing): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.copies)
-                .into_iter()
-                .partition(|copy| {
-                    copy.found.is_some_and(|found| reported.contains(&found))
-                });
+    /// Replaces the copies with those that an executor has reported, of which the new ones are unsaved. Returns the
+    /// copies that the report lacks.
+    pub(super) fn merge(&mut self, reported: &[KeptData]) -> Vec<DataCopy> {
+        let is_reported =
+            |copy: &DataCopy| copy.found.is_some_and(|found| reported.contains(&found));
+        let (unchanged, mut missing): (Vec<_>, Vec<_>) =
+            self.copies.drain(..).partition(is_reported);
         for kept in reported {
-            if let Some(copy) = unchanged
-                .extract_if(.., |copy| copy.found == Some(*kept))
-                .next()
-            {
-                self.copies.push(copy);
+            if let Some(copy) = unchanged.iter().find(|copy| copy.found == Some(*kept)) {
+                self.copies.push(copy.clone());
                 continue;
             }
             let cluster_id = kept.owner.cluster_id;
-            let is_newest = reported.iter().all(|other| {
-                other.owner.cluster_id != cluster_id
-                    || rank(other.log_end) <= rank(kept.log_end)
-            });
+            let mut of_cluster = reported
+                .iter()
+                .filter(|other| other.owner.cluster_id == cluster_id);
+            let is_newest =
+                of_cluster.all(|other| rank(other.log_end) <= rank(kept.log_end));
             // The member that has stopped here wrote the newest copy of its cluster.
             let expected = missing
                 .extract_if(.., |copy| is_newest && copy.cluster_id == cluster_id)
@@ -195,13 +188,11 @@ impl Contents {
                 is_expendable: copy.origin.is_expendable && copy.found.is_none(),
                 ..copy.origin
             });
-            let custody = custody(kept);
             self.copies.push(DataCopy {
-                cluster_id,
                 found: Some(*kept),
-                custody,
-                origin: origin.unwrap_or_default(),
+                ..DataCopy::expected(cluster_id, origin.unwrap_or_default())
             });
         }
+        missing
     }
 }

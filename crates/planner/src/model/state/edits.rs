@@ -137,14 +137,7 @@ impl PersistedState {
     }
 
     pub(crate) fn placements_mut(&mut self) -> impl Iterator<Item = &mut Placement> {
-        let former = self
-            .abandoned
-            .iter_mut()
-            .map(|former| &mut former.placement);
-        self.slots
-            .values_mut()
-            .filter_map(Slot::placement_mut)
-            .chain(former)
+        self.volumes_mut().map(Volume::placement_mut)
     }
 }
 
@@ -156,10 +149,6 @@ impl PersistedState {
 
     pub(crate) fn slots_mut(&mut self) -> &mut Slots {
         &mut self.slots
-    }
-
-    pub(crate) fn abandoned_mut(&mut self) -> &mut Vec<AbandonedPlacement> {
-        &mut self.abandoned
     }
 
     pub(crate) fn avoided_mut(&mut self) -> &mut BTreeMap<AgentId, AvoidedAgent> {
@@ -176,10 +165,6 @@ impl PersistedState {
 
     pub(crate) fn maintenance_mut(&mut self) -> &mut Maintenance {
         &mut self.maintenance
-    }
-
-    pub(crate) fn replaced_mut(&mut self) -> &mut Vec<ReplacedData> {
-        &mut self.replaced
     }
 
     pub(crate) fn authority_mut(&mut self) -> &mut Authority {

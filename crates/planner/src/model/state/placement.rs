@@ -1,10 +1,8 @@
 //! Places on agents: reservations and volumes.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
-use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
+use etcd_launch::ClusterId;
 
 use crate::model::offer::{
     AgentId, Attributes, BaseReservation, Bundle, Disk, DiskKind, Domain, Hostname,
@@ -253,78 +251,40 @@ pub struct AvoidedAgent {
     pub why: String,
 }
 
-/// What is left of a slot without a member: an old place.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AbandonedPlacement {
-    /// The pod that had it.
-    pub pod: PodIndex,
-    /// The place.
-    pub placement: Placement,
-    /// When the pod left it.
-    pub since: Timestamp,
-    /// The reason.
-    pub why: String,
-    /// Whether it is kept.
-    pub fate: Fate,
-    /// The members that were there. If a pod uses the place again, their data is set
-    /// aside.
-    #[serde(default)]
-    pub superseded: BTreeSet<SupersededIdentity>,
-    /// Since when offers have shown only a part of it.
-    #[serde(default)]
-    pub partial_since: Option<Timestamp>,
-    /// Since when offers lack it although they should show it. A task that is ending
-    /// there hides it for a while.
-    #[serde(default)]
-    pub absent_since: Option<Timestamp>,
-}
+#[cfg(test)]
+impl Placement {
+    /// A confirmed reservation with this ID.
+    pub(crate) fn sample(reservation: &str) -> Self {
+        use crate::model::offer::MilliCpus;
 
-impl AbandonedPlacement {
-    /// Whether a member of this cluster has used the volume.
-    pub(crate) fn has_data_of(&self, cluster: ClusterId) -> bool {
-        let mut members = self.superseded.iter();
-        members.any(|member| member.cluster_id == cluster)
-    }
-
-    /// A place that a pod leaves now.
-    pub fn new(
-        pod: PodIndex,
-        placement: Placement,
-        since: Timestamp,
-        why: &str,
-        fate: Fate,
-    ) -> Self {
-        let notes = PlaceNotes::default();
-        AbandonedPlacement {
-            pod,
-            placement: Placement { notes, ..placement },
-            since,
-            why: why.to_owned(),
-            fate,
-            superseded: BTreeSet::new(),
-            partial_since: None,
-            absent_since: None,
+        Placement {
+            agent_id: AgentId("a".into()),
+            hostname: Hostname("h".into()),
+            address: "10.0.0.1".into(),
+            reservation_id: ReservationId(reservation.into()),
+            volume_id: VolumeId("v".into()),
+            needs: Needs {
+                cpus: MilliCpus(1),
+                mem: Megabytes(1),
+                volume: Megabytes(1),
+                executor_cpus: MilliCpus(1),
+                executor_mem: Megabytes(1),
+                executor_disk: Megabytes(1),
+                client_port: 1,
+                peer_port: 2,
+                metrics_port: None,
+            },
+            disk: None,
+            role: None,
+            base: Vec::new(),
+            user: None,
+            network: None,
+            domain: None,
+            attributes: Default::default(),
+            stage: PlacementStage::Confirmed,
+            resize: None,
+            over_since: None,
+            notes: Default::default(),
         }
-    }
-}
-
-/// Whether an old place is kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Fate {
-    /// Its data may be the newest. It is kept until the voters are seen to have all of that.
-    Keep,
-    /// It is kept until an operator gives it up, even if all members are healthy.
-    KeepForOperator,
-    /// Its pod no longer needs it. It is released when it is offered, if the voters then have a quorum.
-    Superseded,
-    /// The cluster needs nothing of it, whatever happens. It is given back as soon as it is offered.
-    GiveBack,
-}
-
-impl Fate {
-    /// Whether the reservation is due for release, which the release guard may still refuse.
-    #[must_use]
-    pub fn is_due(self) -> bool {
-        matches!(self, Fate::Superseded | Fate::GiveBack)
     }
 }

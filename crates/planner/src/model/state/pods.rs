@@ -133,6 +133,9 @@ impl Slots {
         slot.id = position
             .as_ref()
             .map_or_else(|| self.next_id(pod), |former| former.id);
+        if let Some(volume) = &mut slot.volume {
+            volume.pod = pod;
+        }
         *position = Some(Box::new(slot));
         self.put(pod, (current, leaving));
     }
@@ -143,6 +146,15 @@ impl Slots {
         let removed = select((Some(&mut current), Some(&mut leaving)), name)?.take();
         self.put(name.pod(), (current, leaving));
         removed.map(|slot| *slot)
+    }
+
+    /// The slots without what is known of their volumes' data, which does not change the offers that they need.
+    pub(crate) fn without_data(&self) -> Slots {
+        let mut slots = self.clone();
+        for volume in slots.values_mut().filter_map(|slot| slot.volume.as_mut()) {
+            (volume.contents, volume.fault) = Default::default();
+        }
+        slots
     }
 
     /// Removes all slots. Their IDs are not used again.

@@ -1,11 +1,13 @@
 //! What a restore prepares before the members stop, and the data that it leaves behind.
 
-use etcd_launch::volume_jobs::{KeptData, Release};
-use etcd_launch::{ClusterId, ClusterToken, InitialMember, LogPosition, MemberId};
+use std::cmp::Reverse;
+
+use etcd_launch::{ClusterId, ClusterToken, InitialMember, LogPosition};
 use serde::{Deserialize, Serialize};
 
-use super::{Failures, PersistedState};
-use crate::model::offer::ReservationId;
+use super::{
+    DataCopy, Failures, Owner, PersistedState, PlacementStage, Successor, Volume,
+};
 use crate::model::time::Timestamp;
 
 /// The next cluster, whose data directories are built while the current one serves.
@@ -23,9 +25,9 @@ pub struct Staging {
     pub first_raft_index: Option<u64>,
 }
 
-/// The data of a cluster that a restore has replaced.
+/// A cluster that a restore has replaced. Its copies are in the table of volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplacedData {
+pub struct ReplacedCluster {
     /// The cluster. 0 if it was adopted, and no member has told its id.
     pub cluster_id: ClusterId,
     /// The id of the backup that replaced it. `None` if that is unknown, or if it is the cluster of a
@@ -33,66 +35,144 @@ pub struct ReplacedData {
     pub replaced_by: Option<String>,
     /// Any set of this many voters includes one that has every acknowledged write.
     pub read_quorum: usize,
-    /// The volumes that have it.
-    pub copies: Vec<DataCopy>,
-    /// Whether nothing is known to be left to save. What may be deleted does not depend on that.
-    pub is_released: bool,
-    /// What backups and a reseed have of it, and which copies were discarded.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub releases: Vec<Release>,
-    /// The current attempt to save it.
-    pub upload: Option<Upload>,
-    /// The failed attempts.
+    /// The latest entry of all copies that were saved, reseeded from or discarded.
+    pub secured: Option<LogPosition>,
+    /// What has its log up to an entry, and so supersedes the copies that are reported later.
+    pub successor: Option<(LogPosition, Successor)>,
+    /// Whether the copies on volumes that their pods have left are no longer waited for.
+    pub skips_left_volumes: bool,
+    /// The failed attempts to save it.
     pub failures: Failures,
 }
 
-impl ReplacedData {
-    /// How many copies include every acknowledged write. Each one that is not known as a voter's may or
-    /// may not have been part of a majority.
-    pub(crate) fn copies_to_read(&self) -> usize {
-        self.read_quorum + self.copies.iter().filter(|it| !it.is_voter).count()
+impl ReplacedCluster {
+    pub(crate) fn new(cluster_id: ClusterId, voters: usize) -> Self {
+        // Of an even number, one may be removed before the members have stopped. Fewer then commit a write.
+        let write_quorum = voters.div_ceil(2).max(1);
+        ReplacedCluster {
+            cluster_id,
+            replaced_by: None,
+            read_quorum: voters + 1 - write_quorum,
+            secured: None,
+            successor: None,
+            skips_left_volumes: false,
+            failures: Failures::default(),
+        }
+    }
+
+    /// A reseed needs no read quorum: its operator has accepted the loss of what only others had.
+    pub(crate) fn is_reseeded(&self) -> bool {
+        self.read_quorum == 0
+    }
+
+    /// Whether its safety backup has to reckon with this copy.
+    pub(super) fn counts(&self, volume: &Volume, copy: &DataCopy) -> bool {
+        // The pod may take the volume again, and its member was expected to report.
+        let may_return = !self.skips_left_volumes
+            && copy.is_unsaved()
+            && (copy.origin.is_voter || copy.found.is_none());
+        copy.cluster_id == self.cluster_id
+            && volume.placement.stage != PlacementStage::GivenUp
+            && (volume.owner == Owner::Slot || may_return)
     }
 }
 
-/// The data of one former member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DataCopy {
-    /// The reservation with its volume.
-    pub reservation_id: ReservationId,
-    /// Whether the state knew it as a voter.
-    pub is_voter: bool,
-    /// The Raft index that the member was known to have reached.
-    pub reached: u64,
-    /// Whether its database differed from those of its peers.
-    pub is_corrupt: bool,
-    /// The member and the end of its WAL, once an executor has reported them.
-    pub found: Option<(MemberId, LogPosition)>,
-    /// As in [`KeptData`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub lacks_wal: bool,
-    /// Whether it may be deleted if it cannot be saved: the restore has `--without-saving-present-data`, and the
-    /// copy's position or damage was known when the members stopped.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_expendable: bool,
+/// The copies from which the safety backup of a replaced cluster is made.
+pub struct ReplacedCopies<'a> {
+    read_quorum: usize,
+    copies: Vec<(&'a Volume, &'a DataCopy)>,
 }
 
-/// One attempt to save replaced data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Upload {
-    /// The reservation whose executor uploads.
-    pub from: ReservationId,
-    /// The secret part of the URL.
-    pub secret: String,
-    /// When it began.
-    pub since: Timestamp,
-    /// What is uploaded. `None` from releases before 1.4.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copy: Option<KeptData>,
+impl<'a> ReplacedCopies<'a> {
+    /// Each copy with its volume.
+    pub fn iter(&self) -> impl Iterator<Item = (&'a Volume, &'a DataCopy)> + Clone {
+        self.copies.iter().copied()
+    }
+
+    /// The copies that have to stay, those that are not reported yet included.
+    pub fn unsaved(&self) -> impl Iterator<Item = (&'a Volume, &'a DataCopy)> {
+        self.iter().filter(|(_, copy)| copy.is_unsaved())
+    }
+
+    /// The reported copies that are still to be saved. The one that supersedes most comes first.
+    pub(crate) fn sources(&self) -> Vec<(&'a Volume, &'a DataCopy)> {
+        let mut sources: Vec<_> = self
+            .unsaved()
+            .filter(|(_, copy)| copy.found.is_some())
+            .collect();
+        sources.sort_by_key(|(_, copy)| {
+            (
+                copy.origin.is_corrupt,
+                Reverse(copy.rank()),
+                !copy.origin.is_voter,
+            )
+        });
+        sources
+    }
+
+    /// For each volume, the copy of the last member that ran there.
+    fn of_members(&self) -> impl Iterator<Item = &'a DataCopy> + Clone {
+        let volumes = self
+            .copies
+            .chunk_by(|(one, _), (other, _)| one.id() == other.id());
+        volumes.filter_map(|copies| {
+            let copies = copies.iter().map(|(_, copy)| *copy);
+            copies.max_by_key(|copy| (copy.origin.is_voter, copy.rank()))
+        })
+    }
+
+    /// How many volumes have a copy.
+    pub fn volume_count(&self) -> usize {
+        self.of_members().count()
+    }
+
+    /// How many volumes include every acknowledged write. Each one that is not known as a voter's may or
+    /// may not have been part of a majority.
+    pub(crate) fn to_read(&self) -> usize {
+        self.read_quorum
+            + self
+                .of_members()
+                .filter(|copy| !copy.origin.is_voter)
+                .count()
+    }
+
+    /// Whether this copy has every acknowledged write that any volume still has.
+    pub(crate) fn is_complete(&self, copy: &DataCopy) -> bool {
+        // A WAL that has lost entries says nothing about what its member acknowledged.
+        let whole = self.of_members().filter(|copy| {
+            copy.found
+                .is_none_or(|found| found.log_end.index >= copy.origin.reached)
+        });
+        let no_newer = whole
+            .clone()
+            .filter(|other| other.found.is_some() && other.rank() <= copy.rank());
+        no_newer.count() >= self.to_read().min(whole.count())
+    }
 }
 
 impl PersistedState {
-    /// Replaced data that is only on volumes.
-    pub fn unsaved(&self) -> impl Iterator<Item = &ReplacedData> {
-        self.replaced.iter().filter(|it| !it.is_released)
+    /// What the volumes keep of a replaced cluster.
+    pub fn copies_of(&self, replaced: &ReplacedCluster) -> ReplacedCopies<'_> {
+        let all = self.volumes().flat_map(|volume| {
+            volume
+                .contents
+                .copies
+                .iter()
+                .map(move |copy| (volume, copy))
+        });
+        ReplacedCopies {
+            read_quorum: replaced.read_quorum,
+            copies: all
+                .filter(|(volume, copy)| replaced.counts(volume, copy))
+                .collect(),
+        }
+    }
+
+    /// The replaced clusters whose data is only on volumes, or of which a copy has turned up that no backup has.
+    pub fn unsaved(&self) -> impl Iterator<Item = &ReplacedCluster> {
+        let replaced = self.replaced.iter();
+        replaced.filter(|replaced| {
+            replaced.secured.is_none() || !self.copies_of(replaced).sources().is_empty()
+        })
     }
 }

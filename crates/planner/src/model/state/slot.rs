@@ -9,8 +9,8 @@ use etcd_launch::{PodGeneration, PodIndex, SlotName, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AbandonedPlacement, Failures, Launch, Membership, Paused, PlaceNotes, Placement,
-    PlacementStage, Reached, Replacement, RestartRequest, SlotId, Update, UpdateFailure,
+    Failures, Launch, Membership, Paused, PlaceNotes, Placement, PlacementStage, Reached,
+    Replacement, RestartRequest, SlotId, Update, UpdateFailure, Volume,
 };
 use crate::model::offer::Hostname;
 use crate::model::target::LaunchConfig;
@@ -21,7 +21,7 @@ use crate::model::time::Timestamp;
 pub struct Slot {
     pub(super) id: SlotId,
     pub(super) generation: PodGeneration,
-    pub(super) placement: Option<Placement>,
+    pub(super) volume: Option<Volume>,
     pub(super) deployed: bool,
     pub(super) down_since: Option<Timestamp>,
 
@@ -47,13 +47,16 @@ impl Slot {
     pub(crate) fn adopted(
         generation: PodGeneration,
         membership: Membership,
-        placement: Option<Placement>,
+        mut volume: Option<Volume>,
         launch: Option<Launch>,
     ) -> Self {
+        if let Some(volume) = &mut volume {
+            volume.enter_slot();
+        }
         Slot {
             generation,
             membership,
-            placement,
+            volume,
             launch,
             deployed: true,
             ..Slot::default()
@@ -67,7 +70,7 @@ impl Slot {
             restart: self.restart,
             paused: self.paused,
             update_failure: self.update_failure,
-            placement: self.placement,
+            volume: self.volume,
             membership: self.membership,
             launch: self.launch,
             ..Slot::default()
@@ -108,38 +111,42 @@ impl Slot {
         Slot { generation, ..self }
     }
 
+    /// Its row of the table of volumes.
+    pub fn volume(&self) -> Option<&Volume> {
+        self.volume.as_ref()
+    }
+
     /// The reservation with its volume.
     pub fn placement(&self) -> Option<&Placement> {
-        self.placement.as_ref()
+        self.volume().map(Volume::placement)
     }
 
     /// The reservation, whose stages and resizes belong to `places/`.
     pub(crate) fn placement_mut(&mut self) -> Option<&mut Placement> {
-        self.placement.as_mut()
+        self.volume.as_mut().map(Volume::placement_mut)
     }
 
-    /// Gives the slot a reservation, and returns the one that it had.
-    pub(crate) fn assign(&mut self, placement: Placement) -> Option<Placement> {
+    /// Gives a slot without a volume a new reservation.
+    pub(crate) fn assign(&mut self, placement: Placement) {
         self.next_generation();
-        self.placement.replace(placement)
+        self.volume = Some(Volume::new(self.pod(), placement));
     }
 
-    /// Gives the slot a volume that its pod has left before, and returns the reservation that it had.
-    pub(crate) fn reassign(
-        &mut self,
-        mut former: AbandonedPlacement,
-    ) -> Option<Placement> {
-        former.placement.stage = PlacementStage::Confirmed;
-        former.placement.notes.was_used = true;
-        self.superseded.extend(former.superseded);
-        self.assign(former.placement)
-    }
-
-    /// Takes the reservation out of the slot.
-    pub(crate) fn vacate(&mut self) -> Option<Placement> {
-        let placement = self.placement.take()?;
+    /// Gives the slot a volume that its pod has left before, and returns the one that it had.
+    pub(crate) fn reassign(&mut self, mut volume: Volume) -> Option<Volume> {
+        self.superseded.extend(volume.former_members());
+        volume.enter_slot();
+        volume.placement.stage = PlacementStage::Confirmed;
+        volume.placement.notes.was_used = true;
         self.next_generation();
-        Some(placement)
+        self.volume.replace(volume)
+    }
+
+    /// Takes the volume out of the slot.
+    pub(crate) fn vacate(&mut self) -> Option<Volume> {
+        let volume = self.volume.take()?;
+        self.next_generation();
+        Some(volume)
     }
 
     /// What is noted of its reservation.
@@ -149,7 +156,7 @@ impl Slot {
 
     /// Notes something of its reservation, if it has one.
     pub(crate) fn note(&mut self, note: impl FnOnce(&mut PlaceNotes)) {
-        if let Some(placement) = &mut self.placement {
+        if let Some(placement) = self.placement_mut() {
             note(&mut placement.notes);
         }
     }

@@ -14,49 +14,105 @@ macro_rules! editable {
 }
 
 editable!(PersistedState {
-    edit_framework_id => framework_id: Option<FrameworkId>,
-    edit_framework_user => framework_user: Option<String>,
-    edit_target => target: TargetId,
-    edit_previous_targets => previous_targets: PreviousTargets,
-    edit_cluster => cluster: Cluster,
-    edit_slots => slots: Slots,
-    edit_abandoned => abandoned: Vec<AbandonedPlacement>,
-    edit_avoided => avoided: BTreeMap<AgentId, AvoidedAgent>,
-    edit_overrides => overrides: Overrides,
-    edit_rolling_restart => rolling_restart: Option<RollingRestart>,
-    edit_maintenance => maintenance: Maintenance,
-    edit_snapshot => snapshot: Option<SnapshotTaken>,
-    edit_staging => staging: Option<Staging>,
-    edit_replaced => replaced: Vec<ReplacedData>,
-    edit_authority => authority: Authority,
-    edit_authentication => authentication: bool,
-    edit_authentication_in_doubt => authentication_in_doubt: bool,
-    edit_root_password => root_password: Option<String>,
-    edit_uninstall => uninstall: Option<Uninstall>,
-    edit_adopted => adopted: Option<Timestamp>,
-    edit_reserved_as => reserved_as: Option<FrameworkId>,
-    edit_shown_as_left => shown_as_left: BTreeSet<ReservationId>,
-    edit_client_addresses => client_addresses: BTreeSet<String>,
-    edit_unmanaged => unmanaged: Vec<UnmanagedMember>,
-    edit_volume_faults => volume_faults: BTreeMap<ReservationId, VolumeFault>,
-    edit_unread_volumes => unread_volumes: BTreeSet<ReservationId>,
+edit_framework_id => framework_id: Option<FrameworkId>,
+edit_framework_user => framework_user: Option<String>,
+edit_target => target: TargetId,
+edit_previous_targets => previous_targets: PreviousTargets,
+edit_cluster => cluster: Cluster,
+edit_slots => slots: Slots,
+edit_left_volumes => left_volumes: Vec<Volume>,
+edit_avoided => avoided: BTreeMap<AgentId, AvoidedAgent>,
+edit_overrides => overrides: Overrides,
+edit_rolling_restart => rolling_restart: Option<RollingRestart>,
+edit_maintenance => maintenance: Maintenance,
+edit_snapshot => snapshot: Option<SnapshotTaken>,
+edit_staging => staging: Option<Staging>,
+edit_replaced => replaced: Vec<ReplacedCluster>,
+edit_authority => authority: Authority,
+edit_authentication => authentication: bool,
+edit_authentication_in_doubt => authentication_in_doubt: bool,
+edit_root_password => root_password: Option<String>,
+edit_uninstall => uninstall: Option<Uninstall>,
+edit_adopted => adopted: Option<Timestamp>,
+edit_reserved_as => reserved_as: Option<FrameworkId>,
+edit_shown_as_left => shown_as_left: BTreeSet<ReservationId>,
+edit_client_addresses => client_addresses: BTreeSet<String>,
+edit_unmanaged => unmanaged: Vec<UnmanagedMember>,
+});
+
+editable!(Volume {
+    edit_placement => placement: Placement,
+    edit_contents => contents: Contents,
+    edit_fault => fault: Option<VolumeFault>,
 });
 
 impl PersistedState {
-    /// The volumes that no executor has read.
-    pub fn unread_volumes(&self) -> &BTreeSet<ReservationId> {
-        &self.unread_volumes
+    /// The volume of a reservation. It panics without one.
+    pub fn edit_volume(&mut self, id: &ReservationId) -> &mut Volume {
+        let volume = self.volumes_mut().find(|volume| volume.id() == id);
+        volume.expect("the table has this volume")
     }
 
-    /// The volumes on which etcd could not start.
-    pub fn volume_faults(&self) -> &BTreeMap<ReservationId, VolumeFault> {
-        &self.volume_faults
+    /// The volumes of which `status` says that they may have data that is in no backup.
+    pub fn unread_volumes(&self) -> BTreeSet<ReservationId> {
+        let unread = self.volumes().filter(|volume| {
+            volume.has_unsaved_data()
+                && (volume.contents.is_unread() || volume.owner != Owner::Slot)
+        });
+        unread.map(Volume::id).cloned().collect()
+    }
+}
+
+impl Volume {
+    /// A volume that a voter of this pod has left.
+    pub fn left_by(
+        pod: etcd_launch::PodIndex,
+        placement: Placement,
+        since: Timestamp,
+        why: &str,
+    ) -> Self {
+        let mut volume = Volume::new(pod, placement);
+        volume.leave(Departure::new(since, why, BTreeSet::new(), true));
+        volume
+    }
+
+    /// Only an operator releases it.
+    #[must_use]
+    pub fn for_operator(mut self) -> Self {
+        self.retain_for_operator();
+        self
+    }
+
+    /// No voter has used it.
+    #[must_use]
+    pub fn unused(mut self) -> Self {
+        self.edit_departure().had_voter = false;
+        self.disown(None);
+        self
+    }
+
+    /// It may have any data.
+    #[must_use]
+    pub fn unread(mut self) -> Self {
+        self.mark_unread();
+        self
+    }
+
+    /// This member has been on it.
+    #[must_use]
+    pub fn used_by(mut self, member: SupersededIdentity) -> Self {
+        self.edit_departure().members.insert(member);
+        self
+    }
+
+    fn edit_departure(&mut self) -> &mut Departure {
+        self.departure_mut().expect("its pod has left it")
     }
 }
 
 editable!(Slot {
     edit_generation => generation: PodGeneration,
-    edit_placement => placement: Option<Placement>,
+    edit_volume => volume: Option<Volume>,
     edit_deployed => deployed: bool,
     edit_down_since => down_since: Option<Timestamp>,
     edit_membership => membership: Membership,
@@ -75,11 +131,17 @@ editable!(Slot {
 impl Slot {
     /// What is noted of its reservation. It panics without one.
     pub fn edit_notes(&mut self) -> &mut PlaceNotes {
-        &mut self
-            .placement
-            .as_mut()
-            .expect("the slot has a reservation")
-            .notes
+        &mut self.edit_placement().notes
+    }
+
+    /// Its reservation. It panics without one.
+    pub fn edit_placement(&mut self) -> &mut Placement {
+        self.placement_mut().expect("the slot has a reservation")
+    }
+
+    /// Replaces its volume by one with this reservation, or takes it away.
+    pub fn set_placement(&mut self, placement: Option<Placement>) {
+        self.volume = placement.map(|placement| Volume::new(self.pod(), placement));
     }
 
     /// Lets the member leave by this method, unless it has a successor already.
@@ -133,7 +195,7 @@ impl SlotFields {
         } = self;
         Slot {
             generation,
-            placement,
+            volume: placement.map(|placement| Volume::new(Default::default(), placement)),
             deployed,
             membership,
             launch,

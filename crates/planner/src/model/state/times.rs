@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::cluster::{ClusterIdentity, ClusterState, Switch};
 use super::{
-    Cluster, Failures, Maintenance, PersistedState, Placement, PlacementStage,
-    Replacement, ResizeStage, Restore, RestoreStage, Slot, Stage, back_off,
+    Cluster, Custody, Failures, Listing, Maintenance, PersistedState, Placement,
+    PlacementStage, Replacement, ResizeStage, Restore, RestoreStage, Slot, Stage, Volume,
+    back_off,
 };
 use crate::model::time::Timestamp;
 
@@ -46,16 +47,8 @@ impl PersistedState {
         for slot in self.slots.values_mut() {
             of_slot(slot, visit);
         }
-        for old in &mut self.abandoned {
-            of_placement(&mut old.placement, visit);
-            past(
-                [
-                    Some(&mut old.since),
-                    old.partial_since.as_mut(),
-                    old.absent_since.as_mut(),
-                ],
-                visit,
-            );
+        for volume in self.volumes_mut() {
+            of_volume(volume, visit);
         }
         for avoided in self.avoided.values_mut() {
             visit(&mut avoided.until, Deadline);
@@ -64,10 +57,6 @@ impl PersistedState {
             visit(&mut interruption.since, Past);
         }
         for replaced in &mut self.replaced {
-            past(
-                [replaced.upload.as_mut().map(|upload| &mut upload.since)],
-                visit,
-            );
             of_failures(&mut replaced.failures, visit);
         }
         of_maintenance(&mut self.maintenance, visit);
@@ -126,9 +115,7 @@ fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
             visit,
         );
     }
-    if let Some(placement) = &mut slot.placement {
-        of_placement(placement, visit);
-    }
+
     of_failures(&mut slot.failures, visit);
     past(
         [
@@ -141,6 +128,28 @@ fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
         ],
         visit,
     );
+}
+
+fn of_volume(volume: &mut Volume, visit: Visitor<'_>) {
+    of_placement(&mut volume.placement, visit);
+    if let Some(left) = volume.departure_mut() {
+        past(
+            [
+                Some(&mut left.since),
+                left.partial_since.as_mut(),
+                left.absent_since.as_mut(),
+            ],
+            visit,
+        );
+    }
+    if let Listing::Listed(failures) = &mut volume.contents.listing {
+        of_failures(failures, visit);
+    }
+    for copy in &mut volume.contents.copies {
+        if let Custody::Saving(upload) = &mut copy.custody {
+            visit(&mut upload.since, Past);
+        }
+    }
 }
 
 /// `notes.left_for` is a time of Mesos' maintenance schedule.

@@ -266,7 +266,7 @@ impl Slot {
         };
         if self.votes()
             && let Some(to) = attempt.previous_needs
-            && let Some(placement) = &mut self.placement
+            && let Some(placement) = self.placement_mut()
             && to != placement.needs
         {
             placement.resize = Some(Resize {

@@ -34,13 +34,6 @@ impl PersistedState {
         &self.slots
     }
 
-    /// Old places that no pod uses any more. They are listed here so that they differ
-    /// from unknown reservations. Their volumes are destroyed only by the rules of
-    /// `places/giving_back`.
-    pub fn abandoned(&self) -> &[AbandonedPlacement] {
-        &self.abandoned
-    }
-
     /// Agents on which a place could not be reserved recently.
     pub fn avoided(&self) -> &BTreeMap<AgentId, AvoidedAgent> {
         &self.avoided
@@ -71,8 +64,8 @@ impl PersistedState {
         self.staging.as_ref()
     }
 
-    /// The data of replaced clusters that volumes still keep, the oldest first.
-    pub fn replaced(&self) -> &[ReplacedData] {
+    /// The replaced clusters whose data the slots' volumes still keep, the oldest first.
+    pub fn replaced(&self) -> &[ReplacedCluster] {
         &self.replaced
     }
 
@@ -127,22 +120,8 @@ impl PersistedState {
         &self.unmanaged
     }
 
-    /// The reservations of all slots, and then those that pods have left.
-    pub fn placements(&self) -> impl Iterator<Item = &Placement> {
-        let former = self.abandoned.iter().map(|former| &former.placement);
-        self.slots
-            .values()
-            .filter_map(Slot::placement)
-            .chain(former)
-    }
-
     pub(crate) fn unmanaged_voters(&self) -> impl Iterator<Item = &UnmanagedMember> {
         self.unmanaged.iter().filter(|member| member.is_voter)
-    }
-
-    /// The reservation of a slot.
-    pub fn reservation_of(&self, name: SlotName) -> Option<&ReservationId> {
-        Some(&self.slots.get(name)?.placement.as_ref()?.reservation_id)
     }
 
     /// The slot of an executor. That knows only the name which the slot had at the launch.
@@ -153,11 +132,6 @@ impl PersistedState {
     ) -> Option<SlotName> {
         let mut names = [name, name.current(), name.leaving()].into_iter();
         names.find(|name| self.is_current_executor(*name, generation))
-    }
-
-    /// Whether a pod uses the reservation, or has left it and it is listed for that.
-    pub fn has_reservation(&self, id: &ReservationId) -> bool {
-        self.placements().any(|place| place.reservation_id == *id)
     }
 
     /// Whether anything was ever begun under this state.
@@ -171,38 +145,6 @@ impl PersistedState {
     #[must_use]
     pub fn may_adopt_minority(&self) -> bool {
         self.adopted.is_some() && !self.has_begun()
-    }
-
-    /// The volumes that an operator may give up. After the loss of the state, one of them may have a
-    /// voter's data, until a quorum has told who the members are.
-    pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &AbandonedPlacement> {
-        let places = self.abandoned.iter();
-        places.filter(|it| it.fate == Fate::KeepForOperator && !self.cluster.is_unknown())
-    }
-
-    /// The volumes that an operator's command releases if it names their pod.
-    pub(crate) fn releasable(&self) -> impl Iterator<Item = &AbandonedPlacement> {
-        let others = self.abandoned.iter().filter(|former| match former.fate {
-            Fate::KeepForOperator => false,
-            Fate::Keep => self.is_held_by_restore(former),
-            Fate::Superseded => true,
-            Fate::GiveBack => self.is_unread(&former.placement.reservation_id),
-        });
-        self.kept_for_operator().chain(others)
-    }
-
-    /// Whether a former voter's volume outlasts a restore's need for its agent: the cluster that would let it go has
-    /// stopped, or its data is not saved yet.
-    pub(crate) fn is_held_by_restore(&self, former: &AbandonedPlacement) -> bool {
-        let has_stopped = self.restore().is_some() && !self.cluster.is_formed();
-        matches!(former.fate, Fate::Keep | Fate::Superseded)
-            && (has_stopped || self.awaits_safety_backup(former))
-    }
-
-    /// Whether a restore has replaced a cluster that the volume has data of, and no backup has that cluster's data yet.
-    pub(crate) fn awaits_safety_backup(&self, former: &AbandonedPlacement) -> bool {
-        self.unsaved()
-            .any(|data| former.has_data_of(data.cluster_id))
     }
 
     /// Whether the pod runs as it was found, and its options are not known.

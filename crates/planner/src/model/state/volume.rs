@@ -6,7 +6,7 @@ use etcd_launch::{ClusterId, PodIndex, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use super::contents::{Contents, Custody, DataCopy, Listing, Successor};
-use super::{PlaceNotes, Placement, PlacementStage, VolumeFault};
+use super::{PlaceNotes, Placement, VolumeFault};
 use crate::model::offer::ReservationId;
 use crate::model::time::Timestamp;
 
@@ -50,7 +50,7 @@ pub enum Decision {
 }
 
 /// How a pod has left a volume, and what offers have shown of it since.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
     /// When the pod left.
     pub since: Timestamp,
@@ -66,6 +66,25 @@ pub struct Departure {
     pub absent_since: Option<Timestamp>,
 }
 
+impl Departure {
+    /// A pod leaves a volume now.
+    pub fn new(
+        since: Timestamp,
+        why: &str,
+        members: BTreeSet<SupersededIdentity>,
+        had_voter: bool,
+    ) -> Self {
+        Departure {
+            since,
+            why: why.to_owned(),
+            members,
+            had_voter,
+            partial_since: None,
+            absent_since: None,
+        }
+    }
+}
+
 impl Volume {
     /// The volume of a slot, on which nothing has been set aside.
     pub fn new(pod: PodIndex, placement: Placement) -> Self {
@@ -76,6 +95,13 @@ impl Volume {
             contents: Contents::default(),
             fault: None,
         }
+    }
+
+    /// A volume that Mesos lists, and that the state knows nothing about.
+    pub(crate) fn found(pod: PodIndex, placement: Placement) -> Self {
+        let mut volume = Volume::new(pod, placement);
+        volume.mark_unread();
+        volume
     }
 
     /// The key of its row.
@@ -186,20 +212,18 @@ impl Volume {
         };
     }
 
-    /// A slot takes it again, whose executor will report it anew. Returns the members that were there.
-    pub(crate) fn rejoin(&mut self) -> BTreeSet<SupersededIdentity> {
-        let members = self.former_members().copied().collect();
-        self.contents.listing =
-            if self.contents.is_unread() || !self.contents.copies.is_empty() {
-                Listing::Unread
-            } else {
-                Listing::Known
-            };
-        self.distrust_voters();
+    /// A slot takes it, whose executor reports it anew. The slot's member may change the data, so no save counts any more.
+    pub(crate) fn enter_slot(&mut self) {
+        let is_known = !self.contents.is_unread() && self.contents.copies.is_empty();
+        self.contents.listing = if is_known {
+            Listing::Known
+        } else {
+            Listing::Unread
+        };
+        for copy in &mut self.contents.copies {
+            copy.custody = Custody::Unsaved;
+        }
         self.owner = Owner::Slot;
-        self.placement.stage = PlacementStage::Confirmed;
-        self.placement.notes.was_used = true;
-        members
     }
 
     /// Keeps a volume that its pod has left until an operator releases it. An earlier decision no longer counts.
@@ -237,23 +261,17 @@ impl Volume {
         };
         if is_affected {
             self.contents.listing = Listing::Unread;
-            self.distrust_voters();
-        }
-    }
-
-    fn distrust_voters(&mut self) {
-        for copy in &mut self.contents.copies {
-            if copy.custody == Custody::Superseded(Successor::Voters) {
-                copy.custody = Custody::Unsaved;
+            for copy in &mut self.contents.copies {
+                if copy.custody == Custody::Superseded(Successor::Voters) {
+                    copy.custody = Custody::Unsaved;
+                }
             }
         }
     }
 
     /// `backup create --retained`.
     pub(crate) fn request_save(&mut self) {
-        if !self.contents.is_being_saved() {
-            self.contents.listing = Listing::Requested;
-        }
+        self.contents.listing = Listing::Requested;
     }
 
     /// Ends a save. A release that was decided in the meantime has counted on the backup, and so ends too.

@@ -4,8 +4,7 @@ use etcd_launch::fault::Fault;
 use etcd_launch::{Refusal, SlotName};
 use serde::{Deserialize, Serialize};
 
-use super::{PersistedState, Placement};
-use crate::model::offer::ReservationId;
+use super::PersistedState;
 
 /// Why etcd cannot start on a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,33 +49,17 @@ impl VolumeFault {
 impl PersistedState {
     /// The fault of a pod's volume.
     pub fn volume_fault(&self, pod: SlotName) -> Option<VolumeFault> {
-        self.fault_of_volume(self.reservation_of(pod)?)
-    }
-
-    pub(crate) fn fault_of_volume(&self, id: &ReservationId) -> Option<VolumeFault> {
-        self.volume_faults.get(id).copied()
+        self.volume_of(pod)?.fault
     }
 
     pub(crate) fn set_volume_fault(&mut self, pod: SlotName, fault: Option<VolumeFault>) {
-        if let Some(id) = self.reservation_of(pod).cloned() {
-            match fault {
-                Some(fault) => self.volume_faults.insert(id, fault),
-                None => self.volume_faults.remove(&id),
-            };
+        if let Some(volume) = self
+            .slots
+            .get_mut(pod)
+            .and_then(|slot| slot.volume.as_mut())
+        {
+            volume.fault = fault;
         }
-    }
-
-    /// Whether destroying this volume would make its agent exit.
-    pub fn is_unwritable(&self, placement: &Placement) -> bool {
-        self.volume_faults.get(&placement.reservation_id)
-            == Some(&VolumeFault::Unwritable)
-    }
-
-    /// One command releases all retained volumes of a pod. With an unwritable one, only the advice to repair it may name that command.
-    pub(crate) fn retains_unwritable_volume(&self, pod: SlotName) -> bool {
-        self.releasable().any(|former| {
-            former.pod.slot() == pod && self.is_unwritable(&former.placement)
-        })
     }
 
     /// Whether a pod has a member whose data is not known to be gone or unusable.
@@ -85,12 +68,5 @@ impl PersistedState {
         slot.is_some_and(|slot| {
             slot.membership.enrolled().is_some() && !slot.notes().host_gone
         }) && self.volume_fault(pod).is_none()
-    }
-
-    pub(crate) fn forget_released_volumes(&mut self) {
-        self.forget_unread();
-        let mut faults = std::mem::take(&mut self.volume_faults);
-        faults.retain(|id, _| self.has_reservation(id));
-        self.volume_faults = faults;
     }
 }

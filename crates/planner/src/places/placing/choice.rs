@@ -59,9 +59,9 @@ impl<'a> Choice<'a> {
         let score = Score {
             will_be_away: offer.unavailable_from.is_some(),
             was_drained: rules.was_drained(offer),
-            was_left: rules.state.abandoned().iter().any(|abandoned| {
-                abandoned.pod.slot() == rules.pod
-                    && abandoned.placement.agent_id == offer.agent_id
+            was_left: rules.state.left_volumes().iter().any(|abandoned| {
+                abandoned.pod().slot() == rules.pod
+                    && abandoned.placement().agent_id == offer.agent_id
             }),
             in_group: members_in_groups(rules, staying, spot),
             in_zone: spot.domain.map_or(0, |domain| {

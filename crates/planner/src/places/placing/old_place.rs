@@ -9,7 +9,7 @@ use super::may_be_elsewhere;
 use crate::model::effect::Operation;
 use crate::model::observed::{RoomSeen, VolumeSeen};
 use crate::model::offer::{AgentId, Offer, OfferId};
-use crate::model::state::{AbandonedPlacement, Fate, Placement};
+use crate::model::state::{Placement, Volume};
 use crate::places::fallback;
 use crate::turn::draft::Draft;
 
@@ -33,30 +33,31 @@ pub(super) fn take_again(draft: &mut Draft<'_>, index: SlotName) -> bool {
     let others: Vec<&Placement> = others.filter_map(|slot| slot.placement()).collect();
     // The executor would refuse data of an unknown member.
     let known = !draft.slot(index).superseded().is_empty();
-    let knows_data = |old: &AbandonedPlacement| known || !old.superseded.is_empty();
-    let found = draft.state.abandoned().iter().rposition(|old| {
+    let knows_data = |old: &Volume| known || old.former_members().next().is_some();
+    let found = draft.state.left_volumes().iter().rfind(|old| {
         let is_free =
             |agent: &AgentId| others.iter().all(|other| other.agent_id != *agent);
-        old.pod.slot() == index
-            && old.fate != Fate::GiveBack
+        old.pod().slot() == index
+            && !old.is_given_up()
             && knows_data(old)
-            && fallback::accepts(draft.model, &draft.state, index, &old.placement)
-            && is_free(&old.placement.agent_id)
-            && is_shown(&old.placement)
+            && fallback::accepts(draft.model, &draft.state, index, old.placement())
+            && is_free(&old.placement().agent_id)
+            && is_shown(old.placement())
     });
-    let Some(found) = found else {
+    let Some((id, left)) =
+        found.and_then(|old| Some((old.id().clone(), old.departure()?)))
+    else {
         return false;
     };
-    let until = draft.state.abandoned()[found]
-        .since
-        .plus(LOOKS_ELSEWHERE_FOR);
+    let until = left.since.plus(LOOKS_ELSEWHERE_FOR);
     let elsewhere = may_be_elsewhere(draft.model, &draft.state, index, true);
     if elsewhere && draft.now() < until {
         draft.wake_at(until);
         return false;
     }
-    let old = draft.state.abandoned_mut().remove(found);
-    draft.slot_mut(index).reassign(old);
+    for old in draft.state.take_left_volumes(|old| *old.id() == id) {
+        draft.slot_mut(index).reassign(old);
+    }
     let seen = VolumeSeen {
         present: true,
         since: draft.now(),
@@ -75,11 +76,11 @@ pub(super) fn freed(
     draft: &Draft<'_>,
     index: SlotName,
 ) -> BTreeMap<OfferId, (Offer, Operation)> {
-    let old = draft.state.abandoned().iter();
-    let old = old.filter(|old| old.pod.slot() == index && old.fate != Fate::GiveBack);
+    let old = draft.state.left_volumes().iter();
+    let old = old.filter(|old| old.pod().slot() == index && !old.is_given_up());
     let offers = draft.untaken_offers();
     let shown = old.filter_map(|old| {
-        let placement = &old.placement;
+        let placement = old.placement();
         offers.iter().find_map(|offer| {
             let seen = RoomSeen::of(offer, placement)?;
             let is_whole = seen.reserved.covers(&placement.amounts());

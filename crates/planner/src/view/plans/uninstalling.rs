@@ -23,9 +23,9 @@ pub(super) fn plan(
         status: Status::Started,
         waiting: waiting.get(&index).cloned(),
     });
-    let places = model.state.abandoned().iter().map(|place| StepView {
-        pod: place.pod.slot(),
-        name: format!("unreserve-{}", place.placement.reservation_id.0),
+    let places = model.state.left_volumes().iter().map(|place| StepView {
+        pod: place.pod().slot(),
+        name: format!("unreserve-{}", place.placement().reservation_id.0),
         status: Status::Pending,
         waiting: None,
     });

@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::SlotName;
-use etcd_planner::changes::restore::retained;
+use etcd_planner::changes::volumes::save;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::state::VolumeFault;
 
@@ -32,7 +32,7 @@ impl World {
 
     fn refusal_of(&self, action: &Action) -> Option<String> {
         if let Action::SaveVolume { pod } = action {
-            let refusal = retained::save(&mut self.model.clone(), pod.0).err()?;
+            let refusal = save::request(&mut self.model.clone(), pod.0).err()?;
             return Some(refusal.to_string());
         }
         let refusal = command_for(action)?
@@ -181,11 +181,15 @@ impl World {
                 self.has_wal(pod.0)
             }
             Action::SaveVolume { pod } => {
-                let volumes = retained::volumes(&self.model).into_iter();
-                let mut named =
-                    volumes.filter(|volume| volume.pod == pod.0 && volume.host.0 == host);
+                let volumes = etcd_planner::view::volumes::rows(&self.model).into_iter();
+                let left = volumes
+                    .filter(|row| row.slot.is_none())
+                    .map(|row| row.volume);
+                let mut named = left.filter(|volume| {
+                    volume.pod().slot() == pod.0 && volume.placement().hostname.0 == host
+                });
                 named.all(|volume| {
-                    let held = self.agents[agent].reserved.get(&volume.reservation_id);
+                    let held = self.agents[agent].reserved.get(volume.id());
                     held.is_some_and(|held| !held.volumes.is_empty())
                 })
             }

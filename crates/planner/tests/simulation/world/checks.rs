@@ -1,7 +1,5 @@
 //! What must hold after every step, and in the end.
 
-use etcd_planner::model::state::Fate;
-
 use super::*;
 
 impl World {
@@ -165,14 +163,14 @@ impl World {
             let issued = pod.launch().map(|launch| launch.issued);
             asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
         };
-        let decided = state.abandoned().iter().all(|place| {
-            let id = &place.placement.reservation_id;
+        let decided = state.left_volumes().iter().all(|place| {
+            let id = place.id();
             let is_offered = || {
                 self.agents
                     .iter()
                     .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
             };
-            place.fate != Fate::KeepForOperator
+            !place.awaits_operator()
                 && !(state.unread_volumes().contains(id) && is_offered())
         });
         let nobody_else = decided
@@ -237,8 +235,8 @@ impl World {
 
     /// Old places that nobody needs any more.
     pub(crate) fn places_to_give_back(&self) -> u64 {
-        let places = self.model.state.abandoned().iter();
-        places.filter(|place| place.fate.is_due()).count() as u64
+        let places = self.model.state.left_volumes().iter();
+        places.filter(|place| place.is_unowned()).count() as u64
     }
 
     /// Whichever way the cluster came about: as many voters as wanted, and nobody
@@ -275,10 +273,7 @@ impl World {
         let of_pods = state.slots().values().filter_map(|pod| pod.placement());
         let of_pods: BTreeMap<&ReservationId, &Placement> =
             of_pods.map(|at| (&at.reservation_id, at)).collect();
-        let given_up = state
-            .abandoned()
-            .iter()
-            .map(|old| &old.placement.reservation_id);
+        let given_up = state.left_volumes().iter().map(|old| old.id());
         let given_up: BTreeSet<&ReservationId> = given_up.collect();
         let mut present: Vec<&Agent> = self.agents.iter().collect();
         present.retain(|agent| !agent.gone && !agent.is_dead);

@@ -43,7 +43,7 @@ impl World {
             .state
             .replaced()
             .iter()
-            .map(|data| data.copies.len())
+            .map(|data| self.model.state.copies_of(data).volume_count())
             .sum();
         let state = (
             self.epoch,

@@ -32,8 +32,13 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     world.model =
         Model::new(state.target().clone(), sample.target.clone(), state.clone());
     (world.stored, world.now) = (state.clone(), sample.now);
-    for old in state.abandoned() {
-        reserve(&mut world, old.pod.slot(), &old.placement, Disk::default());
+    for old in state.left_volumes() {
+        reserve(
+            &mut world,
+            old.pod().slot(),
+            old.placement(),
+            Disk::default(),
+        );
     }
     let reached = state.slots().values().filter_map(|slot| slot.reached());
     let log = reached.map(|it| it.index).max().unwrap_or_default();

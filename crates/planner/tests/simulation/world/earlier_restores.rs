@@ -141,8 +141,8 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         world.restores.protected.insert(unsaved.cluster_id, 0);
     }
 
-    for former in state.abandoned() {
-        sample.reserve(&mut world, former.pod.slot(), &former.placement);
+    for former in state.left_volumes() {
+        sample.reserve(&mut world, former.pod().slot(), former.placement());
     }
     for slot in state.slots().values() {
         let Some(placement) = slot.placement() else {

@@ -9,7 +9,7 @@ use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::event::TaskStatus;
 use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::model::state::{NewPlace, ReplaceOptions, VolumeFault};
+use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
 use super::sources::Source;
 use super::{TaskPhase, World};
@@ -119,8 +119,8 @@ impl World {
             })
         });
         // A disk may return after its pod has left it.
-        for place in self.stored.abandoned() {
-            let id = &place.placement.reservation_id;
+        for place in self.stored.left_volumes() {
+            let id = place.id();
             if let Some(held) = self
                 .agents
                 .iter_mut()
@@ -443,7 +443,9 @@ impl World {
             .filter(|agent| !agent.is_dead)
             .flat_map(|agent| agent.reserved.keys());
         let needs_operator = |id| {
-            self.stored.volume_faults().get(id) == Some(&VolumeFault::Unwritable)
+            self.stored
+                .volume(id)
+                .is_some_and(|volume| volume.is_unwritable())
                 || self.stored.unread_volumes().contains(id)
         };
         !members().all(is_reached)

@@ -104,7 +104,7 @@ impl World {
                 (
                     state.cluster().phase(),
                     state.restore().map(|restore| &restore.stage),
-                    state.replaced().iter().any(|data| data.upload.is_some()),
+                    state.export().is_some(),
                     state
                         .authority()
                         .rotation

@@ -35,11 +35,11 @@ impl World {
         match event {
             Event::VolumesDiscarded { pod } => {
                 let of_pod = state
-                    .abandoned()
+                    .left_volumes()
                     .iter()
-                    .filter(|former| former.pod.slot() == *pod);
+                    .filter(|former| former.pod().slot() == *pod);
                 let volumes =
-                    of_pod.map(|former| former.placement.reservation_id.clone());
+                    of_pod.map(|former| former.placement().reservation_id.clone());
                 copies.discarded_volumes.extend(volumes);
             }
             Event::KeptDataDiscarded => {

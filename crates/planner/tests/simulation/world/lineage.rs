@@ -266,12 +266,12 @@ impl World {
     pub(super) fn forget_unstored_reports(&mut self) {
         let copies = || {
             self.stored
-                .replaced()
-                .iter()
-                .flat_map(|entry| &entry.copies)
+                .volumes()
+                .flat_map(|volume| &volume.contents().copies)
+                .filter_map(|copy| copy.found)
         };
         self.lineage.reported.retain(|member, end| {
-            copies().any(|copy| copy.found == Some((*member, *end)))
+            copies().any(|kept| (kept.owner.member_id, kept.log_end) == (*member, *end))
         });
     }
 

@@ -2,14 +2,12 @@
 
 use etcd_conditions::{Action, Code, Condition};
 use etcd_planner::WaitingReason;
-use etcd_planner::changes::restore::retained;
 use etcd_planner::changes::{agents, defragment, pause, replacement, restart, restore};
 use etcd_planner::commands::judging::{Command, CommandRefusal};
 use etcd_planner::health::assess;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::retained::VolumeState;
 use etcd_planner::model::state::MembersPhase;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::{
@@ -102,13 +100,9 @@ impl World {
                 self.tell_plan(PlanVerb::Continue, PlanPart::plan(plan));
             }
             // The whole plan leaves out the volumes that nobody has read.
-            for former in self.stored.abandoned().to_vec() {
-                if self
-                    .stored
-                    .unread_volumes()
-                    .contains(&former.placement.reservation_id)
-                {
-                    self.release_volumes(former.pod.slot());
+            for former in self.stored.left_volumes().to_vec() {
+                if self.stored.unread_volumes().contains(former.id()) {
+                    self.release_volumes(former.pod().slot());
                 }
             }
             let forced = self.model.state.overrides().forced.iter();
@@ -707,9 +701,9 @@ impl World {
             release.judge(&self.model, String::new()),
             Err(CommandRefusal::Release(_))
         );
-        let has_failed = retained::volumes(&self.model).iter().any(|volume| {
-            volume.pod == pod && matches!(volume.state, VolumeState::Failed(_))
-        });
+        let has_failed = etcd_planner::view::volumes::rows(&self.model)
+            .iter()
+            .any(|row| row.volume.pod().slot() == pod && row.state.failure().is_some());
         if is_refused || has_failed {
             self.inbox.push(Event::VolumesDiscarded { pod });
         } else if !self.is_saving() {

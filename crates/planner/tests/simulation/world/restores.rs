@@ -38,8 +38,8 @@ impl World {
     /// Applies an event. Only `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
         let retained = |state: &PersistedState| -> BTreeSet<ReservationId> {
-            let places = state.abandoned().iter();
-            let ids = places.map(|place| place.placement.reservation_id.clone());
+            let places = state.left_volumes().iter();
+            let ids = places.map(|place| place.placement().reservation_id.clone());
             ids.filter(|id| state.unread_volumes().contains(id))
                 .collect()
         };
@@ -446,14 +446,12 @@ impl World {
         if self.is_volume_upload(secret) {
             return self.receive_volume(id, owner, log, secret, verified_at);
         }
-        self.later.push((
-            verified_at,
-            Event::ReplacedDataReceived {
-                cluster_id: owner.cluster_id,
-                secret: secret.to_owned(),
-                result: log.map(drop).ok_or_else(|| "the store is down".to_owned()),
-            },
-        ));
+        let result = log
+            .map(|_| self.store_safety_backup())
+            .ok_or_else(|| "the store is down".to_owned());
+        let secret = secret.to_owned();
+        self.later
+            .push((verified_at, Event::UploadEnded { secret, result }));
     }
 
     fn report_volume(&mut self, id: &TaskId) {
@@ -519,20 +517,18 @@ impl World {
 
     /// The operator gives up data only if `status` has long said that the hosts with it are gone.
     pub(super) fn discard_what_cannot_be_saved(&mut self) {
-        let is_hopeless = |data: &etcd_planner::model::state::ReplacedData| {
-            let is_slot = |id| {
-                self.stored
-                    .slots()
-                    .names()
-                    .any(|pod| self.stored.reservation_of(pod) == Some(id))
-            };
+        let is_hopeless = |data: &etcd_planner::model::state::ReplacedCluster| {
             data.failures.in_a_row > 6
                 && data
                     .failures
                     .last
                     .as_ref()
                     .is_some_and(|it| it.contains("no running pod"))
-                && !data.copies.iter().all(|it| is_slot(&it.reservation_id))
+                && self
+                    .stored
+                    .copies_of(data)
+                    .iter()
+                    .any(|(volume, _)| volume.departure().is_some())
         };
         if self.stored.unsaved().any(is_hopeless) {
             self.note(|| "discard the kept data".into());

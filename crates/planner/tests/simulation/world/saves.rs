@@ -4,10 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{SlotName, SupersededIdentity};
-use etcd_planner::changes::restore::retained;
+use etcd_planner::Event;
+use etcd_planner::changes::volumes::save::{self, VolumeState};
+use etcd_planner::model::inventory::BackupChecks;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{ReservationId, TaskId};
-use etcd_planner::model::retained::{BackupChecks, VolumeBackup, VolumeState};
+use etcd_planner::model::state::VolumeBackup;
+use etcd_planner::view::volumes;
 
 use super::{World, lost_state};
 use crate::etcd::Wal;
@@ -27,6 +30,8 @@ struct Backup {
 #[derive(Default)]
 pub(super) struct Saves {
     catalog: BTreeMap<String, Backup>,
+    /// The safety backups of restores, which are pinned for longer than any run.
+    safety_backups: BTreeSet<String>,
     next_id: u64,
     /// Uploads that are being read back: until which tick, their secrets, and what they have.
     uploads: Vec<(u64, String, Option<Backup>)>,
@@ -43,7 +48,7 @@ impl World {
         if let Some(digest) = &mut self.digest {
             digest.add_command();
         }
-        if retained::save(&mut self.model, pod).is_err() {
+        if save::request(&mut self.model, pod).is_err() {
             return false;
         }
         self.note(|| format!("the volumes of {pod} are to be saved"));
@@ -51,16 +56,28 @@ impl World {
     }
 
     pub(super) fn is_saving(&self) -> bool {
-        let volumes = retained::volumes(&self.model);
-        volumes.iter().any(|volume| volume.state.is_in_progress())
+        !self.model.state.left_volumes().is_empty()
+            && volumes::rows(&self.model)
+                .iter()
+                .any(|row| row.state.is_in_progress())
     }
 
     /// Whether the scheduler expects this upload from a retained volume.
     pub(super) fn is_volume_upload(&self, secret: &str) -> bool {
-        retained::volumes(&self.model)
-            .iter()
-            .filter_map(|volume| volume.state.export())
-            .any(|export| export.url == secret)
+        let export = self.model.state.export();
+        export.is_some_and(|export| {
+            export.upload.secret == secret && export.volume.departure().is_some()
+        })
+    }
+
+    /// Enters the safety backup of a restore into the catalog.
+    pub(super) fn store_safety_backup(&mut self) -> VolumeBackup {
+        let id = format!("safety-{}", self.saves.safety_backups.len());
+        self.saves.safety_backups.insert(id.clone());
+        VolumeBackup {
+            id,
+            is_database_only: false,
+        }
     }
 
     /// `writes` is `None` if the upload has failed.
@@ -88,24 +105,23 @@ impl World {
 
     /// Whether a save of the pod's volumes has failed without a fault that could end. The operator then gives them up.
     pub(super) fn has_unreadable_volume(&self, pod: SlotName) -> bool {
-        let mut volumes = retained::volumes(&self.model).into_iter();
+        let mut volumes = self.model.state.left_volumes().iter();
         volumes.any(|volume| {
-            volume.pod == pod && self.saves.unreadable.contains(&volume.reservation_id)
+            volume.pod().slot() == pod && self.saves.unreadable.contains(volume.id())
         })
     }
 
     /// A scheduler starts, and has only what the state store has.
     pub(super) fn resume_saves(&mut self) {
         self.saves.uploads.clear();
-        retained::resume(&mut self.model);
     }
 
     /// What the operator, the scheduler's backup workers and the store do in one tick.
     pub(super) fn saves_step(&mut self) {
-        let former = self.model.state.abandoned();
+        let former = self.model.state.left_volumes();
         if self.faults.saves > 0 && !former.is_empty() && self.faulty() {
             let pods: Vec<SlotName> =
-                former.iter().map(|former| former.pod.slot()).collect();
+                former.iter().map(|former| former.pod().slot()).collect();
             if self.chance.once_in(self.faults.saves) {
                 let pod = pods[self.pick(pods.len() as u64)];
                 self.save_volumes(pod);
@@ -115,22 +131,23 @@ impl World {
             }
         }
         self.finish_uploads();
-        if self.saves.catalog.is_empty() && self.model.state.abandoned().is_empty() {
-            return;
-        }
-
-        let volumes = retained::volumes(&self.model);
-        let backups = volumes.iter().flat_map(|volume| volume.state.backups());
-        let pinned: BTreeSet<&String> = backups.map(|backup| &backup.id).collect();
+        let named: BTreeSet<&String> = self.model.state.backups_of_copies().collect();
         if self.tick.is_multiple_of(RETENTION_EVERY) {
-            self.saves.catalog.retain(|id, _| pinned.contains(id));
+            self.saves.catalog.retain(|id, _| named.contains(id));
         }
         let check = |id: &String| {
-            let found = self.saves.catalog.get(id);
-            let result = found.map(drop).ok_or_else(|| "it is deleted".to_owned());
-            (id.clone(), result)
+            let exists = self.saves.catalog.contains_key(id)
+                || self.saves.safety_backups.contains(id);
+            (
+                id.clone(),
+                if exists {
+                    Ok(())
+                } else {
+                    Err("it is deleted".to_owned())
+                },
+            )
         };
-        let checks: BackupChecks = pinned.into_iter().map(check).collect();
+        let checks: BackupChecks = named.into_iter().map(check).collect();
 
         if !checks.is_empty() {
             self.observe(Observation::VolumeBackups(checks));
@@ -146,36 +163,40 @@ impl World {
             let result = match backup {
                 Some(backup) => {
                     self.saves.catalog.insert(id.clone(), backup);
-                    Ok(VolumeBackup::new(id, false))
+                    Ok(VolumeBackup {
+                        id,
+                        is_database_only: false,
+                    })
                 }
                 None => Err("the store is down".to_owned()),
             };
-            self.observe(Observation::VolumeUploaded(secret, result));
+            self.apply_event(Event::UploadEnded { secret, result });
         }
     }
 
     /// The results that the API reports, and `status` with it, are true.
     pub(super) fn check_saves(&mut self) -> Result<(), String> {
-        if self.model.state.abandoned().is_empty() {
+        if self.model.state.left_volumes().is_empty() {
             return Ok(());
         }
-        for volume in retained::volumes(&self.model) {
-            let claim = match volume.state {
-                VolumeState::Saved(_) => "saved",
-                VolumeState::Empty => "empty",
-                VolumeState::Failed(_) => {
+        for row in volumes::rows(&self.model) {
+            let (claim, named) = match row.state {
+                VolumeState::Saved(backups) => ("saved", backups),
+                VolumeState::Empty => ("empty", Vec::new()),
+                VolumeState::Failed(_) | VolumeState::BackupLost(_) => {
                     self.saves.seen.insert("failed");
                     continue;
                 }
                 _ => continue,
             };
             self.saves.seen.insert(claim);
-            let named = volume.state.backups().iter();
+
             let backups: Vec<&Backup> = named
+                .iter()
                 .filter_map(|backup| self.saves.catalog.get(&backup.id))
                 .collect();
-            if let Some(wal) = self.unsaved_wal(&volume.reservation_id, &backups) {
-                let host = volume.host;
+            if let Some(wal) = self.unsaved_wal(row.volume.id(), &backups) {
+                let host = &row.volume.placement().hostname;
                 return Err(format!("the volume on {host} is {claim}, and has {wal:?}"));
             }
         }

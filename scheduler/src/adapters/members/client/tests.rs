@@ -137,9 +137,7 @@ impl Site {
             .edit_slots()
             .get_mut(POD)
             .unwrap()
-            .edit_placement()
-            .as_mut()
-            .unwrap();
+            .edit_placement();
         (placement.address, placement.needs.client_port) =
             (address.ip().to_string(), address.port());
         let published = watch::Sender::new(Arc::new(published));

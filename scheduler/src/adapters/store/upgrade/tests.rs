@@ -1,6 +1,5 @@
 //! The upgrade of the frozen state of release 1.7.0.
 
-use etcd_planner::model::state::Fate;
 use etcd_planner::model::state::Membership;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -271,15 +270,4 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
     }
 }
 
-#[test]
-fn a_volume_that_was_due_for_release_needs_a_quorum() {
-    let entry: Value =
-        serde_json::from_slice(&release::read("entries/current.json")).unwrap();
-    let mut stored = entry["record"].clone();
-    stored["abandoned"][0]["awaits_approval"] = json!(false);
-    stored["abandoned"][0]["can_be_missed"] = json!(true);
-    let state =
-        super::state::convert(&stored, Default::default(), &Default::default(), None)
-            .unwrap();
-    assert_eq!(state.abandoned()[0].fate, Fate::Superseded);
-}
+mod volumes;

@@ -9,8 +9,8 @@ use etcd_backup::catalog::BackupKind;
 use etcd_launch::volume_jobs::DATABASE_ONLY;
 use etcd_launch::{ClusterId, EtcdVersion, SlotName};
 use etcd_planner::Event;
-use etcd_planner::model::observation::Observation;
-use etcd_planner::model::retained::VolumeBackup;
+
+use etcd_planner::model::state::{Export, VolumeBackup};
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -19,7 +19,7 @@ use super::importing::Upload;
 use crate::controllers::backups::pins::{self, RETAINED_VOLUME_PREFIX};
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::Job;
-use crate::state::clock;
+use crate::state::published::Published;
 
 /// How long the planner's result waits for the deletion of one earlier copy.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,15 +37,11 @@ pub(super) struct Origin {
 /// An upload that the planner waits for.
 pub(crate) struct Expected {
     secret: String,
-    source: Source,
+    is_retained: bool,
+    is_database_only: bool,
     /// The reservation of the volume that has the data.
     reservation: String,
     manifest: Manifest,
-}
-
-enum Source {
-    Replaced(ClusterId),
-    RetainedVolume { is_database_only: bool },
 }
 
 impl FullBackups {
@@ -59,79 +55,46 @@ impl FullBackups {
     fn find_upload(&self, path: &str) -> Option<Expected> {
         let (secret, revision) = path.split_once('/')?;
         let revision = revision.parse().ok()?;
-        let (source, reservation, manifest) = self
-            .of_replaced_cluster(secret)
-            .or_else(|| self.of_retained_volume(secret, revision))?;
-        Some(Expected {
-            secret: secret.to_owned(),
-            source,
-            reservation,
-            manifest: Manifest {
-                revision,
-                ..manifest
-            },
-        })
-    }
-
-    fn of_replaced_cluster(&self, secret: &str) -> Option<(Source, String, Manifest)> {
         let published = self.context.published.borrow().clone();
         let state = &published.state;
-        let mut uploads = state
-            .unsaved()
-            .filter_map(|it| Some((it, it.upload.as_ref()?)));
-        let (data, upload) = uploads.find(|(_, it)| it.secret == secret)?;
-        let mut slots = state.slots().iter();
-        let (pod, slot) =
-            slots.find(|(pod, _)| state.reservation_of(*pod) == Some(&upload.from))?;
-        let replaced_by = match &data.replaced_by {
-            Some(backup) => backup,
-            None if state.adopted().is_some() && state.restore().is_none() => {
-                "unknown data (before the scheduler lost its state)"
-            }
-            None => "a member's data (a reseed or rollback)",
-        };
-        let (replaced_by, _) = backup_id::split_saved_users(replaced_by);
-        let by = format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX);
-        let version = slot
-            .last_launch_config()
-            .and_then(|launch_config| launch_config.program.version);
-        let manifest = self.safety_manifest(data.cluster_id, pod, version, by);
-        Some((
-            Source::Replaced(data.cluster_id),
-            upload.from.to_string(),
-            manifest,
-        ))
-    }
-
-    fn of_retained_volume(
-        &self,
-        secret: &str,
-        revision: i64,
-    ) -> Option<(Source, String, Manifest)> {
-        let volumes = self.context.retained_volumes.borrow().clone();
-        let (volume, export) = volumes.iter().find_map(|volume| {
-            let export = volume
-                .state
-                .export()
-                .filter(|export| export.url == secret)?;
-            Some((volume, export))
-        })?;
-        let is_database_only =
-            revision == DATABASE_ONLY || export.copy.is_some_and(|copy| copy.lacks_wal);
-        let limit = if is_database_only {
-            ", without its WAL"
+        let export = state
+            .export()
+            .filter(|export| export.upload.secret == secret)?;
+        let is_database_only = revision == DATABASE_ONLY || export.copy.lacks_wal;
+        let slot = state.slot_with(export.volume.id());
+        let (pod, version, by) = if let Some(slot) = slot {
+            let config = state.slots()[slot].last_launch_config();
+            (
+                slot,
+                config.and_then(|config| config.program.version),
+                of_replaced_cluster(&published, export),
+            )
         } else {
-            ""
+            let limit = if is_database_only {
+                ", without its WAL"
+            } else {
+                ""
+            };
+            let by = format!(
+                "{RETAINED_VOLUME_PREFIX} {}{limit}",
+                export.volume.placement().hostname
+            );
+            (
+                export.volume.pod().slot(),
+                published.target.program.version,
+                by,
+            )
         };
-        let by = format!("{RETAINED_VOLUME_PREFIX} {}{limit}", volume.host);
-        let version = self.context.published.borrow().target.program.version;
-        let manifest =
-            self.safety_manifest(export.owner.cluster_id, volume.pod, version, by);
-        Some((
-            Source::RetainedVolume { is_database_only },
-            volume.reservation_id.to_string(),
-            manifest,
-        ))
+        Some(Expected {
+            secret: secret.to_owned(),
+            is_retained: slot.is_none(),
+            is_database_only,
+            reservation: export.volume.id().to_string(),
+            manifest: Manifest {
+                revision,
+                ..self.safety_manifest(export.copy.owner.cluster_id, pod, version, by)
+            },
+        })
     }
 
     /// `version` is that of the etcd that has applied the WAL.
@@ -177,7 +140,8 @@ impl FullBackups {
     pub(crate) async fn receive(self: Arc<Self>, expected: Expected, upload: Upload) {
         let Expected {
             secret,
-            source,
+            is_retained,
+            is_database_only,
             reservation,
             manifest,
         } = expected;
@@ -201,7 +165,7 @@ impl FullBackups {
                     // The backup is complete, and may soon be the only copy. The source still has to stay.
                     result => read_error = result.err(),
                 }
-                if read_error.is_none() && matches!(source, Source::Replaced(_)) {
+                if read_error.is_none() && !is_retained {
                     self.repository.pin(pins::safety_backup(&manifest));
                 }
                 Ok(manifest)
@@ -219,27 +183,35 @@ impl FullBackups {
             NoBackup::NotImported(why) => why,
             why => why.to_string(),
         });
-        match source {
-            Source::Replaced(cluster_id) => {
-                let event = Event::ReplacedDataReceived {
-                    cluster_id,
-                    secret,
-                    result: result.map(drop),
-                };
-                // Fails only when the event loop is gone.
-                let _ = self.context.results.send(event).await;
-            }
-            Source::RetainedVolume { is_database_only } => {
-                let result =
-                    result.map(|stored| VolumeBackup::new(stored.id, is_database_only));
-                let observation = Observation::VolumeUploaded(secret, result);
-                self.context
-                    .members
-                    .report(clock::monotonic_time(), observation)
-                    .await;
-            }
-        }
+        let result = result.map(|stored| VolumeBackup {
+            id: stored.id,
+            is_database_only,
+        });
+        // Fails only when the event loop is gone.
+        let _ = self
+            .context
+            .results
+            .send(Event::UploadEnded { secret, result })
+            .await;
     }
+}
+
+/// What has replaced the cluster of a copy, for the manifest of its safety backup.
+fn of_replaced_cluster(published: &Published, export: Export<'_>) -> String {
+    let state = &published.state;
+    let mut replaced = state.replaced().iter();
+    let replaced =
+        replaced.find(|replaced| replaced.cluster_id == export.copy.owner.cluster_id);
+    let replaced_by = match replaced.and_then(|replaced| replaced.replaced_by.as_deref())
+    {
+        Some(backup) => backup,
+        None if state.adopted().is_some() && state.restore().is_none() => {
+            "unknown data (before the scheduler lost its state)"
+        }
+        None => "a member's data (a reseed or rollback)",
+    };
+    let (replaced_by, _) = backup_id::split_saved_users(replaced_by);
+    format!("{} {replaced_by}", BackupKind::SAFETY_PREFIX)
 }
 
 #[cfg(test)]
@@ -250,21 +222,14 @@ impl FullBackups {
         cluster_id: ClusterId,
         volume_host: Option<&str>,
     ) -> Expected {
-        let (source, by) = match volume_host {
-            Some(host) => (
-                Source::RetainedVolume {
-                    is_database_only: false,
-                },
-                format!("{RETAINED_VOLUME_PREFIX} {host}"),
-            ),
-            None => (
-                Source::Replaced(cluster_id),
-                format!("{} a backup", BackupKind::SAFETY_PREFIX),
-            ),
+        let by = match volume_host {
+            Some(host) => format!("{RETAINED_VOLUME_PREFIX} {host}"),
+            None => format!("{} a backup", BackupKind::SAFETY_PREFIX),
         };
         Expected {
             secret: String::new(),
-            source,
+            is_retained: volume_host.is_some(),
+            is_database_only: false,
             reservation: volume_host.unwrap_or_default().to_owned(),
             manifest: self.safety_manifest(cluster_id, SlotName::of(0), None, by),
         }

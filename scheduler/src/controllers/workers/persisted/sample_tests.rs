@@ -1,6 +1,5 @@
 use etcd_api::backups::{BackupPin, PinReason};
 use etcd_backup::catalog::{Origin, TimelineId};
-use etcd_planner::model::retained::VolumeState;
 
 use super::*;
 use crate::release_1_7_0::{
@@ -73,27 +72,16 @@ fn a_backup_that_1_7_0_has_begun() {
 #[test]
 fn a_volume_that_1_7_0_has_saved_keeps_its_backup() {
     let state = State::with("entries/retained-volumes.json");
-    let mut model = model(&state);
-    retained::resume(&mut model);
+    let model = model(&state);
 
     let mut backups = Vec::new();
-    for volume in retained::volumes(&model) {
-        for backup in volume.state.backups() {
-            backups.push((volume.pod.pod().0, backup.id.clone()));
-        }
+    for volume in model.state.left_volumes() {
+        let ids = volume
+            .contents()
+            .copies
+            .iter()
+            .filter_map(|copy| copy.backup_id());
+        backups.extend(ids.map(|id| (volume.pod().0, id.clone())));
     }
     assert_eq!(backups, [(2, BACKUP_OF_VOLUME.to_owned())]);
-}
-
-#[test]
-fn a_save_that_1_7_0_has_not_finished_has_failed() {
-    let state = State::with("entries/retained-volumes.saving.json");
-    let mut model = model(&state);
-    // The persisted state marks the volume during the save.
-    let volume = model.state.abandoned()[1].placement.reservation_id.clone();
-    model.state.edit_unread_volumes().insert(volume);
-    retained::resume(&mut model);
-    let volume = &retained::volumes(&model)[1];
-    assert_eq!(volume.pod.pod().0, 2);
-    assert!(matches!(volume.state, VolumeState::Failed(_)), "{volume:?}");
 }

@@ -555,7 +555,7 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
     } = &mut service;
     assert!(matches!(
         events.try_recv(),
-        Ok(Event::ReplacedDataReceived { result: Err(_), .. })
+        Ok(Event::UploadEnded { result: Err(_), .. })
     ));
 
     let repository = &service.backups.repository;

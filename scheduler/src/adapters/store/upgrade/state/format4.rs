@@ -19,6 +19,12 @@ pub(super) struct Record {
     pub(super) cluster: Cluster,
     pub(super) pods: BTreeMap<u16, Seat>,
     pub(super) abandoned: Vec<Abandoned>,
+    #[serde(default)]
+    pub(super) replaced: Vec<Replaced>,
+    #[serde(default)]
+    pub(super) unread_volumes: BTreeSet<String>,
+    #[serde(default)]
+    pub(super) volume_faults: BTreeMap<String, Value>,
     pub(super) restore: Option<Restore>,
     #[serde(default)]
     pub(super) restores: u32,
@@ -210,8 +216,38 @@ pub(super) struct Abandoned {
     pub(super) awaits_approval: bool,
     #[serde(default)]
     pub(super) can_be_missed: bool,
-    #[serde(flatten)]
-    pub(super) unchanged: Fields,
+    pub(super) pod: u16,
+    pub(super) since: u64,
+    pub(super) why: String,
+    #[serde(default)]
+    pub(super) superseded: BTreeSet<SupersededIdentity>,
+    pub(super) partial_since: Option<u64>,
+    pub(super) absent_since: Option<u64>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Replaced {
+    pub(super) cluster_id: ClusterId,
+    pub(super) replaced_by: Option<String>,
+    pub(super) read_quorum: usize,
+    pub(super) copies: Vec<ReplacedCopy>,
+    pub(super) is_released: bool,
+    #[serde(default)]
+    pub(super) releases: Vec<etcd_launch::volume_jobs::Release>,
+    pub(super) failures: Value,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ReplacedCopy {
+    pub(super) reservation_id: String,
+    pub(super) is_voter: bool,
+    pub(super) reached: u64,
+    pub(super) is_corrupt: bool,
+    pub(super) found: Option<(MemberId, etcd_launch::LogPosition)>,
+    #[serde(default)]
+    pub(super) lacks_wal: bool,
+    #[serde(default)]
+    pub(super) is_expendable: bool,
 }
 
 #[derive(Deserialize)]

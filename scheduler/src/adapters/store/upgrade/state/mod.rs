@@ -5,7 +5,7 @@ mod cluster;
 mod format4;
 mod repairs;
 mod slots;
-mod volume_saves;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::format4::{Fields, Record};
-pub(crate) use self::volume_saves::SaveResult;
+pub(crate) use self::volumes::SaveResult;
 
 /// The stored targets, by their IDs.
 pub(crate) type Targets = BTreeMap<String, Target>;
@@ -36,17 +36,24 @@ pub(crate) fn convert(
 ) -> serde_json::Result<PersistedState> {
     let mut record = Record::deserialize(stored)?;
     repairs::apply(&mut record, targets, role)?;
+    let sources = volumes::Sources {
+        replaced: &record.replaced,
+        unread: record.unread_volumes,
+        faults: record.volume_faults,
+        saves: entries.retained_volumes,
+    };
     let changed = json!({
         "format": STATE_FORMAT,
         "target": record.target,
         "previous_targets": entries.previous_targets,
-        "volume_saves": volume_saves::convert(entries.retained_volumes, stored),
+
         "cluster": {
             "state": cluster::convert(&record.cluster, record.restore.as_ref()),
             "restores": record.restores,
         },
-        "slots": slots::convert(record.pods),
-        "abandoned": record.abandoned.into_iter().map(slots::abandoned).collect::<Value>(),
+        "slots": slots::convert(record.pods, &sources),
+        "left_volumes": record.abandoned.into_iter().map(|former| sources.left(former)).collect::<Value>(),
+        "replaced": record.replaced.iter().map(volumes::replaced_cluster).collect::<Value>(),
         "staging": record.staging.map(|it| merge(it.unchanged, json!({"initial_members": it.founders}))),
     });
     serde_json::from_value(merge(record.unchanged, changed))

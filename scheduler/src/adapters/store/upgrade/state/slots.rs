@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::format4::{
-    Abandoned, Duty, INITIATORS, KeptBack, LEAVING, Membership, NO_AGENT, REPLACE_CAUSES,
-    Seat, Updating,
+    Duty, INITIATORS, KeptBack, LEAVING, Membership, NO_AGENT, REPLACE_CAUSES, Seat,
+    Updating,
 };
 use super::merge;
+use super::volumes::Sources;
 
-pub(super) fn convert(seats: BTreeMap<u16, Seat>) -> Value {
+pub(super) fn convert(seats: BTreeMap<u16, Seat>, volumes: &Sources<'_>) -> Value {
     // A restore may name a slot that is gone, so no later slot gets an ID that a number stands for.
     let last_serial = u16::MAX;
     let mut pods = Map::new();
     // The keys are sorted, so a pod's current slot comes before its leaving one.
     for (number, seat) in seats {
-        let (key, slot) = ((number % LEAVING).to_string(), slot(number, seat));
+        let (key, slot) = ((number % LEAVING).to_string(), slot(number, seat, volumes));
         let pod = match pods.remove(&key) {
             Some(current) => {
                 json!({"HandingOver": {"old": slot, "new": current["Single"]}})
@@ -41,27 +42,13 @@ pub(super) fn initiator(by: &str) -> Value {
     }
 }
 
-pub(super) fn abandoned(former: Abandoned) -> Value {
-    // Why a volume could go was not stored, so it goes only while the voters have a quorum.
-    let fate = match (former.awaits_approval, former.can_be_missed) {
-        (true, _) => "KeepForOperator",
-        (false, false) => "Keep",
-        (false, true) => "Superseded",
-    };
-    let placement = merge(former.placement, json!({"notes": {}}));
-    merge(
-        former.unchanged,
-        json!({"placement": placement, "fate": fate}),
-    )
-}
-
-fn slot(number: u16, seat: Seat) -> Value {
-    let notes = json!({"notes": {
+fn slot(number: u16, seat: Seat, volumes: &Sources<'_>) -> Value {
+    let notes = json!({
         "was_used": seat.place_was_used,
         "host_gone": seat.host_gone,
         "left_for": seat.left_for,
         "holds": seat.holds,
-    }});
+    });
     let restart = if seat.restart_forced {
         "Forced"
     } else {
@@ -69,7 +56,7 @@ fn slot(number: u16, seat: Seat) -> Value {
     };
     let changed = json!({
         "id": slot_id(number),
-        "placement": seat.placement.map(|placement| merge(placement, notes)),
+        "volume": seat.placement.map(|placement| volumes.in_slot(number % LEAVING, placement, notes)),
         "deployed": seat.deployed,
         "membership": membership(seat.membership),
         "superseded": seat.superseded,

@@ -23,8 +23,7 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::state::{
-    AbandonedPlacement, Cluster, Fate, Membership, RestoreSource, Rotation,
-    RotationStage, VolumeFault,
+    Cluster, Membership, RestoreSource, Rotation, RotationStage, Volume, VolumeFault,
 };
 use etcd_planner::model::state::{Resize, ResizeStage};
 
@@ -175,7 +174,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             agents.remove(1);
         });
         let slot = scenario.model.state.edit_slots().get_mut(POD).unwrap();
-        slot.edit_placement().as_mut().unwrap().domain = Some(Domain {
+        slot.edit_placement().domain = Some(Domain {
             region: "north".into(),
             zone: "north-1".into(),
         });
@@ -199,7 +198,12 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::VolumeUnread, |scenario| {
         let id = keep_former_volume(scenario);
-        scenario.model.state.edit_unread_volumes().insert(id);
+        scenario
+            .model
+            .state
+            .edit_volume(&id)
+            .edit_contents()
+            .listing = etcd_planner::model::state::Listing::Unread;
     }),
     (Code::OperationRefused, |scenario| {
         drop_reservations(scenario, 5)
@@ -231,8 +235,6 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
                 .get_mut(pod)
                 .unwrap()
                 .edit_placement()
-                .as_mut()
-                .unwrap()
                 .resize = Some(resize.clone());
         }
     }),
@@ -260,8 +262,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario
             .model
             .state
-            .edit_volume_faults()
-            .insert(id, VolumeFault::Unwritable);
+            .edit_volume(&id)
+            .edit_fault()
+            .replace(VolumeFault::Unwritable);
     }),
     // A scheduler without persisted state.
     (Code::NotAdopted, |scenario| {
@@ -413,20 +416,10 @@ fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
     let id = ReservationId("former".into());
     let mut placement = placement(POD);
     placement.reservation_id = id.clone();
-    scenario
-        .model
-        .state
-        .edit_abandoned()
-        .push(AbandonedPlacement {
-            pod: POD.pod(),
-            placement,
-            since: scenario.model.clock,
-            why: "replaced".into(),
-            fate: Fate::KeepForOperator,
-            superseded: [].into(),
-            partial_since: None,
-            absent_since: None,
-        });
+    scenario.model.state.edit_left_volumes().push(
+        Volume::left_by(POD.pod(), placement, scenario.model.clock, "replaced")
+            .for_operator(),
+    );
     id
 }
 
@@ -496,14 +489,10 @@ fn a_denied_reservation_names_its_permission_at_once_and_is_no_volume() {
         placement.reservation_id = ReservationId("never-granted".into());
         placement.stage =
             etcd_planner::model::state::PlacementStage::Requested(scenario.model.clock);
-        let former = AbandonedPlacement::new(
-            POD.pod(),
-            placement,
-            scenario.model.clock,
-            "refused",
-            Fate::GiveBack,
-        );
-        scenario.model.state.edit_abandoned().push(former);
+        let former =
+            Volume::left_by(POD.pod(), placement, scenario.model.clock, "refused")
+                .unused();
+        scenario.model.state.edit_left_volumes().push(former);
     });
     let refused = conditions
         .iter()

@@ -161,7 +161,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         let mut published = Published::clone(&scheduler.state.published());
         *published.state.edit_authentication() = true;
         for slot in published.state.edit_slots().values_mut() {
-            let placement = slot.edit_placement().as_mut().unwrap();
+            let placement = slot.edit_placement();
             placement.address = Ipv4Addr::LOCALHOST.to_string();
             placement.needs.client_port = port;
         }

@@ -1,13 +1,15 @@
 //! Stands in for the planner and the executors: retained volumes, full restores and adoptions.
 
 use etcd_backup::unpacking::Unpacker;
-use etcd_planner::changes::restore::retained;
-use etcd_planner::model::retained::{VolumeBackup, VolumeState};
 use etcd_planner::model::state::Initiator;
-use etcd_planner::model::state::{AbandonedPlacement, Fate, Restore, RestoreStage};
+use etcd_planner::model::state::VolumeBackup;
+use etcd_planner::model::state::{Restore, RestoreStage, Volume};
+use etcd_planner::view::volumes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::*;
+use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::model::state::{Custody, DataCopy};
 
 impl World {
     async fn archive_of(&self, id: &str) -> Vec<Bytes> {
@@ -56,22 +58,33 @@ impl World {
         let mut model = samples::healthy_model();
         let pod = etcd_launch::SlotName::of(0);
         let slot = model.state.edit_slots().get_mut(pod).unwrap();
-        let placement = slot.edit_placement().take().unwrap();
-        model.state.edit_abandoned().push(AbandonedPlacement {
-            pod: pod.pod(),
+        let placement = slot.edit_volume().take().unwrap().placement().clone();
+        model.state.edit_left_volumes().push(Volume::left_by(
+            pod.pod(),
             placement,
-            since: self.now(),
-            why: "the pod was replaced".to_owned(),
-            fate: Fate::Keep,
-            superseded: Default::default(),
-            partial_since: None,
-            absent_since: None,
-        });
-        let mut volume = retained::volumes(&model).remove(0);
+            self.now(),
+            "the pod was replaced",
+        ));
+        let mut volume = volumes::rows(&model).pop().unwrap();
         let archive = self.archive_of(&self.newest_backup()).await;
         let cluster_id = self.current_cluster().await;
-        let id = self.upload(archive, cluster_id, Some(&volume.host.0)).await;
-        volume.state = VolumeState::Saved(vec![VolumeBackup::new(id.clone(), false)]);
+        let id = self
+            .upload(
+                archive,
+                cluster_id,
+                Some(&volume.volume.placement().hostname.0),
+            )
+            .await;
+        let backup = VolumeBackup {
+            id: id.clone(),
+            is_database_only: false,
+        };
+        let copy = DataCopy::expected(cluster_id, Default::default());
+        volume.volume.edit_contents().copies.push(DataCopy {
+            custody: Custody::Saved(backup.clone()),
+            ..copy
+        });
+        volume.state = VolumeState::Saved(vec![backup]);
         self.change_volumes(|volumes| volumes.push(volume));
         self.expect_kept(&id, 1000 * DAY, "its volume is retained");
         id
@@ -80,11 +93,8 @@ impl World {
     pub(super) fn release_volume(&mut self, backup: &str) {
         self.change_volumes(|volumes| {
             volumes.retain(|volume| {
-                volume
-                    .state
-                    .backups()
-                    .iter()
-                    .all(|saved| saved.id != backup)
+                let mut copies = volume.volume.contents().copies.iter();
+                copies.all(|copy| copy.backup_id().is_none_or(|id| id != backup))
             });
         });
         self.forget(backup);
@@ -165,6 +175,7 @@ impl World {
         });
         self.change_volumes(|volumes| {
             for volume in volumes {
+                volume.volume.edit_contents().copies.clear();
                 volume.state = VolumeState::Unread;
             }
         });

@@ -11,7 +11,7 @@ use etcd_api::backup_id::{self, Point};
 use etcd_backup::catalog::View;
 use etcd_client::{DeleteOptions, GetOptions, KvClient};
 use etcd_planner::Timestamp;
-use etcd_planner::changes::restore::retained::RetainedVolume;
+use etcd_planner::view::volumes::Row;
 
 use super::stand_ins::{FaultyStore, Line};
 use super::*;
@@ -57,13 +57,13 @@ struct Site {
     published: watch::Sender<Arc<Published>>,
     state: Arc<Store>,
     /// As the planner knows them.
-    volumes: Vec<RetainedVolume>,
+    volumes: Vec<Row>,
     directories: Vec<TempDir>,
 }
 
 pub(super) struct StateCopy {
     backup_state: serde_json::Value,
-    volumes: Vec<RetainedVolume>,
+    volumes: Vec<Row>,
 }
 
 struct Scheduler {
@@ -106,7 +106,7 @@ impl Site {
             Arc::default(),
         );
         context.clock = self.clock.clone();
-        context.retained_volumes.send_replace(self.volumes.clone());
+        context.volumes.send_replace(self.volumes.clone());
         let faults = Arc::clone(store);
         context.store_layer = Arc::new(move |store| faults.around(store));
         let backups =
@@ -206,15 +206,10 @@ impl World {
         self.etcd.as_ref().unwrap()
     }
 
-    pub(super) fn change_volumes(
-        &mut self,
-        change: impl FnOnce(&mut Vec<RetainedVolume>),
-    ) {
+    pub(super) fn change_volumes(&mut self, change: impl FnOnce(&mut Vec<Row>)) {
         change(&mut self.site.volumes);
         let context = &self.scheduler.backups.context;
-        context
-            .retained_volumes
-            .send_replace(self.site.volumes.clone());
+        context.volumes.send_replace(self.site.volumes.clone());
     }
 
     /// The next scheduler gets an empty state directory and state store.

@@ -12,7 +12,8 @@ use etcd_launch::{
     LogPosition, MemberId, Phase, PodGeneration, SlotName, TlsStage,
 };
 
-use crate::changes::restore::{jobs, retained};
+use super::export;
+use crate::changes::restore::jobs;
 use crate::copies::READ_WITHIN;
 use crate::copies::idle::{self, IdleVolume};
 use crate::model::Model;
@@ -21,7 +22,7 @@ use crate::model::event::{TaskStatus, TaskVerdict};
 use crate::model::inventory::{Reader, ReaderTask};
 use crate::model::observed::TaskState;
 use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
-use crate::model::retained::VolumeState;
+
 use crate::model::state::{Failures, Holds, Placement};
 use crate::turn::draft::Draft;
 
@@ -30,37 +31,19 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 
 /// The volumes that need a reader now.
 fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
-    let inventory = &model.inventory;
     let are_all_wanted = idle::need_readers(model);
-    if !are_all_wanted && inventory.retained.is_empty() {
-        return Vec::new();
-    }
-    let is_wanted = |volume: &IdleVolume<'_>| {
-        let id = &volume.placement.reservation_id;
-        let is_read = inventory
-            .readers
-            .get(id)
-            .and_then(Reader::contents)
-            .is_some();
-        let is_requested = inventory
-            .retained
-            .get(id)
-            .is_some_and(VolumeState::needs_reader);
-        is_requested || are_all_wanted && !is_read
+    let is_wanted = |idle: &IdleVolume<'_>| {
+        idle.volume.contents().is_being_saved()
+            || are_all_wanted && !model.inventory.has_read(idle.volume.id())
     };
-    idle::volumes(&model.state, inventory)
-        .filter(is_wanted)
-        .collect()
+    idle::volumes(&model.state).filter(is_wanted).collect()
 }
 
 /// The wanted volumes without a task, unless their readers back off.
 fn due(model: &Model) -> Vec<IdleVolume<'_>> {
     let mut volumes = wanted(model);
-    volumes.retain(|volume| {
-        let reader = model
-            .inventory
-            .readers
-            .get(&volume.placement.reservation_id);
+    volumes.retain(|idle| {
+        let reader = model.inventory.readers.get(idle.volume.id());
         reader.is_none_or(|reader| {
             reader.task.is_none() && reader.failures.retry_at <= Some(model.clock)
         })
@@ -76,20 +59,23 @@ pub(crate) fn wants_offers(draft: &Draft<'_>) -> bool {
 /// Launches the readers whose volumes are offered, and repeats the requests to those that run.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     let model = draft.model;
-    for volume in due(model) {
-        let pod = volume.pod;
-        let is_idle = |now: IdleVolume<'_>| now.placement == volume.placement;
+    for idle in due(model) {
+        let pod = idle.pod;
+        let is_idle =
+            |now: IdleVolume<'_>| now.volume.placement() == idle.volume.placement();
         // This pass may have given the volume to a member.
-        if !idle::volumes(&draft.state, &model.inventory).any(is_idle)
+        if !idle::volumes(&draft.state).any(is_idle)
             || draft.accepts.contains_key(&pod)
             || draft.accept_in_flight(pod)
         {
             continue;
         }
         let offers = draft.untaken_offers();
-        if let Some(offer) = offers.iter().find(|offer| has_all(offer, volume.placement))
+        if let Some(offer) = offers
+            .iter()
+            .find(|offer| has_all(offer, idle.volume.placement()))
         {
-            let order = launch_order(draft, pod, volume.placement);
+            let order = launch_order(draft, pod, idle.volume.placement());
             draft.accept(pod, offer, vec![Operation::Launch(Box::new(order))]);
         }
     }
@@ -104,7 +90,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             continue;
         }
         let request = VolumeRequest {
-            export: retained::job(draft, volume),
+            export: export::job(&draft.state, volume),
             ..VolumeRequest::default()
         };
         draft.effects.push(Effect::AskVolume {
@@ -201,20 +187,18 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
     } = effect
     {
         let is_asked = |task: &ReaderTask| task.executor_id == *executor_id;
-        let mut readers = readers.iter_mut();
-        let Some((volume, reader)) =
-            readers.find(|(_, reader)| reader.task.as_ref().is_some_and(is_asked))
+        let mut readers = readers.values_mut();
+        let Some(reader) =
+            readers.find(|reader| reader.task.as_ref().is_some_and(is_asked))
         else {
             return;
         };
         if let Some(task) = &mut reader.task {
             task.asked_at = Some(now);
         }
-        if let Some(export) = &request.export {
+        if request.export.is_some() {
             // The export sets the data aside and changes it, so no member may start on it again.
             reader.in_place = None;
-            let volume = volume.clone();
-            retained::record_issued(model, &volume, export);
         }
     }
 }
@@ -248,7 +232,7 @@ pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
 }
 
 /// The member that an executor without an identity has found in its volume's guard file.
-pub(super) fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
+pub(crate) fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
     match *phase {
         Phase::Holds {
             cluster_id,
@@ -268,7 +252,7 @@ pub(super) fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
 }
 
 /// Takes in what a reader reports of its volume.
-pub(crate) fn record_report(model: &mut Model, mut report: VolumeReport) {
+pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     let now = model.clock;
     let is_sender = |task: &ReaderTask| {
         task.is_running && (task.pod, task.generation) == (report.pod, report.generation)
@@ -279,29 +263,25 @@ pub(crate) fn record_report(model: &mut Model, mut report: VolumeReport) {
     else {
         return;
     };
-    let Some(kept) = &mut report.kept else {
+    let Some(mut kept) = report.kept else {
         return;
     };
     kept.retain(|copy| copy.lacks_wal || copy.log_end != LogPosition::default());
-    let kept = kept.clone();
     if let Some(task) = &mut reader.task {
         task.heard_at = now;
     }
-    (reader.report, reader.failures) = (Some(report), Failures::default());
-
-    let volume = volume.clone();
-    retained::record_contents(model, &volume, &kept);
+    (reader.has_listed, reader.export, reader.failures) =
+        (true, report.export, Failures::default());
+    model.state.record_listing(volume, &kept);
 }
 
 /// Ends the readers that are done or silent, and forgets what a member may have changed since it was read.
 pub(crate) fn record_pass(model: &mut Model) {
-    if model.inventory.readers.is_empty() && !idle::need_readers(model) {
+    if model.inventory.readers.is_empty() && wanted(model).is_empty() {
         return;
     }
-    let id_of = |volume: IdleVolume<'_>| volume.placement.reservation_id.clone();
-    let idle: BTreeSet<ReservationId> = idle::volumes(&model.state, &model.inventory)
-        .map(id_of)
-        .collect();
+    let id_of = |idle: IdleVolume<'_>| idle.volume.id().clone();
+    let idle: BTreeSet<ReservationId> = idle::volumes(&model.state).map(id_of).collect();
     let wanted: BTreeSet<ReservationId> = wanted(model).into_iter().map(id_of).collect();
 
     let (now, readers) = (model.clock, &mut model.inventory.readers);
@@ -326,6 +306,6 @@ pub(crate) fn record_pass(model: &mut Model) {
         }
     }
     readers.retain(|volume, reader| {
-        wanted.contains(volume) || idle.contains(volume) && reader.contents().is_some()
+        wanted.contains(volume) || idle.contains(volume) && reader.has_listed
     });
 }

@@ -10,13 +10,11 @@
 use etcd_conditions::{Action, Pod};
 use etcd_launch::SlotName;
 
-use super::{begin_save, is_agent_listed, may_have_only_copy, state, step};
+use super::save::{self, VolumeState, is_agent_listed, may_have_only_copy, state};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::retained::{Input, VolumeState};
-use crate::model::state::{AbandonedPlacement, Fate};
-use crate::places::release_guard;
+use crate::model::state::{Decision, Volume};
 
 /// Why no retained volume of a pod is released.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +48,7 @@ enum Outcome {
     Stay,
 }
 
-fn outcome(model: &Model, former: &AbandonedPlacement, is_named: bool) -> Outcome {
+fn outcome(model: &Model, former: &Volume, is_named: bool) -> Outcome {
     let state = state(model, former);
     if state.is_in_progress()
         || matches!(state, VolumeState::Saved(_) | VolumeState::Empty)
@@ -65,22 +63,30 @@ fn outcome(model: &Model, former: &AbandonedPlacement, is_named: bool) -> Outcom
     }
 }
 
-/// The volumes that wait for an operator to resume this part of a plan.
-pub(crate) fn selected<'m>(
-    model: &'m Model,
-    part: &PlanPart,
-) -> Vec<&'m AbandonedPlacement> {
+/// The volumes that an operator's command releases if it names their pod.
+pub(crate) fn releasable(model: &Model) -> impl Iterator<Item = &Volume> {
     let state = &model.state;
+    let others = state.left_volumes().iter().filter(|volume| {
+        if volume.is_given_up() {
+            save::has_unsaved_data(model, volume)
+        } else {
+            volume.is_unowned() || state.is_held_by_restore(volume)
+        }
+    });
+    state.kept_for_operator().chain(others)
+}
+
+/// The volumes that wait for an operator to resume this part of a plan.
+pub(crate) fn selected<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m Volume> {
     // Whoever resumes the whole plan after a scale-in may not know of the others.
-    let is_routine = |former: &AbandonedPlacement| {
-        former.fate == Fate::KeepForOperator
-            && state.protection(&former.placement.reservation_id).is_none()
-            && !state.is_unwritable(&former.placement)
+    let is_routine = |volume: &Volume| {
+        volume.awaits_operator()
+            && !save::has_unsaved_data(model, volume)
+            && !volume.is_unwritable()
     };
-    state
-        .releasable()
-        .filter(|former| part.contains(PlanName::Decommission, former.pod.slot()))
-        .filter(|former| part.phase.is_some() || is_routine(former))
+    releasable(model)
+        .filter(|volume| part.contains(PlanName::Decommission, volume.pod().slot()))
+        .filter(|volume| part.phase.is_some() || is_routine(volume))
         .collect()
 }
 
@@ -107,8 +113,8 @@ pub(crate) fn validate(
             .all(|former| outcome(former) == Outcome::Stay)
     {
         return Err(ReleaseError::AgentAway {
-            pod: first.pod.slot(),
-            host: first.placement.hostname.clone(),
+            pod: first.pod().slot(),
+            host: first.placement().hostname.clone(),
         });
     }
 
@@ -136,8 +142,8 @@ pub(crate) fn validate(
 const BEING_SAVED: &str =
     "is being saved. It is deleted once that has succeeded, and kept if it fails";
 
-fn sentence(former: &AbandonedPlacement, predicate: &str) -> String {
-    let (pod, host) = (former.pod, &former.placement.hostname);
+fn sentence(former: &Volume, predicate: &str) -> String {
+    let (pod, host) = (former.pod(), &former.placement().hostname);
     format!("The volume of {pod} on {host} {predicate}.")
 }
 
@@ -147,18 +153,17 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
         .into_iter()
         .map(|former| {
             let outcome = outcome(model, former, part.phase.is_some());
-            (former.placement.reservation_id.clone(), outcome)
+            (former.id().clone(), outcome)
         })
         .collect();
     for (volume, outcome) in &outcomes {
         match outcome {
             Outcome::DeleteWithBackup => delete(model, volume),
-            Outcome::DeleteWithQuorum => {
-                let fate = Fate::Superseded;
-                release_guard::release_for_operator(&mut model.state, volume, fate);
-            }
+            Outcome::DeleteWithQuorum => model
+                .state
+                .change_volume(volume, |volume| volume.release(None)),
             Outcome::SaveThenDelete => {
-                begin_save(model, volume);
+                save::begin(model, volume);
                 delete(model, volume);
             }
             Outcome::Stay => {}
@@ -166,20 +171,24 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
     }
 }
 
-/// Has a volume deleted whatever the voters have. One that is being saved is deleted only if that succeeds.
-fn delete(model: &mut Model, volume: &ReservationId) {
-    release_guard::release_for_operator(&mut model.state, volume, Fate::GiveBack);
-    step(model, volume, Input::Released);
-    if model.inventory.is_being_saved(volume) {
-        model.state.mark_unread(volume);
-    }
-}
-
-fn of_pod(model: &Model, pod: SlotName) -> impl Iterator<Item = &AbandonedPlacement> {
+/// Has a volume deleted whatever the voters have. One that is saved, or being saved, is deleted only with its backups.
+fn delete(model: &mut Model, id: &ReservationId) {
+    let decision = match model.state.volume(id).map(|volume| state(model, volume)) {
+        Some(
+            VolumeState::Reading
+            | VolumeState::Saving
+            | VolumeState::Saved(_)
+            | VolumeState::Empty,
+        ) => Decision::DeleteIfSaved,
+        _ => Decision::Discard,
+    };
     model
         .state
-        .releasable()
-        .filter(move |former| former.pod.slot() == pod)
+        .change_volume(id, |volume| volume.release(Some(decision)));
+}
+
+fn of_pod(model: &Model, pod: SlotName) -> impl Iterator<Item = &Volume> {
+    releasable(model).filter(move |former| former.pod().slot() == pod)
 }
 
 /// What an operator should know about the volumes that `--discard-unsaved` deletes.
@@ -198,9 +207,9 @@ pub(crate) fn validate_discard(
     for former in of_pod(model, pod) {
         let remark = match state(model, former) {
             state if state.is_in_progress() => BEING_SAVED.to_owned(),
-            VolumeState::Failed(failure) => format!(
+            VolumeState::Failed(cause) | VolumeState::BackupLost(cause) => format!(
                 "is deleted although it is NOT saved: {}",
-                failure.cause.trim_end_matches('.')
+                cause.trim_end_matches('.')
             ),
             VolumeState::Unread => "is deleted although it is NOT saved".to_owned(),
             _ => continue,
@@ -213,7 +222,7 @@ pub(crate) fn validate_discard(
 /// Has a pod's retained volumes deleted, also those that may have the only copy of a write.
 pub(crate) fn discard(model: &mut Model, pod: SlotName) {
     let volumes: Vec<ReservationId> = of_pod(model, pod)
-        .map(|former| former.placement.reservation_id.clone())
+        .map(|former| former.id().clone())
         .collect();
     for volume in &volumes {
         delete(model, volume);

@@ -1,0 +1,297 @@
+//! The exporter: has executors upload unsaved copies as backups, one at a time.
+//!
+//! Data that a restore has set aside is saved unasked, by the executor of the slot that has it. A volume that its pod has
+//! left is saved by a reader, and only when an operator asks, because no member can start on its data afterwards.
+
+use std::time::Duration;
+
+use etcd_launch::SlotName;
+use etcd_launch::volume_jobs::{self, JobState, KeptData};
+
+use crate::changes::restore::{jobs, saving};
+use crate::health::quorum;
+use crate::model::Model;
+use crate::model::offer::ReservationId;
+use crate::model::state::{
+    DataCopy, Export, Listing, MembersPhase, Owner, PersistedState, ReplacedCluster,
+    Upload, Volume, VolumeBackup,
+};
+use crate::places::release_guard::{self, Hold, Subject, Voters};
+use crate::turn::draft::Draft;
+
+/// Executors report within seconds of their launch. Later, the copies that are known have to do.
+const REPORTS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Follows the current upload, or begins the next one.
+pub(crate) fn advance(draft: &mut Draft<'_>) {
+    if draft.state.export().is_some() {
+        return follow(draft);
+    }
+    if let Some((volume, copy)) = next_of_restore(draft).or_else(|| next_requested(draft))
+    {
+        let upload = Upload {
+            secret: draft.names.next(),
+            since: draft.now(),
+        };
+        draft.state.begin_upload(&volume, copy, upload);
+    }
+}
+
+/// The upload that the executor on this volume has to do. The scheduler completes its URL.
+pub(crate) fn job(
+    state: &PersistedState,
+    volume: &ReservationId,
+) -> Option<volume_jobs::Export> {
+    let export = state
+        .export()
+        .filter(|export| export.volume.id() == volume)?;
+    Some(volume_jobs::Export {
+        id: job_id(export.upload),
+        url: export.upload.secret.clone(),
+        owner: export.copy.owner,
+        copy: Some(export.copy),
+    })
+}
+
+fn job_id(upload: &Upload) -> String {
+    upload.since.0.to_string()
+}
+
+/// What the executor has last said of an upload.
+pub(crate) fn progress<'m>(model: &'m Model, export: Export<'_>) -> Option<&'m JobState> {
+    let job = match model.state.slot_with(export.volume.id()) {
+        Some(pod) => jobs::report(model, pod)?.export.as_ref()?,
+        None => model
+            .inventory
+            .readers
+            .get(export.volume.id())?
+            .export
+            .as_ref()?,
+    };
+    (job.id == job_id(export.upload)).then_some(&job.state)
+}
+
+/// Takes in what the scheduler has made of an upload.
+pub(crate) fn record_result(
+    model: &mut Model,
+    secret: &str,
+    result: Result<VolumeBackup, String>,
+) {
+    let Some(export) = model
+        .state
+        .export()
+        .filter(|export| export.upload.secret == secret)
+    else {
+        return;
+    };
+    let has_newer_data = *export.volume.owner() == Owner::Slot
+        && saving::has_newer_data(&model.state, export.copy);
+    if let Ok(backup) = &result {
+        // It has just been read back.
+        model
+            .inventory
+            .backup_checks
+            .insert(backup.id.clone(), Ok(()));
+        if has_newer_data {
+            model.state.cluster_mut().note_newer_data_saved(model.clock);
+        }
+    }
+    let result = result.as_ref().cloned().map_err(String::as_str);
+    model.state.end_upload(secret, result, model.clock);
+}
+
+fn follow(draft: &mut Draft<'_>) {
+    let Some(export) = draft.state.export() else {
+        return;
+    };
+    // Its URL was for an earlier scheduler.
+    if draft
+        .model
+        .session()
+        .is_some_and(|session| session.since > export.upload.since)
+    {
+        return draft.state.cancel_upload();
+    }
+    if let Some(why) = failure(draft, export) {
+        let (secret, now) = (export.upload.secret.clone(), draft.now());
+        draft.state.end_upload(&secret, Err(&why), now);
+    }
+}
+
+/// Why an upload will not reach the scheduler.
+fn failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
+    let error = match progress(draft.model, export) {
+        Some(JobState::Failed(why) | JobState::NoCapacity(why)) => Some(why.clone()),
+        _ => None,
+    };
+    if let Some(pod) = running_pod(draft, export.volume) {
+        let is_silent = jobs::silence(draft, pod, export.upload.since) >= REPORTS_WITHIN;
+        return match error {
+            Some(why) => Some(format!("{pod}: {why}")),
+            None => is_silent.then(|| format!("the executor of {pod} does not answer")),
+        };
+    }
+    let reader = draft.model.inventory.readers.get(export.volume.id());
+    let Some(reader) = reader.filter(|_| export.volume.contents().is_being_saved())
+    else {
+        return Some("the task that uploaded it has ended or is unreachable".to_owned());
+    };
+    if error.is_some() || reader.is_running() {
+        return error;
+    }
+    let end = reader.failures.last.as_deref().unwrap_or("it was stopped");
+    Some(format!("the task that exported it has ended: {end}"))
+}
+
+/// The slot whose executor can read this volume now.
+fn running_pod(draft: &Draft<'_>, volume: &Volume) -> Option<SlotName> {
+    let pod = draft.state.slot_with(volume.id())?;
+    let runs = draft
+        .slot(pod)
+        .running()
+        .is_some_and(|launch| !launch.paused);
+    (runs && draft.is_reachable(pod)).then_some(pod)
+}
+
+/// The next copy of a volume that an operator wants saved.
+fn next_requested(draft: &Draft<'_>) -> Option<(ReservationId, KeptData)> {
+    draft.state.left_volumes().iter().find_map(|volume| {
+        let Listing::Listed(failures) = &volume.contents().listing else {
+            return None;
+        };
+        let reader = draft.model.inventory.readers.get(volume.id())?;
+        if !reader.is_running() || failures.retry_at > Some(draft.now()) {
+            return None;
+        }
+        // The data in place is listed last, and is the newest.
+        let copy = volume
+            .contents()
+            .copies
+            .iter()
+            .rfind(|copy| copy.is_unsaved())?;
+        Some((volume.id().clone(), copy.found?))
+    })
+}
+
+/// The next copy that a restore has set aside, the newest cluster first.
+fn next_of_restore(draft: &mut Draft<'_>) -> Option<(ReservationId, KeptData)> {
+    if draft.state.replaced().is_empty() || !may_save_replaced(draft) {
+        return None;
+    }
+    reopen_copies_without_successor(draft);
+    let unsaved: Vec<ReplacedCluster> = draft.state.unsaved().cloned().collect();
+    unsaved
+        .iter()
+        .rev()
+        .find_map(|replaced| next_of_cluster(draft, replaced))
+}
+
+/// An export would slow the start of the new members, unless they wait for the space.
+fn may_save_replaced(draft: &Draft<'_>) -> bool {
+    let state = &draft.state;
+    match state.cluster().phase() {
+        MembersPhase::Formed => {
+            let age = state
+                .cluster()
+                .since()
+                .map(|since| draft.now().since(since));
+            state.staging().is_none()
+                && (!state.is_restoring() || age >= Some(REPORTS_WITHIN))
+        }
+        MembersPhase::Forming => saving::waits_for_space(state),
+        MembersPhase::Absent | MembersPhase::Stopping => false,
+    }
+}
+
+/// A copy whose backup or cluster was lost before the executor had deleted it is unsaved again.
+fn reopen_copies_without_successor(draft: &mut Draft<'_>) {
+    let voters = Voters::of(&draft.state, quorum::is_confirmed(draft.model));
+    let catalog = &draft.model.inventory.backup_checks;
+    let mut lost = Vec::new();
+    for volume in draft
+        .state
+        .volumes()
+        .filter(|volume| running_pod(draft, volume).is_some())
+    {
+        for copy in &volume.contents().copies {
+            if release_guard::permit(Subject::Copy(copy), catalog, &voters).err()
+                == Some(Hold::SuccessorLost)
+            {
+                lost.extend(copy.found.map(|kept| (volume.id().clone(), kept)));
+            }
+        }
+    }
+    for (volume, kept) in lost {
+        draft.state.record_lost_successor(&volume, kept);
+    }
+}
+
+fn next_of_cluster(
+    draft: &mut Draft<'_>,
+    replaced: &ReplacedCluster,
+) -> Option<(ReservationId, KeptData)> {
+    let now = draft.now();
+    if let Some(at) = replaced.failures.retry_at.filter(|at| *at > now) {
+        draft.wake_at(at);
+        return None;
+    }
+    let copies = draft.state.copies_of(replaced);
+    let is_early = may_get_more_reports(draft);
+    let is_readable = |volume: &Volume| running_pod(draft, volume).is_some();
+    if is_early
+        && copies
+            .iter()
+            .any(|(volume, copy)| copy.found.is_none() && is_readable(volume))
+    {
+        return None;
+    }
+
+    let mut sources = copies.sources();
+    // The first safety backup is the one that operators take for complete.
+    sources.retain(|(volume, copy)| {
+        is_readable(volume) && (replaced.secured.is_some() || copies.is_complete(copy))
+    });
+    let is_intact = |(_, copy): &(&Volume, &DataCopy)| !copy.origin.is_corrupt;
+    if sources.iter().any(is_intact) {
+        sources.retain(is_intact);
+    }
+    // The last attempt may have failed because of its copy.
+    if let Some(turn) = (replaced.failures.in_a_row as usize).checked_rem(sources.len()) {
+        let (volume, copy) = sources[turn];
+        return Some((volume.id().clone(), copy.found?));
+    }
+
+    if is_early {
+        return None;
+    }
+    if copies
+        .iter()
+        .any(|(volume, _)| *volume.owner() != Owner::Slot)
+    {
+        draft.state.skip_left_volumes(replaced.cluster_id);
+        draft.wake_in(Duration::from_secs(1));
+    } else {
+        draft.state.record_failure(
+            replaced.cluster_id,
+            "no running pod is known to have all of it",
+            now,
+        );
+    }
+    None
+}
+
+/// A member that joins late reports a copy that nobody knew of, and the others are asked only then.
+fn may_get_more_reports(draft: &Draft<'_>) -> bool {
+    let slots = draft.state.slots().values();
+    let steady =
+        slots.filter(|slot| slot.failures().in_a_row == 0 && slot.updating().is_none());
+    let joined =
+        steady.filter_map(|slot| slot.running().filter(|launch| !launch.follows_stop));
+    let since = [
+        draft.state.cluster().since(),
+        draft.model.session().map(|session| session.since),
+        joined.map(|launch| launch.issued).max(),
+    ];
+    let since = since.into_iter().flatten().max();
+    since.is_none_or(|since| draft.now().since(since) < REPORTS_WITHIN)
+}

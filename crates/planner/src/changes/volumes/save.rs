@@ -1,0 +1,328 @@
+//! `backup create --retained`: an operator has the volumes that a pod has left saved as backups.
+//!
+//! The request is in the volume's row, so the next scheduler continues it. A reader lists the copies, and the
+//! [exporter](super::export) saves each one. [`VolumeState`] is how far that is, as the row and the catalog show it.
+
+use etcd_launch::SlotName;
+use etcd_launch::volume_jobs::JobState;
+
+use super::export;
+use crate::changes::lifecycle::selection;
+use crate::copies::{READ_WITHIN, READER_ATTEMPTS};
+use crate::health::quorum;
+use crate::model::Model;
+use crate::model::offer::{Hostname, ReservationId};
+use crate::model::state::{Custody, Failures, Listing, Volume, VolumeBackup};
+use crate::places::release_guard::{self, Hold, Subject, Voters};
+
+/// Why the retained volumes of a pod are not saved.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SaveError {
+    /// The pod has left no volume behind.
+    #[error("{0} has no retained volume. `status` lists those that exist")]
+    NoVolume(SlotName),
+    /// All its retained volumes are in backups.
+    #[error("the retained data of {0} is saved already. See `backup list`")]
+    AlreadySaved(SlotName),
+    /// No task can be launched on the volume.
+    #[error(
+        "Mesos does not list agent {0}, which has the volume. Bring the agent back first"
+    )]
+    AgentAway(Hostname),
+    /// A member may be about to get the volume, and an export would slow the restore.
+    #[error("a restore is in progress. Try again when `plan watch restore` has ended")]
+    Restoring,
+    /// The volumes are about to be deleted.
+    #[error("the service is being uninstalled")]
+    Uninstalling,
+    /// After an export, no member can start on the data.
+    #[error(
+        "the scheduler has lost its state, and may still start a member on the volume on {0}, which an export would \
+         prevent. Follow the next step of `status` first"
+    )]
+    MayStillStart(Hostname),
+}
+
+/// How far the save of a volume is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeState {
+    /// No save was requested.
+    Unread,
+    /// A reader task has yet to list the contents.
+    Reading,
+    /// A reader has found no data that a client could have written.
+    Empty,
+    /// Its copies are exported one after the other, or their backups have yet to be found in the catalog.
+    Saving,
+    /// The catalog can restore these backups now, one for each copy.
+    Saved(Vec<VolumeBackup>),
+    /// Why it could not be read or exported.
+    Failed(String),
+    /// Why one of its backups cannot be restored. It is saved again once they all can.
+    BackupLost(String),
+    /// The volume is being deleted, or will be without a backup.
+    Released,
+}
+
+impl VolumeState {
+    /// Whether a save has been requested, and has no result yet.
+    #[must_use]
+    pub fn is_in_progress(&self) -> bool {
+        matches!(self, VolumeState::Reading | VolumeState::Saving)
+    }
+
+    /// Whether the volume may have data that is in no backup, and still counts.
+    pub(crate) fn is_unsaved(&self) -> bool {
+        !matches!(
+            self,
+            VolumeState::Empty | VolumeState::Saved(_) | VolumeState::Released
+        )
+    }
+
+    /// Why a save that was requested has left the volume unsaved.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        match self {
+            VolumeState::Failed(cause) | VolumeState::BackupLost(cause) => Some(cause),
+            _ => None,
+        }
+    }
+}
+
+/// The state of a volume that its pod has left.
+pub(crate) fn state(model: &Model, volume: &Volume) -> VolumeState {
+    let contents = volume.contents();
+    match &contents.listing {
+        Listing::Requested => VolumeState::Reading,
+        Listing::Listed(_) if contents.is_being_saved() => VolumeState::Saving,
+        // It cannot be read or kept any more, whatever happens to its backup.
+        Listing::Listed(_) if model.inventory.destroyed.contains(volume.id()) => {
+            VolumeState::Released
+        }
+        Listing::Listed(_) if contents.copies.is_empty() => VolumeState::Empty,
+        Listing::Listed(_) => state_of_backups(model, volume),
+        Listing::Failed(cause) => VolumeState::Failed(cause.clone()),
+        Listing::Known | Listing::Unread => {
+            let is_due = volume.is_given_up()
+                || volume.is_unowned() && have_voters_its_writes(model, volume);
+            if is_due && !has_unsaved_data(model, volume) {
+                VolumeState::Released
+            } else {
+                VolumeState::Unread
+            }
+        }
+    }
+}
+
+fn state_of_backups(model: &Model, volume: &Volume) -> VolumeState {
+    if let Some(cause) = lost_backup(model, volume) {
+        return VolumeState::BackupLost(cause);
+    }
+    let checked = volume
+        .contents()
+        .copies
+        .iter()
+        .map(|copy| match &copy.custody {
+            Custody::Saved(backup)
+                if model.inventory.backup_checks.contains_key(&backup.id) =>
+            {
+                Some(backup.clone())
+            }
+            _ => None,
+        });
+    checked
+        .collect::<Option<_>>()
+        .map_or(VolumeState::Saving, VolumeState::Saved)
+}
+
+fn lost_backup(model: &Model, volume: &Volume) -> Option<String> {
+    volume.contents().copies.iter().find_map(|copy| {
+        let id = copy.backup_id()?;
+        let defect = model.inventory.backup_checks.get(id)?.as_ref().err()?;
+        Some(format!("its backup {id} cannot be restored: {defect}"))
+    })
+}
+
+/// Whether the volume may have data that is neither its former members' nor in a usable backup.
+pub(crate) fn has_unsaved_data(model: &Model, volume: &Volume) -> bool {
+    let voters = Voters::of(&model.state, true);
+    let has_lost_successor = volume.contents().copies.iter().any(|copy| {
+        let permit = release_guard::permit(
+            Subject::Copy(copy),
+            &model.inventory.backup_checks,
+            &voters,
+        );
+        permit.err() == Some(Hold::SuccessorLost)
+    });
+    volume.has_unsaved_data() || has_lost_successor
+}
+
+fn have_voters_its_writes(model: &Model, volume: &Volume) -> bool {
+    let clusters = volume.former_members().map(|member| member.cluster_id);
+    Voters::of(&model.state, quorum::is_confirmed(model))
+        .cover(clusters)
+        .is_ok()
+}
+
+/// Whether a former voter's volume may have an acknowledged write that the voters lack.
+pub(crate) fn may_have_only_copy(model: &Model, volume: &Volume) -> bool {
+    has_unsaved_data(model, volume) || !have_voters_its_writes(model, volume)
+}
+
+/// Has the retained volumes of a pod saved, and returns their hosts.
+///
+/// # Errors
+///
+/// Why none of them is. Nothing changes then.
+pub fn request(model: &mut Model, pod: SlotName) -> Result<Vec<Hostname>, SaveError> {
+    let volumes = validate(model, pod)?.into_iter();
+    let (ids, hosts): (Vec<_>, Vec<_>) = volumes
+        .map(|volume| (volume.id().clone(), volume.placement().hostname.clone()))
+        .unzip();
+    for id in &ids {
+        begin(model, id);
+    }
+    Ok(hosts)
+}
+
+pub(super) fn begin(model: &mut Model, id: &ReservationId) {
+    if model
+        .state
+        .volume(id)
+        .is_none_or(|volume| state(model, volume).is_in_progress())
+    {
+        return;
+    }
+    model.state.change_volume(id, Volume::request_save);
+    let reader = model.inventory.readers.entry(id.clone()).or_default();
+    (reader.wanted_since, reader.failures) = (model.clock, Failures::default());
+}
+
+/// The volumes of a pod that can be saved now.
+pub(crate) fn validate(model: &Model, pod: SlotName) -> Result<Vec<&Volume>, SaveError> {
+    let persisted = &model.state;
+    if persisted.uninstall().is_some() {
+        return Err(SaveError::Uninstalling);
+    }
+    let left = persisted.left_volumes().iter();
+    let mut volumes: Vec<&Volume> = left
+        .filter(|volume| {
+            volume.pod().slot() == pod && state(model, volume) != VolumeState::Released
+        })
+        .collect();
+    if volumes.is_empty() {
+        return Err(SaveError::NoVolume(pod));
+    }
+
+    volumes.retain(|volume| !matches!(state(model, volume), VolumeState::Saved(_)));
+    let Some(first) = volumes.first().copied() else {
+        return Err(SaveError::AlreadySaved(pod));
+    };
+    volumes.retain(|volume| is_agent_listed(model, volume));
+    let Some(reachable) = volumes.first().copied() else {
+        return Err(SaveError::AgentAway(first.placement().hostname.clone()));
+    };
+    if persisted.is_restoring() && !persisted.cluster().is_formed() {
+        return Err(SaveError::Restoring);
+    }
+    volumes.retain(|volume| !selection::may_start(model, volume.id()));
+    if volumes.is_empty() {
+        return Err(SaveError::MayStillStart(
+            reachable.placement().hostname.clone(),
+        ));
+    }
+    Ok(volumes)
+}
+
+pub(crate) fn is_agent_listed(model: &Model, volume: &Volume) -> bool {
+    let agents = model.observed.agents.as_ref();
+    agents.is_none_or(|agents| agents.contains_key(&volume.placement().agent_id))
+}
+
+/// Whether `backup create --retained` would save this volume, which is not known to be saved or empty.
+pub(crate) fn can_be_saved(model: &Model, id: &ReservationId) -> bool {
+    model.state.volume(id).is_some_and(|volume| {
+        let accepted = validate(model, volume.pod().slot()).unwrap_or_default();
+        accepted.contains(&volume) && state(model, volume).is_unsaved()
+    })
+}
+
+/// Ends the saves that cannot get a reader, and forgets what was observed of rows that have changed.
+pub(crate) fn record_pass(model: &mut Model) {
+    let left = model.state.left_volumes().iter();
+    let being_saved = left.filter(|volume| volume.contents().is_being_saved());
+    let failed = being_saved
+        .filter_map(|volume| Some((volume.id().clone(), reader_failure(model, volume)?)));
+    for (id, cause) in failed.collect::<Vec<_>>() {
+        model
+            .state
+            .change_volume(&id, |volume| volume.fail_save(&cause));
+    }
+    let (state, inventory) = (&model.state, &mut model.inventory);
+    inventory
+        .destroyed
+        .retain(|id| state.volume(id).is_some_and(Volume::is_unowned));
+    inventory
+        .backup_checks
+        .retain(|id, _| state.backups_of_copies().any(|named| named == id));
+}
+
+/// Why further attempts to get a reader need an operator first.
+fn reader_failure(model: &Model, volume: &Volume) -> Option<String> {
+    if !is_agent_listed(model, volume) {
+        return Some("Mesos has lost its agent".to_owned());
+    }
+    let reader = model.inventory.readers.get(volume.id())?;
+    if reader.failures.in_a_row >= READER_ATTEMPTS {
+        return reader.failures.last.clone();
+    }
+    let waits_since = reader
+        .wanted_since
+        .max(reader.failures.retry_at.unwrap_or_default());
+    if reader.task.is_none() && model.clock.since(waits_since) >= READ_WITHIN {
+        return Some(
+            "the agent does not offer the volume with its CPUs and memory".to_owned(),
+        );
+    }
+    None
+}
+
+/// What the save of a volume waits for. `None` if none is in progress.
+pub(crate) fn progress(model: &Model, volume: &Volume) -> Option<String> {
+    if !state(model, volume).is_in_progress() {
+        return None;
+    }
+    if !volume.contents().is_being_saved() {
+        return Some("looking for its backup in the backup store".to_owned());
+    }
+    let reader = model.inventory.readers.get(volume.id());
+    if reader.is_none_or(|reader| reader.task.is_none()) {
+        return Some(
+            match reader.and_then(|reader| reader.failures.last.as_ref()) {
+                Some(cause) => {
+                    format!("its reader has failed, and is launched again: {cause}")
+                }
+                None => "waiting for the agent to offer it with its resources".to_owned(),
+            },
+        );
+    }
+    let Listing::Listed(failures) = &volume.contents().listing else {
+        return Some("a reader task lists its data".to_owned());
+    };
+    let own = model
+        .state
+        .export()
+        .filter(|export| export.volume == volume);
+    let step = match own.map(|own| export::progress(model, own)) {
+        None => "waiting for its turn to be uploaded".to_owned(),
+        Some(Some(JobState::Transferring { percent })) => {
+            format!("{percent}% are uploaded")
+        }
+        Some(Some(JobState::Done)) => "storing the backup and reading it back".to_owned(),
+        Some(_) => "a reader task applies its WAL".to_owned(),
+    };
+    Some(match &failures.last {
+        Some(cause) => format!("{step}, after a failed attempt: {cause}"),
+        None => step,
+    })
+}

@@ -1,0 +1,379 @@
+//! A breadth-first search of all custodies, with three volumes, three positions in two terms, and two uploads.
+//!
+//! Each report and each result that was ever sent may arrive at any later time, again, or never. A disk that returns is
+//! one that has reported no copy before.
+
+use std::collections::{HashSet, VecDeque};
+
+use etcd_launch::{MemberId, PodIndex};
+
+use super::*;
+use crate::model::inventory::BackupChecks;
+use crate::model::state::{Cluster, Departure, Incarnation, Placement, Slot, TargetId};
+use crate::places::release_guard::{Subject, Voters, permit};
+
+const CLUSTER: ClusterId = ClusterId(1);
+const NEXT_CLUSTER: ClusterId = ClusterId(2);
+const UPLOADS: usize = 2;
+
+#[derive(Clone)]
+struct State {
+    table: PersistedState,
+    /// The volume of each upload so far. Its index is its secret, and the ID of its backup.
+    uploads: Vec<usize>,
+    /// The volumes whose copies are in a backup or a new cluster.
+    saved: [bool; 3],
+    discarded: [bool; 3],
+}
+
+/// What is special about the last volume.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    None,
+    /// Such a copy understates what it has.
+    LacksWal,
+    /// A backup of it has no other copy's data.
+    Corrupt,
+    /// Its host is off at the stop. It returns to its pod, or after that has moved, and is then destroyed if the ledger allows.
+    Fenced,
+}
+
+const LAST: usize = 2;
+
+#[derive(Clone, Copy, Debug)]
+struct Disks {
+    /// How many committed entries each volume has.
+    committed: [u64; 3],
+    fault: Fault,
+}
+
+/// A defect that the search has to find.
+#[derive(Clone, Copy, PartialEq)]
+enum Planted {
+    Nothing,
+    LateResultCountsAsCurrent,
+    FencedVolumeIsNotUnread,
+    TermIsIgnored,
+}
+
+fn volume(number: usize) -> ReservationId {
+    ReservationId(number.to_string())
+}
+
+impl State {
+    fn copy(&self, number: usize) -> Option<&DataCopy> {
+        self.table.volume(&volume(number))?.contents.copies.first()
+    }
+
+    fn is_in_slot(&self, number: usize) -> bool {
+        self.table.slot_with(&volume(number)).is_some()
+    }
+
+    fn sources(&self) -> Vec<usize> {
+        let replaced = self.table.replaced().iter();
+        let sources =
+            replaced.flat_map(|replaced| self.table.copies_of(replaced).sources());
+        let in_slots = sources.filter(|(volume, _)| volume.owner == Owner::Slot);
+        in_slots
+            .map(|(volume, _)| usize::from(volume.pod.0))
+            .collect()
+    }
+
+    fn end_upload(&mut self, secret: &str) {
+        let backup = VolumeBackup {
+            id: secret.to_owned(),
+            is_database_only: false,
+        };
+        self.table.end_upload(secret, Ok(backup), Timestamp(0));
+    }
+
+    /// Whether the guard lets each copy go, or the volume that its pod has left.
+    fn permits(&self) -> [bool; 3] {
+        let catalog: BackupChecks = self
+            .table
+            .backups_of_copies()
+            .map(|id| (id.clone(), Ok(())))
+            .collect();
+        let voters = Voters::of(&self.table, true);
+        [0, 1, 2].map(|number| {
+            let subject = if self.is_in_slot(number) {
+                self.copy(number).map(Subject::Copy)
+            } else {
+                self.table.volume(&volume(number)).map(Subject::Volume)
+            };
+            subject.is_some_and(|subject| permit(subject, &catalog, &voters).is_ok())
+        })
+    }
+
+    /// The pod of the last volume moves to another agent, and has no more use for it.
+    fn leave_last(&mut self) {
+        let slot = self.table.slots.get_mut(PodIndex(LAST as u16).slot());
+        if let Some(volume) = slot.and_then(Slot::vacate) {
+            let departure = Departure::new(Timestamp(0), "", Default::default(), true);
+            self.table.leave_volume(volume, departure).disown(None);
+        }
+    }
+}
+
+impl Disks {
+    fn has(self, volume: usize, fault: Fault) -> bool {
+        volume == LAST && self.fault == fault
+    }
+
+    fn kept(self, volume: usize) -> KeptData {
+        let lacks_wal = self.has(volume, Fault::LacksWal);
+        // The oldest log is a deposed leader's, with many entries that were never committed.
+        let (term, index) = match self.committed[volume] {
+            1 => (2, 9),
+            committed => (3, committed),
+        };
+        KeptData {
+            owner: SupersededIdentity {
+                cluster_id: CLUSTER,
+                member_id: MemberId(volume as u64),
+            },
+            log_end: LogPosition {
+                term,
+                index: index - u64::from(lacks_wal),
+            },
+            lacks_wal,
+        }
+    }
+
+    fn at_stop(self, planted: Planted) -> State {
+        let mut table = PersistedState::new(TargetId(String::new()));
+        table.cluster = Cluster::formed(Incarnation {
+            token: etcd_launch::ClusterToken(String::new()),
+            cluster_id: NEXT_CLUSTER,
+            since: Timestamp(0),
+            first_raft_index: None,
+        });
+        let mut expected = Vec::new();
+        for number in 0..3 {
+            let mut slot = Slot::default();
+            slot.assign(Placement::sample(&volume(number).0));
+            table.slots.insert(PodIndex(number as u16), slot);
+            if !self.has(number, Fault::Fenced) {
+                let is_corrupt = self.has(number, Fault::Corrupt);
+                expected.push((
+                    volume(number),
+                    Origin {
+                        is_voter: true,
+                        is_corrupt,
+                        ..Origin::default()
+                    },
+                ));
+            } else if planted != Planted::FencedVolumeIsNotUnread {
+                table.change_volume(&volume(number), Volume::mark_unread);
+            }
+        }
+        table.record_stop(ReplacedCluster::new(CLUSTER, 3), &expected);
+        State {
+            table,
+            uploads: Vec::new(),
+            saved: [false; 3],
+            discarded: [false; 3],
+        }
+    }
+
+    fn begin_upload(self, state: &mut State, from: usize) {
+        let upload = Upload {
+            secret: state.uploads.len().to_string(),
+            since: Timestamp(0),
+        };
+        state
+            .table
+            .begin_upload(&volume(from), self.kept(from), upload);
+        state.uploads.push(from);
+    }
+
+    fn successors(self, state: &State, planted: Planted) -> Vec<State> {
+        let mut successors = Vec::new();
+        let mut add =
+            |change: &dyn Fn(&mut State)| change(successors.push_mut(state.clone()));
+        for number in (0..3).filter(|number| state.is_in_slot(*number)) {
+            add(&|next| {
+                next.table
+                    .record_set_aside(&volume(number), &[self.kept(number)], 3)
+            });
+            // No bookkeeping protects a volume that an executor has found empty.
+            if !self.has(number, Fault::Fenced) {
+                add(&|next| next.table.record_set_aside(&volume(number), &[], 3));
+            }
+        }
+        if state.table.export().is_some() {
+            // A scheduler restarts.
+            add(&|next| next.table.cancel_upload());
+        } else if state.uploads.len() < UPLOADS {
+            for source in state.sources() {
+                add(&|next| self.begin_upload(next, source));
+            }
+        }
+        for (secret, from) in state.uploads.iter().enumerate() {
+            add(&|next| {
+                next.table
+                    .end_upload(&secret.to_string(), Err(""), Timestamp(0))
+            });
+            add(&|next| {
+                next.saved[*from] = true;
+                let is_mistaken = planted == Planted::LateResultCountsAsCurrent;
+                next.end_upload(
+                    &if is_mistaken {
+                        state.uploads.len() - 1
+                    } else {
+                        secret
+                    }
+                    .to_string(),
+                );
+                if planted == Planted::TermIsIgnored
+                    && let Some((end, _)) = &mut next.table.replaced[0].successor
+                {
+                    end.term = 3;
+                }
+            });
+        }
+        if self.fault == Fault::Fenced {
+            add(&State::leave_last);
+            add(&|next| next.table.skip_left_volumes(CLUSTER));
+        }
+        if state.uploads.is_empty() {
+            add(&|next| {
+                next.saved[0] = true;
+                next.table.record_reseed(self.kept(0).owner, NEXT_CLUSTER);
+            });
+        }
+        if state.discarded == [false; 3] {
+            add(&|next| {
+                next.discarded = [0, 1, 2].map(|number| {
+                    state.copy(number).is_some_and(|copy| copy.found.is_some())
+                });
+                next.table.discard_replaced();
+            });
+        }
+        successors
+    }
+
+    fn loses_an_entry(self, state: &State) -> bool {
+        let permits = state.permits();
+        (0..3).any(|deleted| {
+            let is_saved = (0..3).any(|other| {
+                state.saved[other]
+                    && self.committed[other] >= self.committed[deleted]
+                    && (other == deleted || !self.has(other, Fault::Corrupt))
+            });
+            permits[deleted] && !is_saved && !state.discarded[deleted]
+        })
+    }
+
+    /// With working executors and a working store, each copy in a slot is released in the end.
+    fn can_release_all(self, mut state: State) -> bool {
+        state.table.cancel_upload();
+        let in_slots: Vec<usize> =
+            (0..3).filter(|number| state.is_in_slot(*number)).collect();
+        for &number in &in_slots {
+            state
+                .table
+                .record_set_aside(&volume(number), &[self.kept(number)], 3);
+        }
+        for _ in 0..3 {
+            if let Some(&from) = state.sources().first() {
+                let secret = state.uploads.len().to_string();
+                self.begin_upload(&mut state, from);
+                state.end_upload(&secret);
+            }
+        }
+        let permits = state.permits();
+        state.table.unsaved().count() == 0
+            && in_slots.iter().all(|number| permits[*number])
+    }
+
+    /// Failures only delay, and it does not matter which backup has a copy. It is one number, since hashing each field is
+    /// slow in an unoptimised build.
+    fn fingerprint(self, state: &State) -> u64 {
+        let replaced = &state.table.replaced[0];
+        let mut bits = replaced
+            .successor
+            .as_ref()
+            .map_or(0, |(end, _)| end.term * 16 + end.index);
+        let mut push = |bit: bool| bits = bits << 1 | u64::from(bit);
+        push(replaced.secured.is_some());
+        push(replaced.skips_left_volumes);
+        push(state.is_in_slot(LAST));
+        push(
+            state
+                .table
+                .volumes()
+                .any(|volume| volume.contents.is_unread()),
+        );
+        push(state.table.export().is_some());
+        for number in 0..3 {
+            let copy = state.copy(number);
+            push(copy.is_some());
+            push(copy.is_some_and(|copy| copy.found.is_some()));
+            push(copy.is_some_and(|copy| copy.origin.is_voter));
+            push(copy.is_some_and(DataCopy::is_unsaved));
+            push(state.saved[number]);
+            push(state.discarded[number]);
+            for upload in 0..UPLOADS {
+                push(state.uploads.get(upload) == Some(&number));
+            }
+        }
+        bits
+    }
+
+    fn search(self, planted: Planted) -> Result<(), String> {
+        let (mut seen, mut queue) =
+            (HashSet::new(), VecDeque::from([self.at_stop(planted)]));
+        while let Some(state) = queue.pop_front() {
+            if self.loses_an_entry(&state) {
+                return Err(format!("an entry of {self:?} is lost: {:?}", state.table));
+            }
+            if !self.can_release_all(state.clone()) {
+                return Err(format!("a copy of {self:?} stays: {:?}", state.table));
+            }
+            let successors = self.successors(&state, planted).into_iter();
+            queue.extend(successors.filter(|next| seen.insert(self.fingerprint(next))));
+        }
+        Ok(())
+    }
+}
+
+/// Only the order of the positions matters, so those with a gap are left out.
+fn search_all(planted: Planted) -> Result<(), String> {
+    for digits in 0..27 {
+        let ends = [digits % 3 + 1, digits / 3 % 3 + 1, digits / 9 + 1];
+        if ends
+            .iter()
+            .all(|end| *end == 1 || ends.contains(&(end - 1)))
+        {
+            for fault in [Fault::Fenced, Fault::None, Fault::LacksWal, Fault::Corrupt] {
+                // For these it only matters whether another copy is older, the same or newer.
+                if matches!(fault, Fault::Fenced | Fault::Corrupt) && ends.contains(&3) {
+                    continue;
+                }
+                Disks {
+                    committed: ends,
+                    fault,
+                }
+                .search(planted)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn no_entry_is_lost_and_each_copy_can_be_released() {
+    search_all(Planted::Nothing).unwrap();
+}
+
+#[test]
+fn the_search_finds_each_planted_defect() {
+    for planted in [
+        Planted::LateResultCountsAsCurrent,
+        Planted::FencedVolumeIsNotUnread,
+        Planted::TermIsIgnored,
+    ] {
+        assert!(search_all(planted).unwrap_err().starts_with("an entry"));
+    }
+}

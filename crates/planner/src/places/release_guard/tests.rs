@@ -1,0 +1,201 @@
+//! The release guard over all combinations of its inputs.
+
+use etcd_launch::volume_jobs::KeptData;
+use etcd_launch::{LogPosition, MemberId, SupersededIdentity};
+
+use super::*;
+use crate::model::state::{Failures, Origin, Placement, Upload, VolumeFault};
+use crate::model::time::Timestamp;
+
+const POD: PodIndex = PodIndex(1);
+const FORMER: SupersededIdentity = SupersededIdentity {
+    cluster_id: ClusterId(1),
+    member_id: MemberId(1),
+};
+const RESEEDED: ClusterId = ClusterId(2);
+const BACKUP: &str = "backup";
+
+fn copies() -> Vec<DataCopy> {
+    let custodies = [
+        Custody::Unsaved,
+        Custody::Saving(Upload {
+            secret: String::new(),
+            since: Timestamp(0),
+        }),
+        Custody::Saved(VolumeBackup {
+            id: BACKUP.to_owned(),
+            is_database_only: false,
+        }),
+        Custody::Superseded(Successor::Backup(BACKUP.to_owned())),
+        Custody::Superseded(Successor::Cluster(RESEEDED)),
+        Custody::Superseded(Successor::Voters),
+        Custody::Discarded,
+    ];
+    let found = Some(KeptData {
+        owner: FORMER,
+        log_end: LogPosition { term: 2, index: 9 },
+        lacks_wal: false,
+    });
+    let copy = |custody| DataCopy {
+        cluster_id: FORMER.cluster_id,
+        found,
+        custody,
+        origin: Origin::default(),
+    };
+    custodies.map(copy).into()
+}
+
+/// A volume with each owner.
+fn owners() -> Vec<Volume> {
+    let left =
+        Volume::left_by(POD, Placement::sample("r"), Timestamp(0), "").used_by(FORMER);
+    let mut volumes = vec![
+        Volume::new(POD, Placement::sample("r")),
+        left.clone(),
+        left.clone().for_operator(),
+    ];
+    for volume in [left.clone(), left.unused()] {
+        for decision in [None, Some(Decision::DeleteIfSaved), Some(Decision::Discard)] {
+            volumes.push_mut(volume.clone()).disown(decision);
+        }
+    }
+    volumes
+}
+
+/// Each owner with each listing and fault, and with up to two copies.
+fn volumes() -> Vec<Volume> {
+    let listings = [
+        Listing::Known,
+        Listing::Unread,
+        Listing::Requested,
+        Listing::Listed(Failures::default()),
+        Listing::Failed(String::new()),
+    ];
+    let mut lists = vec![Vec::new()];
+    for (position, first) in copies().into_iter().enumerate() {
+        lists.push(vec![first.clone()]);
+        lists.extend(
+            copies()
+                .into_iter()
+                .skip(position)
+                .map(|second| vec![first.clone(), second]),
+        );
+    }
+    let mut volumes = Vec::new();
+    for mut volume in owners() {
+        for listing in &listings {
+            for fault in [
+                None,
+                Some(VolumeFault::Missing),
+                Some(VolumeFault::Unwritable),
+            ] {
+                for list in &lists {
+                    volume.edit_contents().listing = listing.clone();
+                    volume.edit_contents().copies.clone_from(list);
+                    *volume.edit_fault() = fault;
+                    volumes.push(volume.clone());
+                }
+            }
+        }
+    }
+    volumes
+}
+
+/// What the catalog and the cluster may be at the moment of a deletion.
+fn moments() -> Vec<(BackupChecks, Voters)> {
+    let mut services = vec![Service::NeverFormed, Service::Unknown];
+    for cluster in [RESEEDED, ClusterId(3)] {
+        services.extend([Service::WithoutQuorum(cluster), Service::Serving(cluster)]);
+    }
+    let mut moments = Vec::new();
+    for check in [None, Some(Ok(())), Some(Err("deleted".to_owned()))] {
+        let catalog: BackupChecks = check
+            .map(|check| (BACKUP.to_owned(), check))
+            .into_iter()
+            .collect();
+        for &service in &services {
+            for with_lost_member in [BTreeSet::new(), [POD].into()] {
+                for unsaved in [vec![], vec![FORMER.cluster_id]] {
+                    let with_lost_member = with_lost_member.clone();
+                    moments.push((
+                        catalog.clone(),
+                        Voters {
+                            service,
+                            with_lost_member,
+                            unsaved,
+                        },
+                    ));
+                }
+            }
+        }
+    }
+    moments
+}
+
+fn have_voters_its_writes(voters: &Voters) -> bool {
+    voters.service == Service::NeverFormed
+        || matches!(voters.service, Service::Serving(_)) && voters.unsaved.is_empty()
+}
+
+/// The proofs that a copy is not needed. Whatever is not among them has to keep it.
+fn is_spare(copy: &DataCopy, catalog: &BackupChecks, voters: &Voters) -> bool {
+    let is_in_backup = copy.backup_id().is_some() && catalog.get(BACKUP) == Some(&Ok(()));
+    let is_in_cluster = copy.custody == Custody::Superseded(Successor::Cluster(RESEEDED))
+        && voters.service == Service::Serving(RESEEDED);
+    let is_with_voters = copy.custody == Custody::Superseded(Successor::Voters)
+        && have_voters_its_writes(voters);
+    is_in_backup || is_in_cluster || is_with_voters || copy.custody == Custody::Discarded
+}
+
+#[test]
+fn a_copy_goes_only_with_a_proof_that_holds_now() {
+    for (catalog, voters) in moments() {
+        for copy in copies() {
+            let is_permitted = permit(Subject::Copy(&copy), &catalog, &voters).is_ok();
+            assert_eq!(
+                is_permitted,
+                is_spare(&copy, &catalog, &voters),
+                "{copy:?} {catalog:?} {voters:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
+    let (moments, mut permits) = (moments(), 0);
+    for volume in volumes() {
+        let (listing, copies) = (&volume.contents().listing, &volume.contents().copies);
+        let is_listed = matches!(listing, Listing::Listed(_));
+        let has_unsaved_copy = copies.iter().any(DataCopy::is_unsaved);
+        for (catalog, voters) in &moments {
+            let is_awaited = *listing == Listing::Requested
+                || has_unsaved_copy && (is_listed || !voters.unsaved.is_empty());
+            let is_unclaimed =
+                volume.is_unowned() && voters.with_lost_member.is_empty() && !is_awaited;
+            let are_copies_spare =
+                copies.iter().all(|copy| is_spare(copy, catalog, voters));
+            let is_data_spare = match volume.owner() {
+                Owner::Nobody(_, Some(Decision::Discard)) => true,
+                Owner::Nobody(_, Some(Decision::DeleteIfSaved)) => {
+                    is_listed && are_copies_spare
+                }
+                Owner::Nobody(departure, None) => {
+                    (is_listed || *listing == Listing::Known)
+                        && are_copies_spare
+                        && (!departure.had_voter || have_voters_its_writes(voters))
+                }
+                Owner::Slot | Owner::Pod(..) => false,
+            };
+            let permitted = [Subject::Reservation(&volume), Subject::Volume(&volume)]
+                .map(|subject| permit(subject, catalog, voters).is_ok());
+            let expected = [
+                is_unclaimed,
+                is_unclaimed && is_data_spare && !volume.is_unwritable(),
+            ];
+            assert_eq!(permitted, expected, "{volume:?} {catalog:?} {voters:?}");
+            permits += usize::from(permitted[1]);
+        }
+    }
+    assert!(permits > 0);
+}

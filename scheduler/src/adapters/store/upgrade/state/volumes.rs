@@ -1,0 +1,201 @@
+//! Fills the table of volumes from the six places in which 1.7.0 kept what it knew of them.
+//!
+//! No data becomes deletable: whatever was unread or unsaved stays so, and a volume whose release was due without a stored
+//! reason goes only while the voters have a quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_launch::volume_jobs::{KeptData, Release};
+use etcd_launch::{ClusterId, LogPosition, MemberId, SupersededIdentity};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::format4::{Abandoned, Fields, Replaced, ReplacedCopy};
+use super::merge;
+
+/// How the save of a retained volume has ended.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SaveResult {
+    reservation_id: String,
+    /// If the volume has other former members now, one of them has used it since the save.
+    former_members: BTreeSet<SupersededIdentity>,
+    outcome: Outcome,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    Empty,
+    Saved(Vec<Backup>),
+    Failed(String),
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Backup {
+    id: String,
+    is_database_only: bool,
+}
+
+/// What was stored about volumes, apart from their reservations.
+pub(super) struct Sources<'a> {
+    pub(super) replaced: &'a [Replaced],
+    pub(super) unread: BTreeSet<String>,
+    pub(super) faults: BTreeMap<String, Value>,
+    pub(super) saves: Vec<SaveResult>,
+}
+
+impl Sources<'_> {
+    pub(super) fn in_slot(&self, pod: u16, placement: Fields, notes: Value) -> Value {
+        let id = reservation(&placement);
+        let listing = if self.unread.contains(&id) {
+            "Unread"
+        } else {
+            "Known"
+        };
+        // The backup that has released a copy was not stored, so the release stays unconditional.
+        let copy = |(cluster, copy): (&Replaced, &ReplacedCopy)| {
+            convert_copy(
+                cluster,
+                copy,
+                if is_released(cluster, copy) {
+                    "Discarded"
+                } else {
+                    "Unsaved"
+                },
+            )
+        };
+        json!({
+            "pod": pod,
+            "owner": "Slot",
+            "contents": {"listing": listing, "copies": self.copies(&id).map(copy).collect::<Value>()},
+            "fault": self.faults.get(&id),
+            "placement": merge(placement, json!({"notes": notes})),
+        })
+    }
+
+    pub(super) fn left(&self, former: Abandoned) -> Value {
+        let id = reservation(&former.placement);
+        let contents = self.contents_of_left(&id, &former);
+        let departure = json!({
+            "since": former.since,
+            "why": former.why,
+            "members": former.superseded,
+            "had_voter": true,
+            "partial_since": former.partial_since,
+            "absent_since": former.absent_since,
+        });
+        let owner = match (former.awaits_approval, former.can_be_missed) {
+            (true, _) => json!({"Pod": [departure, "UntilReleased"]}),
+            (false, false) => json!({"Pod": [departure, "UntilReplaced"]}),
+            (false, true) => json!({"Nobody": [departure, null]}),
+        };
+        json!({
+            "pod": former.pod,
+            "owner": owner,
+            "contents": contents,
+            "fault": self.faults.get(&id),
+            "placement": merge(former.placement, json!({"notes": {}})),
+        })
+    }
+
+    fn contents_of_left(&self, id: &str, former: &Abandoned) -> Value {
+        let (released, unsaved): (Vec<_>, Vec<_>) = self
+            .copies(id)
+            .partition(|(cluster, copy)| is_released(cluster, copy));
+        // Release 1.6.0 noted the save of a retained volume like this, and pinned no backup.
+        let is_unread =
+            self.unread.contains(id) || former.awaits_approval && !released.is_empty();
+        let is_current = |save: &&SaveResult| {
+            save.reservation_id == id && save.former_members == former.superseded
+        };
+        let listed = json!({"Listed": {"in_a_row": 0, "last": null, "retry_at": null}});
+        let listing = match self.saves.iter().find(is_current).map(|save| &save.outcome) {
+            Some(Outcome::Saved(backups))
+                if unsaved.is_empty() && !backups.is_empty() =>
+            {
+                return json!({"listing": listed, "copies": backups.iter().map(saved_copy).collect::<Value>()});
+            }
+            Some(Outcome::Empty) if unsaved.is_empty() && !is_unread => listed,
+            Some(Outcome::Failed(cause)) if is_unread => json!({"Failed": cause}),
+            _ if is_unread => json!("Unread"),
+            _ => json!("Known"),
+        };
+        let copies = unsaved
+            .into_iter()
+            .map(|(cluster, copy)| convert_copy(cluster, copy, "Unsaved"));
+        json!({"listing": listing, "copies": copies.collect::<Value>()})
+    }
+
+    fn copies(&self, id: &str) -> impl Iterator<Item = (&Replaced, &ReplacedCopy)> {
+        let all = self
+            .replaced
+            .iter()
+            .flat_map(|cluster| cluster.copies.iter().map(move |copy| (cluster, copy)));
+        all.filter(move |(_, copy)| copy.reservation_id == id)
+    }
+}
+
+fn reservation(placement: &Fields) -> String {
+    let id = placement.get("reservation_id").and_then(Value::as_str);
+    id.unwrap_or_default().to_owned()
+}
+
+fn found(cluster: &Replaced, copy: &ReplacedCopy) -> Option<KeptData> {
+    let (member_id, log_end): (MemberId, LogPosition) = copy.found?;
+    let owner = SupersededIdentity {
+        cluster_id: cluster.cluster_id,
+        member_id,
+    };
+    Some(KeptData {
+        owner,
+        log_end,
+        lacks_wal: copy.lacks_wal,
+    })
+}
+
+fn is_released(cluster: &Replaced, copy: &ReplacedCopy) -> bool {
+    found(cluster, copy)
+        .is_some_and(|kept| cluster.releases.iter().any(|release| release.covers(&kept)))
+}
+
+fn convert_copy(cluster: &Replaced, copy: &ReplacedCopy, custody: &str) -> Value {
+    json!({
+        "cluster_id": cluster.cluster_id,
+        "found": found(cluster, copy),
+        "custody": custody,
+        "origin": {"is_voter": copy.is_voter, "reached": copy.reached, "is_corrupt": copy.is_corrupt, "is_expendable": copy.is_expendable},
+    })
+}
+
+/// Which copy a backup was made from was not stored.
+fn saved_copy(backup: &Backup) -> Value {
+    json!({
+        "cluster_id": ClusterId::UNKNOWN,
+        "found": null,
+        "custody": {"Saved": backup},
+        "origin": {"is_voter": false, "reached": 0, "is_corrupt": false, "is_expendable": false},
+    })
+}
+
+/// An upload in progress is left out, since its URL was for the earlier scheduler.
+pub(super) fn replaced_cluster(cluster: &Replaced) -> Value {
+    let rank = |end: &LogPosition| (end.term, end.index);
+    let (mut ends, mut complete_logs) = (Vec::new(), Vec::new());
+    for release in &cluster.releases {
+        match release {
+            Release::Through(_, end) => complete_logs.push(*end),
+            Release::Copy(copy) => ends.push(copy.log_end),
+        }
+    }
+    ends.extend(&complete_logs);
+    ends.extend(cluster.is_released.then(LogPosition::default));
+    json!({
+        "cluster_id": cluster.cluster_id,
+        "replaced_by": cluster.replaced_by,
+        "read_quorum": cluster.read_quorum,
+        "secured": ends.into_iter().max_by_key(rank),
+        "successor": complete_logs.into_iter().max_by_key(rank).map(|end| (end, "Voters")),
+        "skips_left_volumes": false,
+        "failures": cluster.failures,
+    })
+}

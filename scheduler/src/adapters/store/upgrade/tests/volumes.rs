@@ -1,0 +1,143 @@
+//! What 1.7.0 has kept of a volume stays after the conversion.
+
+use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::model::state::Custody;
+use etcd_planner::view::volumes::{self, Row};
+use etcd_planner::{Model, PersistedState};
+use serde_json::{Value, json};
+
+use crate::adapters::store::upgrade::state::{Entries, convert};
+use crate::release_1_7_0 as release;
+use crate::samples;
+
+fn sample(name: &str) -> Value {
+    serde_json::from_slice(&release::read(&format!("entries/{name}.json"))).unwrap()
+}
+
+fn converted(record: &Value, saves: Value) -> PersistedState {
+    let retained_volumes = serde_json::from_value(saves).unwrap();
+    let entries = Entries {
+        retained_volumes,
+        ..Entries::default()
+    };
+    convert(record, entries, &Default::default(), None).unwrap()
+}
+
+/// The row of a volume whose release 1.7.0 had made due, beside these voters. `change` gets its reservation.
+fn due_volume(
+    mut model: Model,
+    change: impl FnOnce(&mut Value, &Value),
+    save: Option<Value>,
+) -> Row {
+    let mut record = sample("current")["record"].clone();
+    let former = &mut record["abandoned"][0];
+    (former["awaits_approval"], former["can_be_missed"]) = (json!(false), json!(true));
+    let (id, members) = (
+        former["placement"]["reservation_id"].clone(),
+        former["superseded"].clone(),
+    );
+    record["replaced"] = json!([]);
+    change(&mut record, &id);
+    let saves = save.map(|outcome| json!({"reservation_id": id, "former_members": members, "outcome": outcome}));
+
+    let state = converted(&record, saves.into_iter().collect());
+    *model.state.edit_left_volumes() = state.left_volumes()[..1].to_vec();
+    *model.state.edit_replaced() = state.replaced().to_vec();
+    volumes::rows(&model).pop().unwrap()
+}
+
+/// A replaced cluster with one copy, whose last entry has the index 40.
+fn replaced(id: &Value, is_reported: bool, releases: Value) -> Value {
+    let found = is_reported.then(|| json!(["a", {"term": 2, "index": 40}]));
+    json!([{
+        "cluster_id": "7", "replaced_by": null, "read_quorum": 2, "is_released": releases != json!([]), "upload": null,
+        "copies": [{"reservation_id": id, "is_voter": true, "reached": 0, "is_corrupt": false, "found": found}],
+        "releases": releases, "failures": {"in_a_row": 0, "last": null, "retry_at": null},
+    }])
+}
+
+fn saved_through(index: u64) -> Value {
+    json!([{"Through": ["7", {"term": 2, "index": index}]}])
+}
+
+#[test]
+fn a_volume_that_was_due_for_release_needs_a_quorum() {
+    let mut model = samples::healthy_model();
+    assert!(due_volume(model.clone(), |_, _| {}, None).is_deletable);
+    model.observed.slots.clear();
+    assert!(!due_volume(model, |_, _| {}, None).is_deletable);
+}
+
+#[test]
+fn nothing_that_was_protected_becomes_deletable() {
+    type Change = fn(&mut Value, &Value);
+    let changes: [(&str, Change); 7] = [
+        ("retained", |record, _| {
+            record["abandoned"][0]["awaits_approval"] = json!(true)
+        }),
+        ("not replaced", |record, _| {
+            record["abandoned"][0]["can_be_missed"] = json!(false)
+        }),
+        ("fenced", |record, id| {
+            record["unread_volumes"] = json!([id])
+        }),
+        ("unwritable", |record, id| {
+            record["volume_faults"] = json!({id.as_str().unwrap(): "Unwritable"})
+        }),
+        ("unreported", |record, id| {
+            record["replaced"] = replaced(id, false, saved_through(50))
+        }),
+        ("set aside", |record, id| {
+            record["replaced"] = replaced(id, true, json!([]))
+        }),
+        ("newer than its backup", |record, id| {
+            record["replaced"] = replaced(id, true, saved_through(39))
+        }),
+    ];
+    let backup = json!({"saved": [{"id": "1", "is_database_only": false}]});
+    for (name, change) in changes {
+        for save in [
+            None,
+            Some(json!("empty")),
+            Some(json!({"failed": "full"})),
+            Some(backup.clone()),
+        ] {
+            let row = due_volume(samples::healthy_model(), change, save);
+            assert!(!row.is_deletable, "{name}: {row:?}");
+        }
+    }
+}
+
+#[test]
+fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
+    let change = |record: &mut Value, id: &Value| {
+        record["abandoned"][0]["awaits_approval"] = json!(true);
+        record["replaced"] = replaced(id, true, saved_through(40));
+    };
+    assert!(
+        due_volume(samples::healthy_model(), change, None)
+            .volume
+            .has_unsaved_data()
+    );
+}
+
+#[test]
+fn a_save_that_1_7_0_has_not_finished_has_failed() {
+    let outcome = sample("retained-volumes.saving")["value"][0]["outcome"].clone();
+    // The record marks the volume during the save.
+    let change = |record: &mut Value, id: &Value| record["unread_volumes"] = json!([id]);
+    let row = due_volume(samples::healthy_model(), change, Some(outcome));
+    assert!(matches!(row.state, VolumeState::Failed(_)), "{row:?}");
+}
+
+#[test]
+fn a_copy_in_a_slot_stays_unless_it_was_released() {
+    for (index, expected) in [(39, Custody::Unsaved), (40, Custody::Discarded)] {
+        let mut record = sample("current")["record"].clone();
+        let id = record["pods"]["0"]["placement"]["reservation_id"].clone();
+        record["replaced"] = replaced(&id, true, saved_through(index));
+        let state = converted(&record, json!([]));
+        let volume = state.volumes().next().unwrap();
+        assert_eq!(volume.contents().copies[0].custody, expected);
+    }
+}
