@@ -63,7 +63,7 @@ pub(crate) fn read_guard(data: &Path) -> io::Result<Option<Guard>> {
     Ok(Some(guard))
 }
 
-/// What the volume of a paused member holds.
+/// Whose data is in place on a volume that a reader lists.
 pub(crate) fn held(data: &Path, guard: &Guard) -> io::Result<Phase> {
     // The guard file is written at each start of etcd.
     let started = files::metadata(&data.join(GUARD_FILE))?.modified()?;

@@ -96,23 +96,23 @@ pub(crate) async fn run_with_findings(
         let (fault, refusal) = error.into_report();
         reporter.report_with(Phase::Refused(refusal), Some(fault), None);
     };
-    if spec.generation.is_reader() || has_only_former_data(spec, data) {
+    if spec.generation.is_reader() {
         return match read_volume(data, reporter, stop).await {
             Ok(exit) => reporter.report(Phase::Stopped { exit }),
             Err(error) => refuse(error),
         };
     }
     let named;
-    let (spec, unknown) = match spec.identity.is_unknown() {
-        false => (spec, None),
+    let spec = match spec.identity.is_unknown() {
+        false => spec,
         true => match guard_of_volume(data) {
             Ok(guard) => {
                 // On the heap, since it would be part of every outer future.
                 named = Box::new(LaunchSpec {
-                    identity: guard.identity.clone(),
+                    identity: guard.identity,
                     ..spec.clone()
                 });
-                (&*named, Some(guard))
+                &*named
             }
             Err(error) => return refuse(error),
         },
@@ -129,7 +129,6 @@ pub(crate) async fn run_with_findings(
         reached: spec.history.reached,
         has_started: false,
         compares: true,
-        unknown,
     };
     let inventory = Inventory::take(&spec.etcd, sandbox);
     match member.live().await {
@@ -157,15 +156,6 @@ pub(crate) async fn run_with_findings(
             reporter.report_with(Phase::Refused(refusal), Some(fault), binaries);
         }
     }
-}
-
-/// Whether a scheduler without its state asks about a volume whose data is all set aside. No disk is missing then.
-fn has_only_former_data(spec: &LaunchSpec, data: &Path) -> bool {
-    spec.paused
-        && spec.identity.is_unknown()
-        && matches!(volume::read_guard(data), Ok(None))
-        && volume::directories_set_aside(data)
-            .is_ok_and(|directories| !directories.is_empty())
 }
 
 /// A reader task starts no etcd. It says whose data is in place, if anybody's, and then only serves the volume's jobs.
@@ -214,8 +204,6 @@ struct Member<'a, R> {
     has_started: bool,
     /// Whether etcd compares its data with its peers' at the next start.
     compares: bool,
-    /// If only the volume has told who the member is: how.
-    unknown: Option<Guard>,
 }
 
 /// How one run of etcd ended.
@@ -239,10 +227,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Runs until a stop is requested. Returns `Err` if etcd must not run.
     async fn live(&mut self) -> Result<String, MemberError> {
         if self.spec.paused {
-            self.reporter.report(match &self.unknown {
-                Some(guard) => volume::held(self.data(), guard)?,
-                None => Phase::Paused,
-            });
+            self.reporter.report(Phase::Paused);
             self.stop_asked().await;
             return Ok("etcd was paused".to_owned());
         }

@@ -79,6 +79,7 @@ fn the_data_of_an_unknown_member_is_told() {
             member_id: MemberId(0),
             ..spec.identity.clone()
         },
+        generation: etcd_launch::PodGeneration::of_reader(1),
         paused: true,
         ..spec.clone()
     };
@@ -98,7 +99,7 @@ fn the_data_of_an_unknown_member_is_told() {
         ..
     } = spec.identity;
     assert_eq!(told, (cluster_id, member_id, true, Some(1)));
-    assert_eq!(executor.stop(), "etcd was paused");
+    executor.stop();
     assert_eq!(picture(&sandbox.data()), before);
 }
 

@@ -328,7 +328,7 @@ impl Model {
         }
         // Only etcd itself finds some damage.
         let is_damaged = self.state.volume_fault(index) == Some(VolumeFault::Damaged);
-        if matches!(phase, Some(Phase::Answering { .. } | Phase::Holds { .. }))
+        if matches!(phase, Some(Phase::Answering { .. }))
             || phase == Some(&Phase::EtcdStarted) && !is_damaged
         {
             self.state.set_volume_fault(index, None);

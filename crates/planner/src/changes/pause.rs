@@ -79,7 +79,7 @@ pub(crate) fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason
         .running()
         .is_some_and(|launch| launch.paused && launch.seen)
         && !is_staging;
-    why_paused(slot).filter(|_| runs_no_etcd)
+    why_paused(slot).filter(|_| runs_no_etcd || slot.is_being_compared() && !slot.runs())
 }
 
 /// Why a pod is paused, if it is.

@@ -6,6 +6,7 @@ use crate::model::state::RestartRequest;
 use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::SlotName;
 
+use crate::changes::volumes::readers;
 use crate::floor::{guard, plan_order, relaunch, stopping};
 use crate::health::{assess, certificates, planned, quorum};
 use crate::model::Model;
@@ -107,6 +108,14 @@ fn obstacle(model: &Assessment<'_>, pod: SlotName) -> Option<(String, String)> {
 
 /// Records an operator's request. The next launch has no backoff.
 pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestartRequest) {
+    if model
+        .state
+        .slots()
+        .get(pod)
+        .is_some_and(|slot| slot.is_being_compared())
+    {
+        readers::read_again(model, pod);
+    }
     if let Some(slot) = model.state.slots_mut().get_mut(pod) {
         slot.request_restart(request);
     }

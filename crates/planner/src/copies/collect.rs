@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::KeptData;
-use etcd_launch::{LogPosition, Phase, SlotName};
+use etcd_launch::{LogPosition, SlotName};
 
 use super::idle::{self, IdleVolume};
 use super::{Access, KnownCopy, Location, Volume};
@@ -33,7 +33,9 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
         copies.extend(set_aside_beside(model, slot));
     }
     for volume in idle::volumes(state) {
-        copies.extend(on_idle_volume(model, volume));
+        if state.compared_slot_with(volume.volume.id()).is_none() {
+            copies.extend(on_idle_volume(model, volume));
+        }
     }
     let backups = backups(model, &copies);
     copies.extend(backups);
@@ -133,10 +135,10 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let pod = slot.name();
     slot.membership().enrolled()?;
     let location = Location::InPlace(volume(pod, slot.placement()?, false));
-    let reported = match model.phase(pod) {
-        Some(Phase::Holds { member_id, .. }) => Some(*member_id),
-        _ => None,
-    };
+    let reported = model
+        .inventory
+        .member_on(slot.volume()?.id())
+        .map(|(member, _)| member);
     let answer = model.readings(pod);
     let member = reported.or(answer.map(|answer| answer.member_id()));
 
@@ -182,8 +184,11 @@ fn unread(model: &Model, wanted_since: Timestamp) -> Access {
 
 /// What the volume of a slot keeps of former members, unless a reader has listed it.
 fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
-    let is_read =
-        |row: &&state::Volume| idle::is_idle(slot) && model.inventory.has_read(row.id());
+    let is_read = |row: &&state::Volume| {
+        idle::is_idle(slot)
+            && !slot.is_being_compared()
+            && model.inventory.has_read(row.id())
+    };
     let Some(row) = slot.volume().filter(|row| !is_read(row)) else {
         return Vec::new();
     };
@@ -204,7 +209,11 @@ fn in_slot(model: &Model, slot: &Slot) -> Access {
         Access::Gone
     } else if quorum_loss::is_host_away(model, slot.name()) {
         Access::Unreachable
-    } else if slot.runs() {
+    } else if slot.runs()
+        || slot
+            .volume()
+            .is_some_and(|row| model.inventory.has_read(row.id()))
+    {
         Access::Readable
     } else {
         Access::NotRead

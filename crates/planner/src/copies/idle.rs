@@ -42,7 +42,8 @@ pub(crate) fn volumes(state: &PersistedState) -> impl Iterator<Item = IdleVolume
 }
 
 pub(super) fn is_idle(slot: &Slot) -> bool {
-    slot.notes().was_used && slot.membership().enrolled().is_none() && !slot.runs()
+    let has_lost_member = slot.notes().was_used && slot.membership().enrolled().is_none();
+    (has_lost_member || slot.is_being_compared()) && !slot.runs()
 }
 
 /// Whether the next cluster may have to start from an idle volume, since no voter has its data.

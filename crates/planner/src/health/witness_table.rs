@@ -335,10 +335,15 @@ fn stop_reason(model: &Model, pod: SlotName) -> Option<StopReason> {
         (None, _) => Some(StopReason::NoSlot),
         (Some(slot), _) if slot.membership().is_lost() => Some(StopReason::DataLost),
         (Some(slot), _) if slot.notes().host_gone => Some(StopReason::HostGone),
-        (_, None) => Some(StopReason::NotRunning),
-        (Some(slot), Some(launch)) if launch.paused && slot.is_being_compared() => {
+        (Some(slot), None)
+            if slot.is_being_compared()
+                && slot.volume().is_some_and(|volume| {
+                    model.inventory.has_reader_task(volume.id())
+                }) =>
+        {
             Some(StopReason::VolumeBeingRead)
         }
+        (_, None) => Some(StopReason::NotRunning),
         (_, Some(launch)) => launch.paused.then_some(StopReason::Paused),
     }
 }

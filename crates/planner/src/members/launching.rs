@@ -13,6 +13,7 @@ use crate::members::{launch_config, peer_url};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::retries::OperationKind;
+use crate::model::state::VolumeFault;
 use crate::model::state::{
     EndKind, Launch, Membership, Placement, Restore, RestoreSource, SwitchStep,
 };
@@ -57,6 +58,12 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
         let resizes = draft.slot(index).placement();
         let resizes = resizes.is_some_and(Placement::next_launch_resizes);
         match own_resources(draft, index, Placement::needs_of_next_launch) {
+            // A reader takes the offer.
+            Some(_) if draft.slot(index).is_being_compared() => {
+                if let Some(reason) = data_at_fault(draft, index) {
+                    draft.wait(index, reason);
+                }
+            }
             Some((offer_id, _)) => {
                 let is_reserved_now = draft.accepts.contains_key(&index);
                 if is_reserved_now || !volume_size::resize_volume(draft, index, &offer_id)
@@ -111,7 +118,12 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
     );
     // The source of a later restore is not that of the other initial members.
     let is_undecided = draft.state.lifecycle().step() == Some(SwitchStep::Outdated);
+    let is_being_read = slot.is_being_compared()
+        && slot
+            .volume()
+            .is_some_and(|volume| draft.model.inventory.has_reader_task(volume.id()));
     born && !is_undecided
+        && !is_being_read
         && slot.placement().is_some()
         && slot.membership().enrolled().is_some()
         && !slot.runs()
@@ -139,6 +151,14 @@ fn back_off(draft: &mut Draft<'_>, index: SlotName) -> Option<WaitingReason> {
 /// somebody may have brought back the right volume.
 pub(crate) fn data_at_fault(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
     let slot = draft.slot(index);
+    if slot.is_being_compared()
+        && draft.state.volume_fault(index) == Some(VolumeFault::Missing)
+    {
+        return Some(waits!(
+            DataMissing,
+            "the volume is checked again within 5 minutes: it has no data"
+        ));
+    }
     let end = slot.last_end()?;
     let (why, failures) = (end.why.clone(), slot.failures().in_a_row);
     let has_quorum = draft.count_without(index).serving > 0;

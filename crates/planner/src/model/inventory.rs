@@ -103,6 +103,14 @@ impl Inventory {
         reader.is_some_and(|reader| reader.task.is_some())
     }
 
+    /// The member whose data a reader has found in place, once it has listed the rest too.
+    pub(crate) fn member_on(&self, volume: &ReservationId) -> Option<(MemberId, Holds)> {
+        self.readers
+            .get(volume)
+            .filter(|reader| reader.has_listed)?
+            .in_place
+    }
+
     /// Whether a reader has listed the volume for this scheduler. An older listing may miss what a member has written since.
     pub(crate) fn has_read(&self, volume: &ReservationId) -> bool {
         self.readers

@@ -247,7 +247,7 @@ impl Hosts {
         ));
         for (agent, host) in up {
             let Some((_, spec)) = self.tasks.get(&agent) else {
-                if !self.makes_offers {
+                if !self.makes_offers || self.destroyed.contains(&agent) {
                     continue;
                 }
                 let mut offer = offer_of_place(SlotName::of(agent), self.run.now);
@@ -329,7 +329,7 @@ impl Hosts {
         let phase = if !spec.paused {
             self.started.insert(agent);
             Phase::EtcdStarted
-        } else if host.cluster == 0 {
+        } else if host.cluster == 0 || !spec.generation.is_reader() {
             Phase::Paused
         } else {
             Phase::Holds {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use etcd_launch::{LogPosition, RoomReport, SlotName};
 
+use crate::changes::volumes::readers;
 use crate::health::alarms;
 use crate::model::Model;
 use crate::model::observed::DiskRoom;
@@ -45,7 +46,10 @@ pub(super) fn lacking(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
 /// Records the free disk space that an executor reports. Ignores executors of earlier
 /// launches.
 pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
-    if let Some(index) = model.state.slot_of_executor(report.pod, report.generation) {
+    let of_member = model.state.slot_of_executor(report.pod, report.generation);
+    if let Some(index) =
+        of_member.or_else(|| readers::slot_of(model, report.pod, report.generation))
+    {
         let before = model.seen(index).disk_room;
         let has_no_log = report.log_end == Some(LogPosition::default());
         let log_end = report.log_end.filter(|_| !has_no_log);
@@ -65,6 +69,7 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
             crate::changes::agents::note_returned(model, index);
         }
         if report.is_paused
+            && of_member.is_some()
             && let Some(slot) = model.state.slots_mut().get_mut(index)
         {
             slot.confirm_paused_launch();

@@ -1,19 +1,18 @@
 //! Carries out the [`selection`] of an adoption: has the volumes in member slots read, and starts the selected ones.
 //!
-//! A volume in a slot is read by a paused launch of its pod, and any other by a [reader](super::readers).
+//! No member is launched on a volume before that. [Readers](crate::changes::volumes::readers) report what each one has.
 
 use crate::model::state::ClusterInput;
-use etcd_launch::{ClusterId, Phase, SlotName};
+use etcd_launch::{ClusterId, SlotName};
 
 use super::selection::{self, Selection};
 use super::slots;
-use crate::changes::volumes::readers;
+
 use crate::copies::{self, Access, Ranking, Volume};
 use crate::floor::stopping;
 use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::finding::Reason;
-use crate::model::observed::TaskState;
 use crate::model::state::{Holds, Initiator, Slot, StopCause};
 use crate::turn::draft::Draft;
 
@@ -25,16 +24,18 @@ pub(crate) fn record_clusters(model: &mut Model) {
         return;
     }
     for pod in model.pods().collect::<Vec<_>>() {
-        let is_compared = model
-            .state
-            .slots()
-            .get(pod)
-            .is_some_and(Slot::is_being_compared);
-        if is_compared && model.phase(pod) == Some(&Phase::Paused) {
-            slots::retain_memberless(model, pod);
+        let Some(volume) = model.state.reservation_of(pod) else {
+            continue;
+        };
+        let reported = model.inventory.member_on(volume);
+        if model.state.slots()[pod].is_being_compared()
+            && model.inventory.has_read(volume)
+            && reported.is_none()
+        {
+            // It has only data that is set aside, and so is no member's.
+            slots::empty_slot(&mut model.state, pod, model.clock);
             continue;
         }
-        let reported = model.phase(pod).and_then(readers::member_in_place);
         let noted = model.state.slots()[pod].notes().holds;
         let answered = model
             .readings(pod)
@@ -77,8 +78,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             let now = draft.now();
             draft.slot_mut(pod).pause(Initiator::VolumeComparison, now);
         }
-        if draft.slot(pod).is_being_compared() {
-            restart_for_report(draft, pod);
+        if draft.slot(pod).is_being_compared() && draft.slot(pod).runs() {
+            stopping::stop_at_once(draft, pod, StopCause::Pause);
         }
     }
     // An operator has chosen, and no other etcd may start meanwhile.
@@ -128,27 +129,6 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
         && draft.model.finding(pod).reason == Reason::Unresponsive
 }
 
-/// Stops a task that will not report its volume. Mesos repeats statuses to a new scheduler without the executors'
-/// reports, and new options may name an executor that can tell more. Nothing else of them counts yet.
-fn restart_for_report(draft: &mut Draft<'_>, pod: SlotName) {
-    let executor = &draft.model.target.program.executor;
-    let mut has_other_executor = false;
-    if let Some(mut config) = draft.slot(pod).launch_config().cloned() {
-        has_other_executor = config.program.executor != *executor;
-        config.program.executor.clone_from(executor);
-        draft.slot_mut(pod).set_launch_config(Some(config));
-    }
-    let task = draft.model.task(pod);
-    let is_silent = task
-        .is_some_and(|task| task.state == TaskState::Running && task.report.is_none());
-    let Some(launch) = draft.slot(pod).running() else {
-        return;
-    };
-    if !launch.paused || is_silent || has_other_executor {
-        stopping::stop_at_once(draft, pod, StopCause::Pause);
-    }
-}
-
 /// Starts the selected volumes of one pod. During a replacement it has two members, and both may be needed.
 fn start_pod(
     draft: &mut Draft<'_>,
@@ -185,7 +165,6 @@ fn start_pod(
             let slot = draft.slot_mut(name);
             slot.resume();
             slot.note(|notes| notes.host_gone = false);
-            stopping::stop_at_once(draft, name, StopCause::Pause);
         } else if is_of_other_cluster
             || !waiting.is_empty() && !is_being_read(draft, slot)
         {
@@ -203,13 +182,11 @@ fn start_pod(
 
 /// Whether a task is on its way to report the volume in this slot.
 fn is_being_read(draft: &Draft<'_>, slot: &Slot) -> bool {
-    slot.runs()
+    let inventory = &draft.model.inventory;
+    let is_unread =
+        |id| (slot.runs() || inventory.has_reader_task(id)) && !inventory.has_read(id);
+    slot.volume().is_some_and(|volume| is_unread(volume.id()))
         && !quorum_loss::is_host_away(draft.model, slot.name())
-        && draft
-            .model
-            .phase(slot.name())
-            .and_then(readers::member_in_place)
-            .is_none()
 }
 
 /// Retains the volume in a slot, which then counts as no voter's. A task on an unreachable agent is killed if it returns.

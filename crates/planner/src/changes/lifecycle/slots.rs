@@ -43,10 +43,7 @@ pub(super) fn assign_adopted(
     if let Some(launch_config) = behind {
         slot.set_launch_config(Some(launch_config.clone()));
     }
-    let reader = model.inventory.readers.get(volume);
-    let holds = reader
-        .and_then(|reader| reader.in_place)
-        .map(|(_, holds)| holds);
+    let holds = model.inventory.member_on(volume).map(|(_, holds)| holds);
     slot.note(|notes| notes.holds = holds);
     // The reports of the slot's former tasks must not count for this one.
     slot = slot.with_generation(draft.slot(pod).generation().next());
@@ -66,19 +63,7 @@ pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: SlotName) {
     draft.wants_declined_offers = true;
 }
 
-/// Retains a volume on which a paused executor has found only data that is set aside. It is no member's, and a reader
-/// reports the rest.
-pub(super) fn retain_memberless(model: &mut Model, slot: SlotName) {
-    if let Some(launch) = model.running(slot).cloned() {
-        model
-            .observed
-            .stray_tasks
-            .insert(launch.task_id, launch.agent_id);
-    }
-    empty_slot(&mut model.state, slot, model.clock);
-}
-
-fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
+pub(super) fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timestamp) {
     let Some(slot) = state.slots_mut().remove(name) else {
         return;
     };

@@ -62,7 +62,7 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         let launch = draft
             .slot(pod)
             .running()
-            .filter(|it| is_needed && (!it.paused || awaits_comparison(draft, pod)));
+            .filter(|it| is_needed && !it.paused);
         let Some(launch) =
             launch.filter(|_| draft.model.task(pod).is_some() && draft.is_reachable(pod))
         else {
@@ -106,11 +106,6 @@ fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
     permits.filter_map(ReleasePermit::into_release).collect()
 }
 
-/// What a volume has set aside is evidence of which cluster has replaced which.
-fn awaits_comparison(draft: &Draft<'_>, pod: SlotName) -> bool {
-    draft.slot(pod).is_being_compared() && report(draft.model, pod).is_none()
-}
-
 /// Whether staging or an upload has begun since the last request, or the member has started and set former data aside.
 fn is_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
     let upload = draft.state.export().map(|export| export.upload.since);
@@ -126,19 +121,15 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
     let Some(pod) = pod.filter(|pod| model.runs(*pod)) else {
         return;
     };
-    // A member that is being stopped has not set its own data aside.
-    let is_stopping = model.state.cluster().phase() == MembersPhase::Stopping;
-    if let Some(kept) = report.kept.as_ref().filter(|_| !is_stopping)
+    // A member that is being stopped has not set its own data aside, and no report has the data in place.
+    let has_data_in_place = model.state.cluster().phase() == MembersPhase::Stopping
+        || model.state.slots()[pod].is_being_compared();
+    if let Some(kept) = report.kept.as_ref().filter(|_| !has_data_in_place)
         && let Some(volume) = model.state.reservation_of(pod).cloned()
     {
-        if model.state.slots()[pod].is_being_compared() {
-            // The data in place there is in no report, so that volume stays unread.
-            model.state.record_listing(&volume, kept);
-        } else {
-            model
-                .state
-                .record_set_aside(&volume, kept, model.target.members.into());
-        }
+        model
+            .state
+            .record_set_aside(&volume, kept, model.target.members.into());
     }
     let now = model.clock;
     model.see(pod, |seen| seen.volume = Some((now, report)));

@@ -23,7 +23,7 @@ use crate::model::inventory::{Reader, ReaderTask};
 use crate::model::observed::TaskState;
 use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
 
-use crate::model::state::{Failures, Holds, Placement};
+use crate::model::state::{Failures, Holds, Placement, VolumeFault};
 use crate::turn::draft::Draft;
 
 /// A reader has nothing to finish, so it needs no time to stop.
@@ -33,7 +33,10 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
     let are_all_wanted = idle::need_readers(model);
     let is_wanted = |idle: &IdleVolume<'_>| {
-        idle.volume.contents().is_being_saved()
+        let is_compared = model.state.compared_slot_with(idle.volume.id()).is_some();
+        // Until an adoption has chosen, the reader also reports the WAL and the free space for a reseed or a restore.
+        is_compared
+            || idle.volume.contents().is_being_saved()
             || are_all_wanted && !model.inventory.has_read(idle.volume.id())
     };
     idle::volumes(&model.state).filter(is_wanted).collect()
@@ -205,34 +208,107 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
 
 /// Takes in the status of a reader's task, and returns whether it is one.
 pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
-    let now = model.clock;
-    for reader in model.inventory.readers.values_mut() {
-        let Some(task) = &mut reader.task else {
-            continue;
-        };
-        if task.task_id != status.task_id {
-            continue;
-        }
-        let phase = status.report.as_ref().map(|report| &report.phase);
-        match (status.verdict, phase) {
-            (TaskVerdict::Alive(TaskState::Running), Some(phase)) if !task.is_running => {
+    let Some(volume) = find(model, |task| task.task_id == status.task_id) else {
+        return false;
+    };
+    let slot = model.state.compared_slot_with(&volume);
+    let report = status.report.as_ref();
+    match (status.verdict, report.map(|report| &report.phase)) {
+        (TaskVerdict::Alive(TaskState::Running), Some(phase)) => {
+            if let Some(reader) = model.inventory.readers.get_mut(&volume)
+                && let Some(task) = reader.task.as_mut().filter(|task| !task.is_running)
+            {
                 task.is_running = true;
-                reader.in_place = member_in_place(phase);
-            }
-            (TaskVerdict::Alive(state), _) if !state.is_out_of_reach() => {}
-            // A task that returns is then a stray one.
-            (TaskVerdict::Alive(_) | TaskVerdict::Over(_), _) => {
-                reader.task = None;
-                reader.failures.note(&status.words, now);
+                let in_place = member_in_place(phase);
+                reader.has_listed &= reader.in_place == in_place;
+                reader.in_place = in_place;
             }
         }
-        return true;
+        (TaskVerdict::Alive(state), _) if !state.is_out_of_reach() => {}
+        (TaskVerdict::Alive(_) | TaskVerdict::Over(_), phase) => {
+            if let (Some(slot), Some(Phase::Refused(refusal))) = (slot, phase)
+                && let Some(fault) =
+                    VolumeFault::of(refusal, report.and_then(|report| report.fault))
+            {
+                model.state.set_volume_fault(slot, Some(fault));
+            }
+            // A task that returns is then a stray one.
+            forget_task(model, &volume, Some(&status.words));
+        }
     }
-    false
+    true
+}
+
+/// The volume whose reader has this task.
+fn find(model: &Model, is_task: impl Fn(&ReaderTask) -> bool) -> Option<ReservationId> {
+    let mut readers = model.inventory.readers.iter();
+    let (volume, _) =
+        readers.find(|(_, reader)| reader.task.as_ref().is_some_and(&is_task))?;
+    Some(volume.clone())
+}
+
+/// The volume of the running reader that has sent a report.
+fn sender(
+    model: &Model,
+    pod: SlotName,
+    generation: PodGeneration,
+) -> Option<ReservationId> {
+    find(model, |task| {
+        task.is_running && (task.pod, task.generation) == (pod, generation)
+    })
+}
+
+/// The slot on whose volume this reader runs for an adoption.
+pub(crate) fn slot_of(
+    model: &Model,
+    pod: SlotName,
+    generation: PodGeneration,
+) -> Option<SlotName> {
+    let volume = find(model, |task| {
+        (task.pod, task.generation) == (pod, generation)
+    })?;
+    model.state.compared_slot_with(&volume)
+}
+
+fn forget_task(
+    model: &mut Model,
+    volume: &ReservationId,
+    failure: Option<&str>,
+) -> Option<ReaderTask> {
+    let reader = model.inventory.readers.get_mut(volume)?;
+    let task = reader.task.take()?;
+    if let Some(why) = failure {
+        reader.failures.note(why, model.clock);
+    }
+    if let Some(slot) = model
+        .state
+        .slot_with(volume)
+        .filter(|slot| !model.runs(*slot))
+    {
+        model.see(slot, |seen| seen.disk_room = None);
+    }
+    Some(task)
+}
+
+fn stop(model: &mut Model, volume: &ReservationId, failure: Option<&str>) {
+    if let Some(task) = forget_task(model, volume, failure) {
+        model
+            .observed
+            .stray_tasks
+            .insert(task.task_id, task.agent_id);
+    }
+}
+
+/// `pod restart` has the volume of a slot that an adoption holds back read again at once.
+pub(crate) fn read_again(model: &mut Model, slot: SlotName) {
+    if let Some(volume) = model.state.reservation_of(slot).cloned() {
+        stop(model, &volume, None);
+        model.inventory.readers.remove(&volume);
+    }
 }
 
 /// The member that an executor without an identity has found in its volume's guard file.
-pub(crate) fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
+fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
     match *phase {
         Phase::Holds {
             cluster_id,
@@ -253,26 +329,38 @@ pub(crate) fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
 
 /// Takes in what a reader reports of its volume.
 pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
-    let now = model.clock;
-    let is_sender = |task: &ReaderTask| {
-        task.is_running && (task.pod, task.generation) == (report.pod, report.generation)
-    };
-    let mut readers = model.inventory.readers.iter_mut();
-    let Some((volume, reader)) =
-        readers.find(|(_, reader)| reader.task.as_ref().is_some_and(is_sender))
+    let (Some(volume), Some(mut kept)) =
+        (sender(model, report.pod, report.generation), report.kept)
     else {
         return;
     };
-    let Some(mut kept) = report.kept else {
-        return;
-    };
     kept.retain(|copy| copy.lacks_wal || copy.log_end != LogPosition::default());
-    if let Some(task) = &mut reader.task {
-        task.heard_at = now;
+    let in_place = model.inventory.readers[&volume].in_place;
+    if let Some(slot) = model.state.compared_slot_with(&volume) {
+        let is_missing = in_place.is_none() && kept.is_empty();
+        model
+            .state
+            .set_volume_fault(slot, is_missing.then_some(VolumeFault::Missing));
+        if is_missing {
+            // The disk may only be unmounted, and the next reader looks again.
+            return stop(model, &volume, Some("the volume has no data"));
+        }
+        // The slot's member may yet start on the data in place.
+        kept.pop_if(|copy| {
+            in_place.is_some_and(|(member, holds)| {
+                (copy.owner.cluster_id, copy.owner.member_id)
+                    == (holds.cluster_id, member)
+            })
+        });
     }
-    (reader.has_listed, reader.export, reader.failures) =
-        (true, report.export, Failures::default());
-    model.state.record_listing(volume, &kept);
+    model.state.record_listing(&volume, &kept);
+    if let Some(reader) = model.inventory.readers.get_mut(&volume) {
+        (reader.has_listed, reader.export, reader.failures) =
+            (true, report.export, Failures::default());
+        if let Some(task) = &mut reader.task {
+            task.heard_at = model.clock;
+        }
+    }
 }
 
 /// Ends the readers that are done or silent, and forgets what a member may have changed since it was read.
@@ -291,21 +379,17 @@ pub(crate) fn record_pass(model: &mut Model) {
             ..Reader::default()
         });
     }
-    for (volume, reader) in readers.iter_mut() {
-        let is_silent = |task: &ReaderTask| now.since(task.heard_at) >= READ_WITHIN;
-        if reader.task.as_ref().is_some_and(is_silent) {
-            reader.failures.note("its executor does not answer", now);
-        } else if wanted.contains(volume) {
-            continue;
-        }
-        if let Some(task) = reader.task.take() {
-            model
-                .observed
-                .stray_tasks
-                .insert(task.task_id, task.agent_id);
+    let tasks = readers.iter().filter_map(|(volume, reader)| {
+        Some((volume.clone(), reader.task.as_ref()?.heard_at))
+    });
+    for (volume, heard_at) in tasks.collect::<Vec<_>>() {
+        if now.since(heard_at) >= READ_WITHIN {
+            stop(model, &volume, Some("its executor does not answer"));
+        } else if !wanted.contains(&volume) {
+            stop(model, &volume, None);
         }
     }
-    readers.retain(|volume, reader| {
+    model.inventory.readers.retain(|volume, reader| {
         wanted.contains(volume) || idle.contains(volume) && reader.has_listed
     });
 }

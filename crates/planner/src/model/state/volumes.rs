@@ -44,6 +44,12 @@ impl PersistedState {
             .find(|name| self.reservation_of(*name) == Some(id))
     }
 
+    /// The slot that has a reservation, if an adoption keeps etcd from starting there.
+    pub(crate) fn compared_slot_with(&self, id: &ReservationId) -> Option<SlotName> {
+        self.slot_with(id)
+            .filter(|name| self.slots[*name].is_being_compared())
+    }
+
     /// The reservations of all volumes.
     pub fn placements(&self) -> impl Iterator<Item = &Placement> {
         self.volumes().map(Volume::placement)

@@ -120,18 +120,17 @@ impl World {
             return Ok(());
         }
         if spec.paused {
-            let phase = match (&disk.guard, spec.identity.is_unknown()) {
-                (_, false) => Phase::Paused,
+            let phase = match (&disk.guard, spec.generation.is_reader()) {
                 (Some((found, _)), true) => Phase::Holds {
                     cluster_id: found.cluster_id,
                     member_id: found.member_id,
                     started_ms: disk.started.0,
                     members: Some(disk.started.1),
                 },
-                (None, true) if spec.generation.is_reader() || !disk.kept.is_empty() => {
-                    Phase::Paused
+                (None, false) if spec.identity.is_unknown() => {
+                    return self.refuse_without_data(id);
                 }
-                (None, true) => return self.refuse_without_data(id),
+                _ => Phase::Paused,
             };
             let running = TaskVerdict::Alive(TaskState::Running);
             self.update(id, running, Some(phase));
