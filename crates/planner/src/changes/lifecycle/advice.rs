@@ -5,11 +5,12 @@ use etcd_conditions::{Action, Pod, Precondition, Remedy};
 use etcd_launch::SlotName;
 
 use super::backup_comparison::{self, Uncertainty};
+use super::choice::{self, Step};
 use super::reseed;
-use super::selection::{self, Doubt, Selection};
+use super::selection::Doubt;
 use crate::changes::restore::{RestoreRefusal, judge, judge_member, judge_unsaved};
-use crate::changes::volumes::save::{self, VolumeState};
-use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume, idle};
+use crate::changes::volumes::save;
+use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume};
 use crate::health::quorum_loss::{self, Outage};
 use crate::health::{links, quorum};
 use crate::model::Model;
@@ -38,16 +39,16 @@ pub(crate) fn outage(model: &Assessment<'_>) -> Option<Outage> {
 fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
     let ranking = copies::rank(model);
     let is_selected = model.state.cluster().selected().is_some();
-    let doubt = match selection::select(model, &ranking) {
-        Selection::Start { held_back, .. } if is_selected => held_back?,
-        Selection::Pending if is_selected => return None,
-        Selection::Start { .. } | Selection::Pending => {
+    let choice = choice::choose(model, &model.state, &ranking);
+    let doubt = match choice.doubt {
+        Some(doubt) if is_selected || !matches!(choice.step, Step::Start { .. }) => doubt,
+        None if is_selected => return None,
+        _ => {
             return Some(Outage::NoQuorum {
                 cause: "the scheduler has lost its state, and reads the volumes before it starts a member".to_owned(),
                 remedies: vec![Remedy::manual(WAITING_FOR_MEMBERS)],
             });
         }
-        Selection::Doubt(doubt) => doubt,
     };
     let why = match doubt {
         Doubt::NoReadableVolume if ranking.iter().next().is_some() => return None,
@@ -76,9 +77,45 @@ fn of_adoption(model: &Assessment<'_>) -> Option<Outage> {
 /// The command that recovers the newest data, or what has to happen first.
 pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
     let ranking = copies::rank(model);
-    let recovery = match newest(model, &ranking) {
-        Ok(copy) => recover_after_backups(model, &ranking, copy),
-        Err(obstacle) => obstacle,
+    let choice = choice::choose(model, &model.state, &ranking);
+    let recovery = match (choice.absent, choice.step) {
+        (Some(volume), _) => bring_back(model, volume),
+        (None, Step::Start { .. } | Step::StartFrom(_) | Step::Wait) => {
+            vec![Remedy::manual(WAITING_FOR_MEMBERS)]
+        }
+        (
+            None,
+            Step::Recover {
+                newest,
+                uncertainty: None,
+            },
+        ) => recover(model, &ranking, newest),
+        // The advice to restore says what has to be repaired.
+        (
+            None,
+            Step::Recover {
+                newest: None,
+                uncertainty: Some(Uncertainty::Unreadable(_)),
+            },
+        ) => recover(model, &ranking, None),
+        (
+            None,
+            Step::Recover {
+                newest,
+                uncertainty: Some(uncertainty),
+            },
+        ) => {
+            let mut remedies = vec![uncertainty.remedy(newest)];
+            if matches!(
+                uncertainty,
+                Uncertainty::Overdue | Uncertainty::UnstoredChanges(_)
+            ) {
+                remedies.extend(quorum_loss::as_last_resort(recover(
+                    model, &ranking, newest,
+                )));
+            }
+            remedies
+        }
     };
     save_deleted_files(model)
         .into_iter()
@@ -107,106 +144,6 @@ fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
     let text =
         format!("If the service never had data, {uninstall} it and start it again");
     Some(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData))
-}
-
-/// The copy to continue from, or `None` if there is none. The error says what keeps that from being known.
-fn newest<'r>(
-    model: &Model,
-    ranking: &'r Ranking,
-) -> Result<Option<&'r KnownCopy>, Vec<Remedy>> {
-    let wait = |text: &str| vec![Remedy::manual(text)];
-    if idle::are_some_unknown(model) {
-        return Err(wait(WAITING_FOR_MEMBERS));
-    }
-    let best = ranking.iter().find(|copy| {
-        copy.access == Access::Readable && !copy.is_empty() && !is_spent(model, copy)
-    });
-    let may_be_newer = |copy: &&KnownCopy| {
-        Some(*copy) != best && best.is_none_or(|best| ranking.may_be_newer(copy, best))
-    };
-    let rivals = || ranking.iter().filter(may_be_newer);
-
-    // A scheduler that has its state knows that a pod's former volumes have nothing that its member lacks.
-    let counts_retained = model.state.known_cluster().is_none();
-    let unreachable = rivals().filter(|copy| copy.access == Access::Unreachable);
-    let mut unreachable = unreachable.filter_map(KnownCopy::volume);
-    if let Some(volume) =
-        unreachable.find(|volume| counts_retained || !volume.is_retained)
-    {
-        return Err(bring_back(model, volume));
-    }
-
-    let is_unranked = |copy: &KnownCopy| match copy.access {
-        Access::Reading => true,
-        Access::Readable => copy.volume().is_some() && copy.position.is_none(),
-        _ => false,
-    };
-    let has_rival =
-        rivals().any(|copy| copy.access == Access::Readable && copy.volume().is_some());
-    if rivals().any(is_unranked) || has_rival && best.is_some_and(is_unranked) {
-        return Err(wait(WAITING_FOR_MEMBERS));
-    }
-
-    if best.is_some_and(|best| awaits_end_of_wal(model, ranking, best)) {
-        return Err(wait(WAITING_FOR_MEMBERS));
-    }
-    Ok(best)
-}
-
-/// Whether a retained copy has no command left while a voter has data: it can then only be saved, and that has been tried.
-pub(super) fn is_spent(model: &Model, copy: &KnownCopy) -> bool {
-    let volume = copy.volume().filter(|volume| volume.is_retained);
-    let row = volume.and_then(|volume| model.state.volume(&volume.reservation));
-    let has_result = row.is_some_and(|row| {
-        let state = save::state(model, row);
-        matches!(state, VolumeState::Saved(_) | VolumeState::Empty)
-            || state.failure().is_some()
-    });
-    has_result && !idle::are_candidates(model)
-}
-
-/// Whether a member has to report its WAL before it can be ranked with a backup. etcd's own answer names the commit
-/// index with the current term, and only the WAL tells the last entry.
-pub(super) fn awaits_end_of_wal(
-    model: &Model,
-    ranking: &Ranking,
-    copy: &KnownCopy,
-) -> bool {
-    let Some(volume) = copy.volume() else {
-        return false;
-    };
-    let has_backup = ranking
-        .iter()
-        .any(|backup| backup.volume().is_none() && backup.cluster == copy.cluster);
-    let is_member = !volume.is_retained && model.runs(volume.pod);
-    let knows_wal = model
-        .seen(volume.pod)
-        .disk_room
-        .is_some_and(|report| report.log_end.is_some());
-    has_backup && is_member && !knows_wal
-}
-
-/// The recovery from the best copy, after whatever keeps the backups from being ranked.
-fn recover_after_backups(
-    model: &Model,
-    ranking: &Ranking,
-    best: Option<&KnownCopy>,
-) -> Vec<Remedy> {
-    let Err(uncertainty) = backup_comparison::validate(model, best) else {
-        return recover(model, ranking, best);
-    };
-    let mut remedies = vec![uncertainty.remedy(best)];
-    match uncertainty {
-        // The advice to restore says what has to be repaired.
-        Uncertainty::Unreadable(_) if best.is_none() => {
-            return recover(model, ranking, best);
-        }
-        Uncertainty::Reading | Uncertainty::Unreadable(_) => {}
-        Uncertainty::Overdue | Uncertainty::UnstoredChanges(_) => {
-            remedies.extend(quorum_loss::as_last_resort(recover(model, ranking, best)));
-        }
-    }
-    remedies
 }
 
 fn bring_back(model: &Model, volume: &Volume) -> Vec<Remedy> {

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use etcd_conditions::{Action, Candidate, Condition, Pod};
 
 use super::advice;
-use super::selection::{self, Doubt, Selection};
+use super::choice;
+use super::selection::Doubt;
 use crate::changes::agents;
 use crate::copies::{self, Access, KnownCopy, Location, Ranking};
 use crate::model::Model;
@@ -27,11 +28,10 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
     let is_choice = is_recovery_advised
         || match model.state.lifecycle() {
             Lifecycle::AwaitingSource(_) => true,
-            Lifecycle::Adopting => match selection::select(model, &ranking) {
-                Selection::Doubt(doubt) => doubt != Doubt::NoReadableVolume,
-                Selection::Start { held_back, .. } => held_back.is_some(),
-                Selection::Pending => false,
-            },
+            Lifecycle::Adopting => {
+                let doubt = choice::choose(model, &model.state, &ranking).doubt;
+                doubt.is_some_and(|doubt| doubt != Doubt::NoReadableVolume)
+            }
             _ => false,
         };
     for copy in shown(&ranking) {

@@ -5,7 +5,8 @@
 use crate::model::state::ClusterInput;
 use etcd_launch::{ClusterId, SlotName};
 
-use super::selection::{self, Selection};
+use super::choice::{self, Step};
+use super::selection;
 use super::slots;
 
 use crate::copies::{self, Access, Ranking, Volume};
@@ -82,16 +83,12 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             stopping::stop_at_once(draft, pod, StopCause::Pause);
         }
     }
-    // An operator has chosen, and no other etcd may start meanwhile.
-    if draft.state.is_restoring() {
-        return;
-    }
-    match selection::select(draft.model, &ranking) {
-        Selection::Pending => draft.wake_at(selection::deadline(draft.model)),
-        Selection::Doubt(_) => {}
-        Selection::Start {
-            cluster, volumes, ..
-        } => {
+    match choice::choose(draft.model, &draft.model.state, &ranking).step {
+        Step::Wait if selection::deadline(draft.model) > draft.now() => {
+            draft.wake_at(selection::deadline(draft.model))
+        }
+        Step::Wait | Step::StartFrom(_) | Step::Recover { .. } => {}
+        Step::Start { cluster, volumes } => {
             draft
                 .state
                 .cluster_mut()

@@ -9,7 +9,7 @@
 //! * **Nothing changes before the members stop.** A restore that fails or is withdrawn until then leaves no trace.
 //! * **Replaced data stays** on its volumes until a backup or the new cluster covers it, or an operator discards it.
 //! * **A replaced cluster does not start unasked** while a task, a volume or a backup shows a newer one.
-//! * **Every choice of data follows [one ranking](crate::copies).** A copy that may be newer and cannot be read is
+//! * **[One function](choice) chooses the data, by [one ranking](crate::copies).** A copy that may be newer and cannot be read is
 //!   waited for until its host returns or is declared gone.
 //! * **Each state without service has a way out** as long as one copy can be read, and `status` names it.
 //!
@@ -37,6 +37,7 @@ pub(crate) mod advice;
 mod backup_comparison;
 pub(crate) mod bootstrap;
 pub(crate) mod candidates;
+mod choice;
 pub(crate) mod comparison;
 pub(crate) mod fencing;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use etcd_launch::health::REPORT_INTERVAL;
 use etcd_launch::{SlotName, SupersededIdentity};
 
-use super::selection::{self, Selection};
+use super::choice;
+use super::selection::Doubt;
 use super::slots;
 use crate::changes::replacement;
 use crate::changes::restore::RestoreRefusal;
@@ -43,11 +44,14 @@ pub(crate) fn source<'r>(
 
 /// Whether an adoption holds volumes back, so that the members that run may be of a replaced cluster.
 pub(crate) fn is_choice_open(model: &Model) -> bool {
-    model.state.is_adopting()
-        && matches!(
-            selection::select(model, &copies::rank(model)),
-            Selection::Doubt(_)
-        )
+    if !model.state.is_adopting() {
+        return false;
+    }
+    match choice::choose(model, &model.state, &copies::rank(model)).doubt {
+        // The other volumes of the selected cluster have started.
+        Some(Doubt::TaskElsewhere { .. }) => model.state.cluster().selected().is_none(),
+        doubt => doubt.is_some(),
+    }
 }
 
 /// Takes in an operator's request to begin a new cluster with the data of a pod.

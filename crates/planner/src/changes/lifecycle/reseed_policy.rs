@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::selection::{self, Doubt, Selection};
-use super::{advice, backup_comparison, reseed, switching};
+use super::choice::{self, Step};
+use super::selection::Doubt;
+use super::{reseed, switching};
 use crate::changes::restore::{judge_member, judge_unsaved};
-use crate::copies::{self, Access, KnownCopy, Location, Ranking, idle};
+use crate::copies::{self, Access, KnownCopy, Location};
 use crate::health::{other_clusters, quorum};
 use crate::model::Model;
 use crate::model::state::{Initiator, PersistedState, Slot, VolumeFault};
@@ -31,77 +32,41 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
         return;
     }
     let ranking = copies::rank(model);
-    if model.state.is_adopting() {
-        let selection = selection::select(model, &ranking);
-        let has_one_choice = matches!(
-            selection,
-            Selection::Start {
-                held_back: None,
-                ..
-            } | Selection::Doubt(Doubt::Minority { .. })
-        );
-        if !has_one_choice {
-            return;
-        }
-    }
-
+    let choice = choice::choose(model, &model.state, &ranking);
+    // The operator has set the policy so that no absent host is waited for.
+    let (
+        Step::Recover {
+            newest: Some(newest),
+            uncertainty: None,
+        },
+        None | Some(Doubt::Minority { .. }),
+    ) = (choice.step, choice.doubt)
+    else {
+        return;
+    };
     let survivor = |copy: &KnownCopy| {
         let pod = copy.in_place().filter(|volume| !volume.is_retained)?.pod;
         let qualifies = copy.access == Access::Readable
+            && copy.cluster == newest.cluster
             && is_over(standing_since(model, pod))
             && judge_member(model, pod, &[]).is_ok();
         qualifies.then_some(pod)
     };
-    let Some((pod, copy)) = ranking
-        .iter()
-        .find_map(|copy| Some((survivor(copy)?, copy)))
-    else {
-        return;
-    };
-    if advice::awaits_end_of_wal(model, &ranking, copy)
-        || may_miss_writes(model, &ranking, copy)
-        || backup_comparison::validate(model, Some(copy)).is_err()
-    {
-        return;
-    }
 
     let request = RestoreRequest::new(Initiator::ReseedPolicy, now);
-    let mut newer = ranking.iter().take_while(|other| *other != copy);
-    let newer_backup = newer.find_map(|other| match &other.location {
-        Location::Backup(id) if other.cluster == copy.cluster => Some(id.clone()),
-        _ => None,
-    });
-    match newer_backup {
-        None => {
-            reseed::record_request(&mut draft.state, pod, Some(copy), request);
-        }
-        Some(id) if !has_failed(&draft.state) && judge_unsaved(model, &[]).is_ok() => {
-            let request = RestoreRequest {
-                without_saving: true,
-                ..request
-            };
-            switching::request_restore(&mut draft.state, id, request);
-        }
-        Some(_) => {}
+    if let Some(pod) = survivor(newest) {
+        reseed::record_request(&mut draft.state, pod, Some(newest), request);
+    } else if let Location::Backup(id) = &newest.location
+        && ranking.iter().any(|copy| survivor(copy).is_some())
+        && !has_failed(&draft.state)
+        && judge_unsaved(model, &[]).is_ok()
+    {
+        let request = RestoreRequest {
+            without_saving: true,
+            ..request
+        };
+        switching::request_restore(&mut draft.state, id.clone(), request);
     }
-}
-
-/// Whether a volume without a member has yet to be read, or has newer data of the cluster than the survivor.
-fn may_miss_writes(model: &Model, ranking: &Ranking, survivor: &KnownCopy) -> bool {
-    let is_retained =
-        |copy: &&KnownCopy| copy.volume().is_some_and(|volume| volume.is_retained);
-    let is_in_the_way = |copy: &KnownCopy| match copy.access {
-        Access::Reading => true,
-        Access::Readable => {
-            copy.cluster == survivor.cluster
-                && ranking.may_be_newer(copy, survivor)
-                && !advice::is_spent(model, copy)
-        }
-        _ => false,
-    };
-    model.state.known_cluster().is_some()
-        && (idle::are_some_unknown(model)
-            || ranking.iter().filter(is_retained).any(is_in_the_way))
 }
 
 /// Whether a majority may still have its data. Those members may come back with newer writes.

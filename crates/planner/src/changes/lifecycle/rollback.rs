@@ -13,13 +13,13 @@ use std::cmp::Reverse;
 
 use etcd_conditions::{Action, PlanCommand, Remedy};
 
+use super::choice::{self, Step};
 use super::fencing;
-use crate::changes::restore::saving;
 use crate::copies;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::state::{PersistedState, Restore, RestoreStage, Slot, SwitchStep};
+use crate::model::state::{PersistedState, Restore, RestoreStage, Slot};
 use crate::turn::draft::Draft;
 use etcd_launch::volume_jobs::KeptData;
 
@@ -197,45 +197,27 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
         .flat_map(|it| &it.rollback_sources);
     let usable = sources.filter(has_volume).copied().collect();
     draft.state.cluster_mut().set_rollback_sources(usable);
-    if let Some(input) = better_source(draft) {
-        draft.state.cluster_mut().apply(input);
-    }
-}
-
-fn better_source(draft: &Draft<'_>) -> Option<ClusterInput> {
-    let (model, state) = (draft.model, &draft.state);
-    let restore = state.restore()?;
-    let source = restore.member()?.slot;
-    let name = state.slots().name_of(source);
-    let slot = name.map(|name| &state.slots()[name]);
-    let is_up = |pod| !quorum_loss::is_host_away(model, pod);
-    let reachable: Vec<&MemberData> = restore
-        .rollback_sources
-        .iter()
-        .filter(|source| state.slots().name_of(source.slot).is_some_and(is_up))
-        .collect();
-    // With fewer, the absent hosts may have the only copies of a write.
-    let has_all_writes = state.replaced().iter().any(|data| {
-        saving::is_source(state, data)
-            && reachable.len() >= state.copies_of(data).to_read()
-    });
-    let may_have_served = state.lifecycle().step() == Some(SwitchStep::Starting)
-        && slot.is_some_and(|slot| slot.launch().is_some());
-    let is_awaited = restore.is_rollback()
-        && !name.is_some_and(is_up)
-        && has_all_writes
-        && !may_have_served;
-    if slot.and_then(Slot::placement).is_some() && !is_awaited {
-        return None;
-    }
-    let next = reachable.first().copied().filter(|_| has_all_writes);
-    Some(match next.or(restore.rollback_sources.first()) {
-        Some(source) => ClusterInput::ChangeSource(*source),
-        None => ClusterInput::Fail(format!(
-            "{} has lost its volume",
-            name.unwrap_or(source.pod().slot())
-        )),
-    })
+    let Some(current) = draft.state.restore().and_then(Restore::member) else {
+        return;
+    };
+    let input = match choice::choose(
+        draft.model,
+        &draft.state,
+        &copies::rank(draft.model),
+    )
+    .step
+    {
+        Step::StartFrom(source) if source == current => return,
+        Step::StartFrom(source) => ClusterInput::ChangeSource(source),
+        Step::Start { .. } | Step::Wait | Step::Recover { .. } => {
+            let name = draft.state.slots().name_of(current.slot);
+            ClusterInput::Fail(format!(
+                "{} has lost its volume",
+                name.unwrap_or(current.slot.pod().slot())
+            ))
+        }
+    };
+    draft.state.cluster_mut().apply(input);
 }
 
 /// For a restore that waits for a member's stop, if the other members can serve without that one.
