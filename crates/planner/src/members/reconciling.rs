@@ -74,6 +74,7 @@ fn tasks_in_doubt(draft: &Draft<'_>) -> Vec<(TaskId, AgentId)> {
             }
         })
         .chain(verification_in_doubt(draft))
+        .chain(readers_in_doubt(draft))
         .collect()
 }
 
@@ -84,4 +85,17 @@ fn verification_in_doubt(draft: &Draft<'_>) -> Option<(TaskId, AgentId)> {
     let agent_id = verification.launched_on.clone()?;
     let is_being_launched = draft.model.is_in_flight(verifies);
     (!is_being_launched).then(|| (verification.task_id.clone(), agent_id))
+}
+
+/// The readers that have not started. Mesos may have lost their launches.
+fn readers_in_doubt(draft: &Draft<'_>) -> impl Iterator<Item = (TaskId, AgentId)> {
+    let tasks = draft
+        .model
+        .inventory
+        .readers
+        .values()
+        .filter_map(|reader| reader.task.as_ref());
+    let in_doubt =
+        tasks.filter(|task| !task.is_running && !draft.accept_in_flight(task.pod));
+    in_doubt.map(|task| (task.task_id.clone(), task.agent_id.clone()))
 }

@@ -161,6 +161,10 @@ fn start_pod(
         if is_selected(name) {
             let slot = draft.slot_mut(name);
             slot.resume();
+            if !slot.runs() {
+                // The task that was found has ended, and its volume has been read since.
+                slot.forget_launch();
+            }
             slot.note(|notes| notes.host_gone = false);
         } else if is_of_other_cluster
             || !waiting.is_empty() && !is_being_read(draft, slot)
