@@ -43,6 +43,7 @@ pub mod status;
 pub mod summary;
 pub mod tls;
 pub mod token_file;
+pub mod volumes;
 
 pub use configurations::ServiceSpec;
 pub use endpoints::{Endpoint, ScrapeTarget};

@@ -28,6 +28,7 @@ mod tls;
 pub(crate) mod update;
 mod usage;
 mod version;
+mod volumes;
 mod wait;
 mod watch;
 mod wish;
@@ -213,6 +214,7 @@ pub(crate) async fn carry_out(
         | Id::PodReplaceCancel
         | Id::PodReset
         | Id::AgentList
+        | Id::VolumeList
         | Id::AgentDrain
         | Id::AgentMayDelete
         | Id::Endpoints

@@ -58,6 +58,7 @@ pub(crate) mod state_copies;
 pub(crate) mod status;
 mod token_keys;
 mod v2_keys;
+mod volumes;
 
 use std::sync::{Arc, OnceLock};
 
@@ -185,6 +186,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
             retained_volumes::save,
         )
         .get("/v1/pod/{pod}/retained-volumes", retained_volumes::list)
+        .get("/v1/volumes", volumes::list)
         .get("/v1/tls", certificates::status)
         .get("/v1/tls/authority", certificates::authority)
         .get("/v1/tls/authorities", certificates::sealed)

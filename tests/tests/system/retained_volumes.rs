@@ -115,16 +115,6 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
 
     site.set_offers(false).await;
     site.assert_failed(&site.shell.output(SAVE), "does not offer the volume");
-    let (shell, service) = (&site.shell, &mut site.service);
-    let interrupted = std::thread::scope(|scope| {
-        let command = scope.spawn(|| shell.output(SAVE));
-        shell.wait_for("dcos-etcd status --json", |status| {
-            status.contains("saving_replaced_data")
-        });
-        Site::restart_scheduler(service);
-        command.join().unwrap()
-    });
-    site.assert_failed(&interrupted, "the scheduler has restarted");
     site.set_offers(true).await;
 
     site.assert_fails_with_damaged("guard.json", "guard.json");
@@ -132,6 +122,28 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     fs::write(&site.folder, "no folder").unwrap();
     site.assert_failed(&site.shell.output(SAVE), "Not a directory");
     fs::remove_file(&site.folder).unwrap();
+
+    let list = site.shell.run("dcos-etcd volume list");
+    assert!(
+        list.contains("Not a directory") && list.contains("etcd-2 --discard-unsaved"),
+        "{list}"
+    );
+
+    // The next scheduler continues the save.
+    site.set_offers(false).await;
+    let (shell, service) = (&site.shell, &mut site.service);
+    let resumed = std::thread::scope(|scope| {
+        let command = scope.spawn(|| shell.output(&format!("{SAVE} --timeout 5")));
+        shell.wait_for("dcos-etcd status --json", |status| {
+            status.contains("saving_replaced_data")
+        });
+        Site::restart_scheduler(service);
+        command.join().unwrap()
+    });
+    assert_eq!(resumed.status.code(), Some(75), "{resumed:?}");
+    site.set_offers(true).await;
+    site.shell
+        .wait_for("dcos-etcd volume list", |list| list.contains("saved as"));
 
     let id = site.shell.run(&format!("{SAVE} --json | jq -j '.[0].id'"));
     let value = site.shell.run(&format!("dcos-etcd backup get {id} /key"));

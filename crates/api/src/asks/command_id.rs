@@ -69,6 +69,7 @@ commands! {
     AgentGone = "agent gone",
     AgentDrain = "agent drain",
     AgentMayDelete = "agent may-delete",
+    VolumeList = "volume list",
     MemberList = "member list",
     Endpoints = "endpoints",
     Endpoint = "endpoints <name>",

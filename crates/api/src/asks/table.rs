@@ -20,6 +20,7 @@ use crate::routes::Who::{Anyone, Operators, Readers, Writers};
 use crate::routes::*;
 use crate::state_copy::StateRestore;
 use crate::tls::{ClientCertificate, ClientRequest, TlsStatus};
+use crate::volumes::ServiceVolume;
 use crate::{
     Endpoint, Health, Message, PodInstance, ScrapeTarget, ServicePods, ServiceStatus,
     TaskRecord,
@@ -178,6 +179,9 @@ pub static ASKS: &[Ask] = {
             Exit code 0 means yes: nothing of this service is there, and all members are healthy.")
         .reads("/v1/agents/{host}/may-delete", MAY_DELETE).with(&[HOST]),
 
+    ask("volume", "Show the service's volumes and the data on them.").alias("volumes"),
+    ask("volume list", "List each volume with its data, why it stays, and the command that releases it.")
+        .reads("/v1/volumes", &[gives::<Vec<ServiceVolume>>("200", "The volumes of the members, and then those that pods have left.")]),
     ask("member", "Show the members of the cluster.").alias("members"),
     ask("member list", "List all members: id, pod, role, URL, version."),
     ask("endpoints", "Show where clients connect.").alias("endpoint").reads("/v1/endpoints", NAMES),

@@ -14,6 +14,7 @@ use crate::commands::backup;
 use crate::commands::deployment;
 use crate::commands::tls;
 use crate::commands::update;
+use crate::commands::volumes;
 use crate::commands::wait::{self, Waiting};
 use crate::commands::wish::Wish;
 use crate::failure::Failure;
@@ -80,6 +81,7 @@ fn drawn(given: &Given, answer: &Answer, output: &Output) -> Result<String, Fail
         Some(CommandId::PodStatus) => tree::pods(&answer.parse()?, paint),
         Some(CommandId::PodStatusOfOne) => tree::pod(&answer.parse()?, paint),
         Some(CommandId::AgentList) => agents::drawn(&answer.parse::<Vec<_>>()?, paint),
+        Some(CommandId::VolumeList) => volumes::format(&answer.parse::<Vec<_>>()?, paint),
         Some(CommandId::AgentMayDelete) => answer.parse::<AgentCommandResult>()?.message,
         Some(
             CommandId::DebugDismissMigration

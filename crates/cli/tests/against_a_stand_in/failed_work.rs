@@ -105,7 +105,7 @@ fn each_waiting_command_fails_with_the_cause() {
 /// The commands that end with the answers to their requests, or follow a stream until they are interrupted.
 const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan start, plan stop, plan pause, plan resume, \
     plan force-restart, plan force-complete, pod list, pod status, pod status <pod>, pod info, agent list, agent gone, \
-    agent may-delete, member list, endpoints, endpoints <name>, tls status, tls authority, tls issue, tls export-ca, events, \
+    agent may-delete, volume list, member list, endpoints, endpoints <name>, tls status, tls authority, tls issue, tls export-ca, events, \
     logs, backup list, backup show, backup accept, backup pin, backup unpin, backup delete, backup discard-kept-data, partial-restore status, \
     partial-restore stop, reseed, config list, config show, config target, config target_id, config diff, describe, \
     update package-versions, update status, update pause, update resume, update force-complete, update force-restart, \

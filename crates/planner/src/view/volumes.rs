@@ -1,14 +1,17 @@
 //! The table of volumes as operators see it: each row with the release guard's answer.
 
 use etcd_conditions::Remedy;
-use etcd_launch::SlotName;
+use etcd_launch::{ClusterId, LogPosition, SlotName};
+use std::collections::BTreeSet;
 
 use super::kept_volumes;
 use crate::changes::volumes::release;
 use crate::changes::volumes::save::{self, VolumeState};
 use crate::health::quorum;
 use crate::model::Model;
-use crate::model::state::{Retention, Volume};
+use crate::model::state::{
+    Custody, DataCopy, Decision, Listing, Owner, Retention, Successor, Volume,
+};
 use crate::places::release_guard::{self, Hold, Subject, Voters};
 
 /// One volume of the service.
@@ -18,6 +21,8 @@ pub struct Row {
     pub volume: Volume,
     /// The slot that has it. `None` if its pod has left it.
     pub slot: Option<SlotName>,
+    /// All data that is known to be on it, the newest last.
+    pub copies: Vec<ShownCopy>,
     /// How far `backup create --retained` is.
     pub state: VolumeState,
     /// What that save waits for, or why it has failed.
@@ -30,6 +35,17 @@ pub struct Row {
     pub release: Option<Remedy>,
 }
 
+/// The data of one member, with the custody that holds now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownCopy {
+    /// `None` if it is not known.
+    pub cluster_id: Option<ClusterId>,
+    /// Its last Raft entry, once an executor has reported that.
+    pub last_entry: Option<LogPosition>,
+    /// `None` for the data of the slot's current member.
+    pub custody: Option<Custody>,
+}
+
 /// All volumes: those of the slots, and then those that pods have left, the oldest first.
 #[must_use]
 pub fn rows(model: &Model) -> Vec<Row> {
@@ -39,6 +55,7 @@ pub fn rows(model: &Model) -> Vec<Row> {
             && release::releasable(model).any(|other| other == volume);
         Row {
             volume: volume.clone(),
+            copies: copies(model, volume),
             slot: model.state.slot_with(volume.id()),
             detail: state
                 .failure()
@@ -52,6 +69,71 @@ pub fn rows(model: &Model) -> Vec<Row> {
         }
     };
     model.state.volumes().map(row).collect()
+}
+
+fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
+    let known = |cluster: ClusterId| {
+        Some(cluster).filter(|cluster| *cluster != ClusterId::UNKNOWN)
+    };
+    let contents = volume.contents();
+    let shown = |copy: &DataCopy| ShownCopy {
+        cluster_id: known(copy.cluster_id),
+        last_entry: copy.found.map(|found| found.log_end),
+        custody: Some(if save::has_lost_successor(model, copy) {
+            Custody::Unsaved
+        } else {
+            copy.custody.clone()
+        }),
+    };
+    let mut copies: Vec<ShownCopy> = contents.copies.iter().map(shown).collect();
+
+    // The table has no copy for the data directory of a member, until a restore stops that or a reader lists it.
+    let state = &model.state;
+    let (cluster, custody) = match (volume.owner(), state.slot_with(volume.id())) {
+        (_, Some(slot))
+            if !state.slots()[slot].is_being_compared()
+                && state.slots()[slot].membership().enrolled().is_some() =>
+        {
+            (state.cluster().id(), None)
+        }
+        (Owner::Nobody(_, Some(Decision::Discard)), _) => {
+            (None, Some(Custody::Discarded))
+        }
+        (Owner::Pod(left, _) | Owner::Nobody(left, _), _)
+            if left.had_voter && contents.listing == Listing::Known =>
+        {
+            let clusters: BTreeSet<ClusterId> = volume
+                .former_members()
+                .map(|member| member.cluster_id)
+                .collect();
+            let only = clusters.first().copied().filter(|_| clusters.len() == 1);
+            let newest = state
+                .known_cluster()
+                .filter(|cluster| clusters.contains(cluster))
+                .or(only);
+            let is_superseded = !save::may_have_only_copy(model, volume);
+            (
+                newest,
+                Some(if is_superseded {
+                    Custody::Superseded(Successor::Voters)
+                } else {
+                    Custody::Unsaved
+                }),
+            )
+        }
+        _ => return copies,
+    };
+    let cluster_id = cluster.and_then(known);
+    if copies.is_empty()
+        || cluster_id.is_some() && copies.iter().all(|copy| copy.cluster_id != cluster_id)
+    {
+        copies.push(ShownCopy {
+            cluster_id,
+            last_entry: None,
+            custody,
+        });
+    }
+    copies
 }
 
 fn hold(model: &Model, volume: &Volume) -> Option<Hold> {

@@ -13,6 +13,7 @@ use etcd_planner::model::state::{PlacementStage, Volume};
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;
 use super::{NOW, pod};
+use etcd_planner::model::state::Custody;
 
 const POD: SlotName = SlotName::of(1);
 const EARLIER: u64 = 7;
@@ -237,6 +238,33 @@ fn the_next_scheduler_continues_a_save_and_destroys_nothing_before_its_end() {
         assert_eq!(next.exported, [(5, EARLIER)].into());
         assert_eq!(next.destroyed.is_empty(), store_error.is_some());
     }
+}
+
+#[test]
+fn the_list_shows_the_custody_that_holds_now() {
+    let custodies = |hosts: &Hosts| -> Vec<Option<Custody>> {
+        let rows = etcd_planner::view::volumes::rows(&hosts.run.model).into_iter();
+        rows.flat_map(|row| row.copies)
+            .map(|copy| copy.custody)
+            .collect()
+    };
+    let mut hosts = saved();
+    assert!(matches!(
+        custodies(&hosts)[..],
+        [None, None, None, Some(Custody::Saved(_))]
+    ));
+    check_backup(&mut hosts, Err("it was deleted"));
+    assert_eq!(
+        custodies(&hosts),
+        [None, None, None, Some(Custody::Unsaved)]
+    );
+    let row = etcd_planner::view::volumes::rows(&hosts.run.model)
+        .pop()
+        .unwrap();
+    assert_eq!(
+        row.release.unwrap().actions,
+        [Action::DiscardVolumes { pod: Pod(POD) }]
+    );
 }
 
 #[test]

@@ -8,15 +8,15 @@ use std::time::Duration;
 use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::{self, JobState, KeptData};
 
+use super::save;
 use crate::changes::restore::{jobs, saving};
-use crate::health::quorum;
 use crate::model::Model;
 use crate::model::offer::ReservationId;
 use crate::model::state::{
     DataCopy, Export, Listing, MembersPhase, Owner, PersistedState, ReplacedCluster,
     Upload, Volume, VolumeBackup,
 };
-use crate::places::release_guard::{self, Hold, Subject, Voters};
+
 use crate::turn::draft::Draft;
 
 /// Executors report within seconds of their launch. Later, the copies that are known have to do.
@@ -205,8 +205,6 @@ fn may_save_replaced(draft: &Draft<'_>) -> bool {
 
 /// A copy whose backup or cluster was lost before the executor had deleted it is unsaved again.
 fn reopen_copies_without_successor(draft: &mut Draft<'_>) {
-    let voters = Voters::of(&draft.state, quorum::is_confirmed(draft.model));
-    let catalog = &draft.model.inventory.backup_checks;
     let mut lost = Vec::new();
     for volume in draft
         .state
@@ -214,9 +212,7 @@ fn reopen_copies_without_successor(draft: &mut Draft<'_>) {
         .filter(|volume| running_pod(draft, volume).is_some())
     {
         for copy in &volume.contents().copies {
-            if release_guard::permit(Subject::Copy(copy), catalog, &voters).err()
-                == Some(Hold::SuccessorLost)
-            {
+            if save::has_lost_successor(draft.model, copy) {
                 lost.extend(copy.found.map(|kept| (volume.id().clone(), kept)));
             }
         }

@@ -12,7 +12,7 @@ use crate::copies::{READ_WITHIN, READER_ATTEMPTS};
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
-use crate::model::state::{Custody, Failures, Listing, Volume, VolumeBackup};
+use crate::model::state::{Custody, DataCopy, Failures, Listing, Volume, VolumeBackup};
 use crate::places::release_guard::{self, Hold, Subject, Voters};
 
 /// Why the retained volumes of a pod are not saved.
@@ -145,16 +145,23 @@ fn lost_backup(model: &Model, volume: &Volume) -> Option<String> {
 
 /// Whether the volume may have data that is neither its former members' nor in a usable backup.
 pub(crate) fn has_unsaved_data(model: &Model, volume: &Volume) -> bool {
+    volume.has_unsaved_data()
+        || volume
+            .contents()
+            .copies
+            .iter()
+            .any(|copy| has_lost_successor(model, copy))
+}
+
+/// Whether the backup or the cluster that had the writes of a copy is gone.
+pub(crate) fn has_lost_successor(model: &Model, copy: &DataCopy) -> bool {
     let voters = Voters::of(&model.state, true);
-    let has_lost_successor = volume.contents().copies.iter().any(|copy| {
-        let permit = release_guard::permit(
-            Subject::Copy(copy),
-            &model.inventory.backup_checks,
-            &voters,
-        );
-        permit.err() == Some(Hold::SuccessorLost)
-    });
-    volume.has_unsaved_data() || has_lost_successor
+    let permit = release_guard::permit(
+        Subject::Copy(copy),
+        &model.inventory.backup_checks,
+        &voters,
+    );
+    permit.err() == Some(Hold::SuccessorLost)
 }
 
 fn have_voters_its_writes(model: &Model, volume: &Volume) -> bool {

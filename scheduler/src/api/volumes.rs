@@ -1,0 +1,73 @@
+//! `volume list`.
+
+use axum::extract::State;
+use etcd_api::volumes::{CopyCustody, ServiceVolume, VolumeCopy, VolumeOwner};
+use etcd_planner::model::state::{Custody, Decision, Owner, Successor};
+use etcd_planner::view::volumes::{Row, ShownCopy};
+
+use super::refusal::Answer;
+use super::{ApiState, answer};
+
+pub(super) async fn list(State(state): State<ApiState>) -> Answer {
+    // Whoever reads "saved" may release the volume next.
+    state.backups.monitor.confirm_saved_volumes().await;
+    let volumes: Vec<ServiceVolume> = state
+        .backups
+        .context
+        .volumes
+        .borrow()
+        .iter()
+        .map(describe)
+        .collect();
+    Ok(answer::ok(&volumes))
+}
+
+fn describe(row: &Row) -> ServiceVolume {
+    let volume = &row.volume;
+    let is_discarded =
+        matches!(volume.owner(), Owner::Nobody(_, Some(Decision::Discard)));
+    ServiceVolume {
+        host: volume.placement().hostname.0.clone(),
+        pod: row.slot.unwrap_or(volume.pod().slot()).to_string(),
+        reservation_id: volume.id().0.clone(),
+        owner: match volume.owner() {
+            Owner::Slot => VolumeOwner::Member,
+            Owner::Pod(..) => VolumeOwner::Pod,
+            Owner::Nobody(..) => VolumeOwner::Nobody,
+        },
+        is_unread: volume.contents().is_unread() && !is_discarded,
+        copies: row.copies.iter().map(describe_copy).collect(),
+        is_deletable: row.is_deletable,
+        reason: match &row.detail {
+            Some(detail) if row.state.is_in_progress() => {
+                format!("{} It is being saved: {detail}", row.outlook)
+            }
+            Some(cause) => format!("{} It is not saved: {cause}", row.outlook),
+            None => row.outlook.to_owned(),
+        },
+        release: row.release.clone(),
+    }
+}
+
+fn describe_copy(copy: &ShownCopy) -> VolumeCopy {
+    let (custody, backup) = match &copy.custody {
+        None => (CopyCustody::InUse, None),
+        Some(Custody::Unsaved) => (CopyCustody::Unsaved, None),
+        Some(Custody::Saving(_)) => (CopyCustody::Saving, None),
+        Some(Custody::Saved(backup)) => (CopyCustody::Saved, Some(backup.id.clone())),
+        Some(Custody::Superseded(Successor::Backup(id))) => {
+            (CopyCustody::Superseded, Some(id.clone()))
+        }
+        Some(Custody::Superseded(Successor::Cluster(_) | Successor::Voters)) => {
+            (CopyCustody::Superseded, None)
+        }
+        Some(Custody::Discarded) => (CopyCustody::Discarded, None),
+    };
+    VolumeCopy {
+        cluster_id: copy.cluster_id.map(|cluster| cluster.to_string()),
+        term: copy.last_entry.map(|entry| entry.term),
+        index: copy.last_entry.map(|entry| entry.index),
+        custody,
+        backup,
+    }
+}
