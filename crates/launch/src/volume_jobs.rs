@@ -45,9 +45,9 @@ pub struct VolumeRequest {
     pub stage: Option<Stage>,
     /// The data to send to the scheduler.
     pub export: Option<Export>,
-    /// For executors before 1.4.0: replaced clusters whose data may be deleted.
+    /// Always empty. An executor of 1.7.0, which runs until its member restarts, refuses a request without it.
     pub released: Vec<ClusterId>,
-    /// The kept data that may be deleted. If there is any, `released` does not count.
+    /// The kept data that may be deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<Release>,
 }
@@ -56,36 +56,15 @@ impl VolumeRequest {
     /// Whether this copy may be deleted.
     #[must_use]
     pub fn covers(&self, copy: &KeptData) -> bool {
-        if self.releases.is_empty() {
-            self.released.contains(&copy.owner.cluster_id)
-        } else {
-            self.releases.iter().any(|release| release.covers(copy))
-        }
+        self.releases.contains(&Release::Copy(*copy))
     }
 }
 
-/// A fact about kept data. It stays true however late it arrives, and whichever disk is mounted then.
+/// The permission to delete kept data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Release {
-    /// A backup, or the cluster of a reseed, has this cluster's log up to this entry.
-    Through(ClusterId, LogPosition),
-    /// This very copy was saved or discarded.
+    /// This very copy, whichever disk is mounted when the request arrives.
     Copy(KeptData),
-}
-
-impl Release {
-    /// As in a Raft election, a log with a later last entry has all that was committed of another.
-    #[must_use]
-    pub fn covers(&self, copy: &KeptData) -> bool {
-        match self {
-            Release::Through(cluster_id, end) => {
-                *cluster_id == copy.owner.cluster_id
-                    && !copy.lacks_wal
-                    && (copy.log_end.term, copy.log_end.index) <= (end.term, end.index)
-            }
-            Release::Copy(released) => released == copy,
-        }
-    }
 }
 
 /// Builds the data directory that the pod's next member starts on.

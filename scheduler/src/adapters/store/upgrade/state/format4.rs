@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_launch::LogPosition;
+use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{ClusterId, MemberId, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -233,8 +235,15 @@ pub(super) struct Replaced {
     pub(super) copies: Vec<ReplacedCopy>,
     pub(super) is_released: bool,
     #[serde(default)]
-    pub(super) releases: Vec<etcd_launch::volume_jobs::Release>,
+    pub(super) releases: Vec<Release>,
     pub(super) failures: Value,
+}
+
+#[derive(Deserialize)]
+pub(super) enum Release {
+    /// A backup, or the cluster of a reseed, has this cluster's log up to this entry.
+    Through(ClusterId, LogPosition),
+    Copy(KeptData),
 }
 
 #[derive(Deserialize)]
@@ -243,7 +252,7 @@ pub(super) struct ReplacedCopy {
     pub(super) is_voter: bool,
     pub(super) reached: u64,
     pub(super) is_corrupt: bool,
-    pub(super) found: Option<(MemberId, etcd_launch::LogPosition)>,
+    pub(super) found: Option<(MemberId, LogPosition)>,
     #[serde(default)]
     pub(super) lacks_wal: bool,
     #[serde(default)]

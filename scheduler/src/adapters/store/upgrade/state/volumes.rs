@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::volume_jobs::{KeptData, Release};
+use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{ClusterId, LogPosition, MemberId, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::format4::{Abandoned, Fields, Replaced, ReplacedCopy};
+use super::format4::{Abandoned, Fields, Release, Replaced, ReplacedCopy};
 use super::merge;
 
 /// How the save of a retained volume has ended.
@@ -154,8 +154,21 @@ fn found(cluster: &Replaced, copy: &ReplacedCopy) -> Option<KeptData> {
 }
 
 fn is_released(cluster: &Replaced, copy: &ReplacedCopy) -> bool {
-    found(cluster, copy)
-        .is_some_and(|kept| cluster.releases.iter().any(|release| release.covers(&kept)))
+    let Some(kept) = found(cluster, copy) else {
+        return false;
+    };
+    cluster.releases.iter().any(|release| match release {
+        Release::Through(id, end) => {
+            *id == cluster.cluster_id
+                && !kept.lacks_wal
+                && rank(&kept.log_end) <= rank(end)
+        }
+        Release::Copy(released) => *released == kept,
+    })
+}
+
+fn rank(end: &LogPosition) -> (u64, u64) {
+    (end.term, end.index)
 }
 
 fn convert_copy(cluster: &Replaced, copy: &ReplacedCopy, custody: &str) -> Value {
@@ -179,7 +192,6 @@ fn saved_copy(backup: &Backup) -> Value {
 
 /// An upload in progress is left out, since its URL was for the earlier scheduler.
 pub(super) fn replaced_cluster(cluster: &Replaced) -> Value {
-    let rank = |end: &LogPosition| (end.term, end.index);
     let (mut ends, mut complete_logs) = (Vec::new(), Vec::new());
     for release in &cluster.releases {
         match release {
