@@ -159,7 +159,12 @@ fn start_pod(
             .holds
             .is_some_and(|holds| holds.cluster_id != cluster);
         if is_selected(name) {
+            let executor = &draft.model.target.program.executor;
             let slot = draft.slot_mut(name);
+            // New options may name an executor that agents can fetch, as the reader's was. Nothing else of them counts yet.
+            for config in slot.launch_configs_mut() {
+                config.program.executor.clone_from(executor);
+            }
             slot.resume();
             if !slot.runs() {
                 // The task that was found has ended, and its volume has been read since.
