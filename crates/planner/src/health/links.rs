@@ -251,7 +251,13 @@ pub(crate) fn restart_remedy(
     let pod = silent
         .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_only_cut_off())
         .min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
-    Some(restart_if_hanging(pod))
+    // A restart that was requested waits until the other members have started.
+    let is_requested = model
+        .state
+        .slots()
+        .get(pod)
+        .is_some_and(|slot| slot.restart().is_some());
+    (!is_requested).then(|| restart_if_hanging(pod))
 }
 
 pub(crate) fn restart_if_hanging(pod: SlotName) -> Remedy {
