@@ -171,7 +171,7 @@ impl World {
                     .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
             };
             !place.awaits_operator()
-                && !(state.unread_volumes().contains(id) && is_offered())
+                && !(self.shown_as_unsaved().contains(id) && is_offered())
         });
         let nobody_else = decided
             && state.slots().values().count() == usize::from(self.model.target.members);

@@ -101,7 +101,7 @@ impl World {
             }
             // The whole plan leaves out the volumes that nobody has read.
             for former in self.stored.left_volumes().to_vec() {
-                if self.stored.unread_volumes().contains(former.id()) {
+                if self.shown_as_unsaved().contains(former.id()) {
                     self.release_volumes(former.pod().slot());
                 }
             }

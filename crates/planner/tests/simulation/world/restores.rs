@@ -37,14 +37,8 @@ pub(super) struct Restores {
 impl World {
     /// Applies an event. Only `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
-        let retained = |state: &PersistedState| -> BTreeSet<ReservationId> {
-            let places = state.left_volumes().iter();
-            let ids = places.map(|place| place.placement().reservation_id.clone());
-            ids.filter(|id| state.unread_volumes().contains(id))
-                .collect()
-        };
         let before = matches!(event, Event::VolumesDiscarded { .. })
-            .then(|| retained(&self.model.state));
+            .then(|| self.shown_as_unsaved());
         self.note_discarded(&event);
         if matches!(event, Event::KeptDataDiscarded)
             && (self.faults.restores > 0 || self.lineage.is_checked)
@@ -71,7 +65,7 @@ impl World {
             .set_calendar(self.now, self.liar.calendar(self.now));
         self.model.apply(event, self.now);
         if let Some(before) = before {
-            for volume in &before - &retained(&self.model.state) {
+            for volume in &before - &self.shown_as_unsaved() {
                 self.note_released(volume);
             }
         }

@@ -62,6 +62,19 @@ impl World {
                 .any(|row| row.state.is_in_progress())
     }
 
+    /// The retained volumes of which the operator is told that they may have data that is in no backup.
+    pub(super) fn shown_as_unsaved(&self) -> BTreeSet<ReservationId> {
+        if self.model.state.left_volumes().is_empty() {
+            return BTreeSet::new();
+        }
+        let left = volumes::rows(&self.model)
+            .into_iter()
+            .filter(|row| row.slot.is_none());
+        let unsaved = left
+            .filter(|row| row.volume.has_unsaved_data() || row.state.failure().is_some());
+        unsaved.map(|row| row.volume.id().clone()).collect()
+    }
+
     /// Whether the scheduler expects this upload from a retained volume.
     pub(super) fn is_volume_upload(&self, secret: &str) -> bool {
         let export = self.model.state.export();
