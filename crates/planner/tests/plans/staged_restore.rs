@@ -765,3 +765,33 @@ fn a_copy_whose_safety_backup_is_lost_stays_and_is_saved_again() {
     run.upload_ends(Ok(()));
     assert_eq!(run.releases(), [0, 1, 2]);
 }
+
+#[test]
+fn an_older_saved_copy_does_not_hide_the_loss_of_the_replaced_data() {
+    let mut run = Run::restored();
+    let member = SupersededIdentity {
+        cluster_id: ClusterId(1),
+        member_id: member_id(5),
+    };
+    let left = |agent| {
+        Volume::left_by(
+            etcd_launch::PodIndex(1),
+            pod(agent).placement().cloned().unwrap(),
+            NOW,
+            "",
+        )
+        .used_by(member)
+    };
+    let (mut saved, newer) = (left(4).for_operator(), left(5));
+    let copy = DataCopy::expected(ClusterId(1), Default::default());
+    saved.edit_contents().copies.push(DataCopy {
+        custody: Custody::Saved(safety_backup("old")),
+        ..copy
+    });
+    *run.model.state.edit_left_volumes() = vec![saved, newer];
+
+    (0..3).for_each(|pod| run.reports(pod, |report| report.kept = Some(Vec::new())));
+    let state = run.decides().state;
+    assert!(state.left_volumes()[1].has_unsaved_data());
+    assert!(state.restore().unwrap().error.is_some());
+}

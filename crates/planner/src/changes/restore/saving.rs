@@ -15,8 +15,8 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
 use crate::model::state::{
-    Custody, Lifecycle, Origin, PersistedState, PlacementStage, ReplacedCluster, Restore,
-    RestoreSource, Slot, Successor, Volume, VolumeFault,
+    Lifecycle, Origin, PersistedState, PlacementStage, ReplacedCluster, Restore,
+    RestoreSource, Slot, Volume, VolumeFault,
 };
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
@@ -249,16 +249,14 @@ pub(crate) fn forget_deleted(state: &mut PersistedState) {
     }
 }
 
+/// Whether one of the members that the restore has stopped has left its copy behind.
 fn is_on_left_volume(state: &PersistedState, cluster: ClusterId) -> bool {
     let left = state
         .left_volumes()
         .iter()
         .filter(|volume| volume.placement().stage != PlacementStage::GivenUp);
     let mut copies = left.flat_map(|volume| &volume.contents().copies);
-    copies.any(|copy| {
-        copy.cluster_id == cluster
-            && copy.custody != Custody::Superseded(Successor::Voters)
-    })
+    copies.any(|copy| copy.cluster_id == cluster && copy.is_awaited())
 }
 
 /// The last members' copies of this cluster are lost unsaved, so its former voters may have all that is left.

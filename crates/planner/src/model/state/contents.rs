@@ -124,6 +124,11 @@ impl DataCopy {
         matches!(self.custody, Custody::Unsaved | Custody::Saving(_))
     }
 
+    /// Whether it is unsaved, and of a member that a restore has stopped. Any other copy may be much older.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_unsaved() && (self.origin.is_voter || self.found.is_none())
+    }
+
     /// The backup that its custody relies on.
     pub fn backup_id(&self) -> Option<&String> {
         match &self.custody {

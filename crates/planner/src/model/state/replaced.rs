@@ -67,10 +67,8 @@ impl ReplacedCluster {
 
     /// Whether its safety backup has to reckon with this copy.
     pub(super) fn counts(&self, volume: &Volume, copy: &DataCopy) -> bool {
-        // The pod may take the volume again, and its member was expected to report.
-        let may_return = !self.skips_left_volumes
-            && copy.is_unsaved()
-            && (copy.origin.is_voter || copy.found.is_none());
+        // The pod may take the volume again.
+        let may_return = !self.skips_left_volumes && copy.is_awaited();
         copy.cluster_id == self.cluster_id
             && volume.placement.stage != PlacementStage::GivenUp
             && (volume.owner == Owner::Slot || may_return)
