@@ -129,6 +129,8 @@ pub(crate) struct Reader {
     pub(crate) in_place: Option<(MemberId, Holds)>,
     /// Whether the table has what a reader task has reported.
     pub(crate) has_listed: bool,
+    /// Whether that listing leaves out the data in place, on which an adoption may start a member.
+    pub(crate) omits_in_place: bool,
     /// The export of the last report.
     pub(crate) export: Option<Job>,
     pub(crate) failures: Failures,

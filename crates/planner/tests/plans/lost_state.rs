@@ -239,6 +239,15 @@ fn a_pods_volume_of_the_later_cluster_gets_its_first_slot() {
         (started(&hosts), hosts.second_slot_launches),
         (vec![1, 2], 0)
     );
+    // The volume that has given way is still ranked with its data.
+    hosts.pass(120);
+    let table = table(&hosts);
+    assert!(
+        table
+            .iter()
+            .any(|row| row.contains("retained") && row.contains("90")),
+        "{table:?}"
+    );
 }
 
 /// The pod was being replaced, and either member may be needed for a quorum.

@@ -336,7 +336,8 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     };
     kept.retain(|copy| copy.lacks_wal || copy.log_end != LogPosition::default());
     let in_place = model.inventory.readers[&volume].in_place;
-    if let Some(slot) = model.state.compared_slot_with(&volume) {
+    let slot = model.state.compared_slot_with(&volume);
+    if let Some(slot) = slot {
         let is_missing = in_place.is_none() && kept.is_empty();
         model
             .state
@@ -357,6 +358,7 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     if let Some(reader) = model.inventory.readers.get_mut(&volume) {
         (reader.has_listed, reader.export, reader.failures) =
             (true, report.export, Failures::default());
+        reader.omits_in_place = slot.is_some();
         if let Some(task) = &mut reader.task {
             task.heard_at = model.clock;
         }
@@ -367,6 +369,15 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
 pub(crate) fn record_pass(model: &mut Model) {
     if model.inventory.readers.is_empty() && wanted(model).is_empty() {
         return;
+    }
+    for (volume, reader) in &mut model.inventory.readers {
+        if reader.omits_in_place && model.state.compared_slot_with(volume).is_none() {
+            (
+                reader.has_listed,
+                reader.omits_in_place,
+                reader.wanted_since,
+            ) = (false, false, model.clock);
+        }
     }
     let id_of = |idle: IdleVolume<'_>| idle.volume.id().clone();
     let idle: BTreeSet<ReservationId> = idle::volumes(&model.state).map(id_of).collect();
