@@ -14,6 +14,7 @@ use super::resizing::Run;
 use super::*;
 use crate::observing::ObserveAt;
 use etcd_planner::model::state::Retention;
+use etcd_planner::model::state::{Contents, Custody, DataCopy, Listing, VolumeBackup};
 
 const POD: SlotName = SlotName::of(1);
 const OLD_AGENT: u16 = 5;
@@ -202,4 +203,26 @@ fn a_read_that_has_failed_holds_back_no_advice() {
     hosts.pass(140);
     let pod = Pod(SlotName::of(0));
     assert_eq!(advised(&hosts), [Action::Reseed { pod }]);
+}
+
+/// Release 1.7.0 has not stored which copy a backup was made from.
+#[test]
+fn a_reading_in_an_outage_keeps_a_converted_save() {
+    let mut hosts = beside_volume(Some(Retention::UntilReleased), 7);
+    let backup = VolumeBackup {
+        id: "1".into(),
+        is_database_only: false,
+    };
+    let copy = DataCopy {
+        custody: Custody::Saved(backup),
+        ..DataCopy::expected(ClusterId::UNKNOWN, Default::default())
+    };
+    *hosts.run.model.state.edit_left_volumes()[0].edit_contents() = Contents {
+        listing: Listing::Listed(Default::default()),
+        copies: vec![copy],
+    };
+    lose_data(&mut hosts, &[0, 1, 2]);
+    hosts.power_on(OLD_AGENT);
+    assert!(hosts.run.model.state.backups_of_copies().eq(["1"]));
+    assert_eq!(advised(&hosts), [Action::Reseed { pod: Pod(POD) }]);
 }

@@ -116,6 +116,15 @@ impl PersistedState {
 
 fn list(volume: &mut Volume, kept: &[KeptData]) {
     let contents = &mut volume.contents;
+    // A converted state has the backups of a save without their copies. The last copy was exported first.
+    let lacks_copies = matches!(contents.listing, Listing::Listed(_))
+        && contents.copies.iter().all(|copy| copy.found.is_none());
+    if lacks_copies && contents.copies.len() == kept.len() {
+        contents.copies.reverse();
+        for (copy, kept) in contents.copies.iter_mut().zip(kept) {
+            (copy.cluster_id, copy.found) = (kept.owner.cluster_id, Some(*kept));
+        }
+    }
     let is_in_row =
         |kept: &KeptData| contents.copies.iter().any(|copy| copy.found == Some(*kept));
     match contents.listing {

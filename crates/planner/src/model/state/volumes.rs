@@ -5,7 +5,9 @@
 
 use etcd_launch::SlotName;
 
-use super::{Departure, PersistedState, Placement, Slot, Volume};
+use super::{
+    Custody, Departure, Listing, PersistedState, Placement, Slot, Successor, Volume,
+};
 use crate::model::offer::ReservationId;
 
 impl PersistedState {
@@ -106,6 +108,14 @@ impl PersistedState {
         mut volume: Volume,
         departure: Departure,
     ) -> &mut Volume {
+        // A reader has seen the data of the slot's last member, whose cluster goes on without it.
+        for copy in &mut volume.contents.copies {
+            if volume.contents.listing == Listing::Known
+                && Some(copy.cluster_id) == self.known_cluster()
+            {
+                copy.custody = Custody::Superseded(Successor::Voters);
+            }
+        }
         volume.leave(departure);
         self.left_volumes.push_mut(volume)
     }
