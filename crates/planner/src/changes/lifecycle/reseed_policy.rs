@@ -54,8 +54,12 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     };
 
     let request = RestoreRequest::new(Initiator::ReseedPolicy, now);
-    if let Some(pod) = survivor(newest) {
-        reseed::record_request(&mut draft.state, pod, Some(newest), request);
+    let mut equals = ranking.iter().filter(|copy| {
+        *copy == newest
+            || newest.volume().is_some() && !ranking.may_be_newer(newest, copy)
+    });
+    if let Some((pod, copy)) = equals.find_map(|copy| Some((survivor(copy)?, copy))) {
+        reseed::record_request(&mut draft.state, pod, Some(copy), request);
     } else if let Location::Backup(id) = &newest.location
         && ranking.iter().any(|copy| survivor(copy).is_some())
         && !has_failed(&draft.state)
