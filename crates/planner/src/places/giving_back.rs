@@ -259,11 +259,9 @@ fn is_being_given_back(draft: &Draft<'_>, reservation_id: &ReservationId) -> boo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::offer::{
-        AgentId, Disk, DiskKind, DiskSource, Hostname, Megabytes, MilliCpus, VolumeId,
-    };
-    use crate::model::state::{Placement, PlacementStage, TargetId};
-    use crate::model::target::Needs;
+    use crate::model::offer::{Disk, DiskKind, DiskSource, Megabytes};
+    use crate::model::state::{Placement, TargetId};
+
     use crate::model::time::Timestamp;
 
     fn place(reservation: &str, provider: Option<&str>) -> Volume {

@@ -303,4 +303,6 @@ fn check_copy(
 }
 
 #[cfg(test)]
+mod search;
+#[cfg(test)]
 mod tests;

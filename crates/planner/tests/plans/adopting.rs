@@ -12,7 +12,7 @@ use etcd_planner::model::observed::MemberSeen;
 use etcd_planner::model::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
-use etcd_planner::model::programs::{EtcdVersion, ExecutorProgram};
+use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::{Membership, PersistedState, ReplaceOptions, TargetId};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
@@ -224,46 +224,14 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
     assert!(kills[0].contains("kill etcd-2"), "{decision}");
 }
 
-/// The executor may be of an earlier release, which cannot tell what is on its volume.
+/// Release 1.7.0 has read the volumes with paused launches.
 #[test]
-fn new_options_bring_another_executor_to_volumes_that_are_compared() {
+fn a_paused_task_on_a_compared_volume_gives_way_to_a_reader() {
     let mut model = model_that_compares();
     let two = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
     two.edit_launch().as_mut().unwrap().paused = true;
-    let kill = "kill etcd-2";
     let decision = plan(&model, &turn_at(NOW));
-    assert!(!decision.to_string().contains(kill), "{decision}");
-    let own = model.state.slots()[SlotName::of(2)]
-        .launch_config()
-        .cloned()
-        .unwrap();
-    let mut target = Box::new(model.target.clone());
-    target.tuning.heartbeat_interval_ms += 1;
-    let uri = Some("http://10.0.0.9/etcd-executor".to_owned());
-    let sha256 = "0".repeat(64).parse().unwrap();
-    target.program.executor = Some(ExecutorProgram { sha256, uri });
-    let id = TargetId("other".into());
-    model.apply(
-        Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        },
-        NOW,
-    );
-    let decision = plan(&model, &turn_at(NOW));
-    assert!(decision.to_string().contains(kill), "{decision}");
-    let launch_config = decision.state.slots()[SlotName::of(2)]
-        .launch_config()
-        .unwrap();
-    assert_eq!(
-        launch_config.program.executor,
-        model.target.program.executor
-    );
-    assert_eq!(
-        launch_config.tuning, own.tuning,
-        "new options are not tried on all members"
-    );
+    assert!(decision.to_string().contains("kill etcd-2"), "{decision}");
 }
 
 /// Its pod, its cluster, when etcd was started there, and how many members there were.

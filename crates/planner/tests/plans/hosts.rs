@@ -43,6 +43,8 @@ pub(super) struct Host {
     pub(super) has_task: bool,
     /// Whether that task has the label with its cluster, which release 1.5.0 did not set.
     pub(super) has_label: bool,
+    /// The cluster whose data is set aside on the volume.
+    pub(super) set_aside: Option<u64>,
 }
 
 impl Host {
@@ -56,6 +58,7 @@ impl Host {
             is_up: true,
             has_task: false,
             has_label: false,
+            set_aside: None,
         }
     }
 
@@ -352,16 +355,18 @@ impl Hosts {
         let Some((_, spec)) = self.tasks.get(&agent) else {
             return;
         };
+        let host = self.hosts[&agent];
+        let set_aside = host
+            .set_aside
+            .and_then(|cluster| Host::new(host.pod, cluster, 1).data(agent));
         // Only a reader lists the data that is in place.
-        let kept = self.hosts[&agent]
-            .data(agent)
-            .filter(|_| spec.generation.is_reader());
+        let kept = host.data(agent).filter(|_| spec.generation.is_reader());
         self.apply(Event::VolumeTold(Box::new(VolumeReport {
             format: FORMAT,
             pod: spec.pod,
             generation: spec.generation,
             snapshot_key: String::new(),
-            kept: Some(kept.into_iter().collect()),
+            kept: Some(set_aside.into_iter().chain(kept).collect()),
             stage: None,
             export: None,
         })));

@@ -8,6 +8,10 @@ use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::RestoreSource;
 
 use super::hosts::{Host, Hosts};
+use etcd_planner::Event;
+use etcd_planner::model::programs::ExecutorProgram;
+use etcd_planner::model::state::TargetId;
+use etcd_planner::model::state::VolumeFault;
 
 const OLD: u64 = 1;
 const NEW: u64 = 2;
@@ -179,11 +183,23 @@ fn a_backup_of_another_installation_is_no_evidence() {
 
 #[test]
 fn a_volume_with_only_data_that_is_set_aside_is_no_voter_with_a_missing_disk() {
-    let hosts = Hosts::adopted(&[
-        Host::new(0, 0, 0),
-        Host::new(1, OLD, 9),
-        Host::new(2, OLD, 9),
-    ]);
+    let adopted = |set_aside| {
+        Hosts::adopted(&[
+            Host {
+                set_aside,
+                ..Host::new(0, 0, 0)
+            },
+            Host::new(1, OLD, 9),
+            Host::new(2, OLD, 9),
+        ])
+    };
+    let empty = adopted(None).run.model.state;
+    assert_eq!(
+        empty.volume_fault(SlotName::of(0)),
+        Some(VolumeFault::Missing)
+    );
+
+    let hosts = adopted(Some(OLD));
     assert_eq!(started(&hosts), [1, 2]);
     assert_eq!(
         hosts.run.model.state.left_volumes()[0].pod(),
@@ -347,4 +363,43 @@ fn the_label_of_each_task_counts_if_a_pod_was_replaced_twice() {
     let intact = |pod| Host::new(pod, NEW, 30);
     let hosts = Hosts::adopted(&[intact(0), intact(1), dead(1_500), dead(1_800)]);
     assert_eq!(started(&hosts), [0, 1]);
+}
+
+#[test]
+fn new_options_bring_another_executor_to_volumes_that_are_compared() {
+    let mut hosts = Hosts::adopted(&[
+        Host::new(0, OLD, 9),
+        Host::new(1, OLD, 9).off(),
+        Host::new(2, OLD, 9).off(),
+    ]);
+    let model = &mut hosts.run.model;
+    let tuning = model.target.tuning.clone();
+    let mut target = Box::new(model.target.clone());
+    target.tuning.heartbeat_interval_ms += 1;
+    let (sha256, uri) = (
+        "0".repeat(64).parse().unwrap(),
+        Some("http://10.0.0.9/etcd-executor".to_owned()),
+    );
+    target.program.executor = Some(ExecutorProgram { sha256, uri });
+    let (id, previous) = (TargetId("other".into()), Default::default());
+    model.apply(
+        Event::TargetChanged {
+            id,
+            target,
+            previous,
+        },
+        hosts.run.now,
+    );
+
+    hosts.power_on(1);
+    assert_eq!(started(&hosts), [0, 1]);
+    let model = &hosts.run.model;
+    let config = model.state.slots()[SlotName::of(0)]
+        .launch_config()
+        .unwrap();
+    assert_eq!(config.program.executor, model.target.program.executor);
+    assert_eq!(
+        config.tuning, tuning,
+        "new options are not tried on all members"
+    );
 }

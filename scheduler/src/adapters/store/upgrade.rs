@@ -18,6 +18,8 @@ mod stored_state;
 mod targets;
 #[cfg(test)]
 pub(super) mod tests;
+#[cfg(test)]
+mod volume_sample_tests;
 
 use etcd_planner::model::state::STATE_FORMAT;
 use tracing::{info, warn};

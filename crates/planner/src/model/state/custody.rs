@@ -458,6 +458,3 @@ fn count_attempt(volume: &mut Volume, error: Option<&str>, at: Timestamp) {
         volume.fail_save(why);
     }
 }
-
-#[cfg(test)]
-mod search;

@@ -170,8 +170,8 @@ impl World {
                     .iter()
                     .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
             };
-            !place.awaits_operator()
-                && !(self.shown_as_unsaved().contains(id) && is_offered())
+            !(place.awaits_operator()
+                || self.shown_as_unsaved().contains(id) && is_offered())
         });
         let nobody_else = decided
             && state.slots().values().count() == usize::from(self.model.target.members);

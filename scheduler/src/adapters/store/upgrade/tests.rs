@@ -269,5 +269,3 @@ fn members_that_an_earlier_release_has_all_given_up_are_reinstated() {
         assert!(slot.superseded().is_empty());
     }
 }
-
-mod volumes;

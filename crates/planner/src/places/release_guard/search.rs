@@ -5,12 +5,15 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use etcd_launch::{MemberId, PodIndex};
+use etcd_launch::volume_jobs::KeptData;
+use etcd_launch::{LogPosition, MemberId, SupersededIdentity};
 
 use super::*;
-use crate::model::inventory::BackupChecks;
-use crate::model::state::{Cluster, Departure, Incarnation, Placement, Slot, TargetId};
-use crate::places::release_guard::{Subject, Voters, permit};
+use crate::model::offer::ReservationId;
+use crate::model::state::{
+    Cluster, Incarnation, Origin, Placement, ReplacedCluster, Slot, TargetId, Upload,
+};
+use crate::model::time::Timestamp;
 
 const CLUSTER: ClusterId = ClusterId(1);
 const NEXT_CLUSTER: ClusterId = ClusterId(2);
@@ -62,7 +65,11 @@ fn volume(number: usize) -> ReservationId {
 
 impl State {
     fn copy(&self, number: usize) -> Option<&DataCopy> {
-        self.table.volume(&volume(number))?.contents.copies.first()
+        self.table
+            .volume(&volume(number))?
+            .contents()
+            .copies
+            .first()
     }
 
     fn is_in_slot(&self, number: usize) -> bool {
@@ -73,9 +80,9 @@ impl State {
         let replaced = self.table.replaced().iter();
         let sources =
             replaced.flat_map(|replaced| self.table.copies_of(replaced).sources());
-        let in_slots = sources.filter(|(volume, _)| volume.owner == Owner::Slot);
+        let in_slots = sources.filter(|(volume, _)| *volume.owner() == Owner::Slot);
         in_slots
-            .map(|(volume, _)| usize::from(volume.pod.0))
+            .map(|(volume, _)| usize::from(volume.pod().0))
             .collect()
     }
 
@@ -107,7 +114,7 @@ impl State {
 
     /// The pod of the last volume moves to another agent, and has no more use for it.
     fn leave_last(&mut self) {
-        let slot = self.table.slots.get_mut(PodIndex(LAST as u16).slot());
+        let slot = self.table.slots_mut().get_mut(PodIndex(LAST as u16).slot());
         if let Some(volume) = slot.and_then(Slot::vacate) {
             let departure = Departure::new(Timestamp(0), "", Default::default(), true);
             self.table.leave_volume(volume, departure).disown(None);
@@ -142,7 +149,7 @@ impl Disks {
 
     fn at_stop(self, planted: Planted) -> State {
         let mut table = PersistedState::new(TargetId(String::new()));
-        table.cluster = Cluster::formed(Incarnation {
+        *table.cluster_mut() = Cluster::formed(Incarnation {
             token: etcd_launch::ClusterToken(String::new()),
             cluster_id: NEXT_CLUSTER,
             since: Timestamp(0),
@@ -152,7 +159,7 @@ impl Disks {
         for number in 0..3 {
             let mut slot = Slot::default();
             slot.assign(Placement::sample(&volume(number).0));
-            table.slots.insert(PodIndex(number as u16), slot);
+            table.slots_mut().insert(PodIndex(number as u16), slot);
             if !self.has(number, Fault::Fenced) {
                 let is_corrupt = self.has(number, Fault::Corrupt);
                 expected.push((
@@ -226,7 +233,7 @@ impl Disks {
                     .to_string(),
                 );
                 if planted == Planted::TermIsIgnored
-                    && let Some((end, _)) = &mut next.table.replaced[0].successor
+                    && let Some((end, _)) = &mut next.table.edit_replaced()[0].successor
                 {
                     end.term = 3;
                 }
@@ -290,7 +297,7 @@ impl Disks {
     /// Failures only delay, and it does not matter which backup has a copy. It is one number, since hashing each field is
     /// slow in an unoptimised build.
     fn fingerprint(self, state: &State) -> u64 {
-        let replaced = &state.table.replaced[0];
+        let replaced = &state.table.replaced()[0];
         let mut bits = replaced
             .successor
             .as_ref()
@@ -303,7 +310,7 @@ impl Disks {
             state
                 .table
                 .volumes()
-                .any(|volume| volume.contents.is_unread()),
+                .any(|volume| volume.contents().is_unread()),
         );
         push(state.table.export().is_some());
         for number in 0..3 {

@@ -11,7 +11,7 @@ use crate::release_1_7_0 as release;
 use crate::samples;
 
 fn sample(name: &str) -> Value {
-    serde_json::from_slice(&release::read(&format!("entries/{name}.json"))).unwrap()
+    serde_json::from_slice(&release::read(name)).unwrap()
 }
 
 fn converted(record: &Value, saves: Value) -> PersistedState {
@@ -29,7 +29,7 @@ fn due_volume(
     change: impl FnOnce(&mut Value, &Value),
     save: Option<Value>,
 ) -> Row {
-    let mut record = sample("current")["record"].clone();
+    let mut record = sample("entries/current.json")["record"].clone();
     let former = &mut record["abandoned"][0];
     (former["awaits_approval"], former["can_be_missed"]) = (json!(false), json!(true));
     let (id, members) = (
@@ -123,7 +123,8 @@ fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
 
 #[test]
 fn a_save_that_1_7_0_has_not_finished_has_failed() {
-    let outcome = sample("retained-volumes.saving")["value"][0]["outcome"].clone();
+    let outcome =
+        sample("entries/retained-volumes.saving.json")["value"][0]["outcome"].clone();
     // The record marks the volume during the save.
     let change = |record: &mut Value, id: &Value| record["unread_volumes"] = json!([id]);
     let row = due_volume(samples::healthy_model(), change, Some(outcome));
@@ -133,7 +134,7 @@ fn a_save_that_1_7_0_has_not_finished_has_failed() {
 #[test]
 fn a_copy_in_a_slot_stays_unless_it_was_released() {
     for (index, expected) in [(39, Custody::Unsaved), (40, Custody::Discarded)] {
-        let mut record = sample("current")["record"].clone();
+        let mut record = sample("entries/current.json")["record"].clone();
         let id = record["pods"]["0"]["placement"]["reservation_id"].clone();
         record["replaced"] = replaced(&id, true, saved_through(index));
         let state = converted(&record, json!([]));
