@@ -17,6 +17,9 @@ pub struct ServiceVolume {
     pub owner: VolumeOwner,
     /// Whether it may have data that is not among `copies`.
     pub is_unread: bool,
+    /// Why etcd could not start on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
     /// The data that is known to be on it.
     pub copies: Vec<VolumeCopy>,
     /// Whether it is deleted as soon as its agent offers it.

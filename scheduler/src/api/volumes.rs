@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use etcd_api::volumes::{CopyCustody, ServiceVolume, VolumeCopy, VolumeOwner};
-use etcd_planner::model::state::{Custody, Decision, Owner, Successor};
+use etcd_planner::model::state::{Custody, Owner, Successor};
 use etcd_planner::view::volumes::{Row, ShownCopy};
 
 use super::refusal::Answer;
@@ -24,8 +24,7 @@ pub(super) async fn list(State(state): State<ApiState>) -> Answer {
 
 fn describe(row: &Row) -> ServiceVolume {
     let volume = &row.volume;
-    let is_discarded =
-        matches!(volume.owner(), Owner::Nobody(_, Some(Decision::Discard)));
+
     ServiceVolume {
         host: volume.placement().hostname.0.clone(),
         pod: row.slot.unwrap_or(volume.pod().slot()).to_string(),
@@ -35,7 +34,8 @@ fn describe(row: &Row) -> ServiceVolume {
             Owner::Pod(..) => VolumeOwner::Pod,
             Owner::Nobody(..) => VolumeOwner::Nobody,
         },
-        is_unread: volume.contents().is_unread() && !is_discarded,
+        is_unread: row.is_unread,
+        fault: volume.fault().map(|fault| fault.as_str().to_owned()),
         copies: row.copies.iter().map(describe_copy).collect(),
         is_deletable: row.is_deletable,
         reason: match &row.detail {

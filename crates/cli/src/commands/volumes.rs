@@ -13,9 +13,9 @@ pub(crate) fn format(volumes: &[ServiceVolume], paint: Paint) -> String {
         .iter()
         .filter(|volume| volume.owner != VolumeOwner::Member)
     {
-        text += &format!("\n\n{} on {}: {}", volume.pod, volume.host, volume.reason);
+        text += &format!("\n{} on {}: {}\n", volume.pod, volume.host, volume.reason);
         if let Some(release) = &volume.release {
-            text += &format!("\n  {}", release.text);
+            text += &format!("  {}\n", release.text);
         }
     }
     text
@@ -41,7 +41,9 @@ fn rows(volume: &ServiceVolume) -> Vec<[Cell; 5]> {
         .iter()
         .map(|copy| row(contents(copy), custody(copy)))
         .collect();
-    if volume.is_unread {
+    if let Some(fault) = &volume.fault {
+        rows.push(row(fault.clone(), Cell::maybe(None)));
+    } else if volume.is_unread {
         let contents = if rows.is_empty() {
             "unread"
         } else {

@@ -11,6 +11,7 @@ use crate::health::quorum;
 use crate::model::Model;
 use crate::model::state::{
     Custody, DataCopy, Decision, Listing, Owner, Retention, Successor, Volume,
+    VolumeFault,
 };
 use crate::places::release_guard::{self, Hold, Subject, Voters};
 
@@ -23,6 +24,8 @@ pub struct Row {
     pub slot: Option<SlotName>,
     /// All data that is known to be on it, the newest last.
     pub copies: Vec<ShownCopy>,
+    /// Whether it may have more.
+    pub is_unread: bool,
     /// How far `backup create --retained` is.
     pub state: VolumeState,
     /// What that save waits for, or why it has failed.
@@ -53,9 +56,15 @@ pub fn rows(model: &Model) -> Vec<Row> {
         let state = save::state(model, volume);
         let is_releasable = volume.departure().is_some()
             && release::releasable(model).any(|other| other == volume);
+        let copies = copies(model, volume);
+        // A reader that has found nothing may have seen a disk that is not mounted.
+        let is_read = model.inventory.has_read(volume.id()) && !copies.is_empty();
         Row {
             volume: volume.clone(),
-            copies: copies(model, volume),
+            copies,
+            is_unread: volume.contents().is_unread()
+                && volume.has_unsaved_data()
+                && !is_read,
             slot: model.state.slot_with(volume.id()),
             detail: state
                 .failure()
@@ -72,68 +81,83 @@ pub fn rows(model: &Model) -> Vec<Row> {
 }
 
 fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
-    let known = |cluster: ClusterId| {
-        Some(cluster).filter(|cluster| *cluster != ClusterId::UNKNOWN)
-    };
-    let contents = volume.contents();
     let shown = |copy: &DataCopy| ShownCopy {
         cluster_id: known(copy.cluster_id),
         last_entry: copy.found.map(|found| found.log_end),
-        custody: Some(if save::has_lost_successor(model, copy) {
-            Custody::Unsaved
-        } else {
-            copy.custody.clone()
+        custody: Some(match &copy.custody {
+            Custody::Superseded(Successor::Voters) => {
+                custody_of_former_member(model, volume)
+            }
+            _ if save::has_lost_successor(model, copy) => Custody::Unsaved,
+            custody => custody.clone(),
         }),
     };
-    let mut copies: Vec<ShownCopy> = contents.copies.iter().map(shown).collect();
-
-    // The table has no copy for the data directory of a member, until a restore stops that or a reader lists it.
-    let state = &model.state;
-    let (cluster, custody) = match (volume.owner(), state.slot_with(volume.id())) {
-        (_, Some(slot))
-            if !state.slots()[slot].is_being_compared()
-                && state.slots()[slot].membership().enrolled().is_some() =>
-        {
-            (state.cluster().id(), None)
-        }
-        (Owner::Nobody(_, Some(Decision::Discard)), _) => {
-            (None, Some(Custody::Discarded))
-        }
-        (Owner::Pod(left, _) | Owner::Nobody(left, _), _)
-            if left.had_voter && contents.listing == Listing::Known =>
-        {
-            let clusters: BTreeSet<ClusterId> = volume
-                .former_members()
-                .map(|member| member.cluster_id)
-                .collect();
-            let only = clusters.first().copied().filter(|_| clusters.len() == 1);
-            let newest = state
-                .known_cluster()
-                .filter(|cluster| clusters.contains(cluster))
-                .or(only);
-            let is_superseded = !save::may_have_only_copy(model, volume);
-            (
-                newest,
-                Some(if is_superseded {
-                    Custody::Superseded(Successor::Voters)
-                } else {
-                    Custody::Unsaved
-                }),
-            )
-        }
-        _ => return copies,
+    let mut copies: Vec<ShownCopy> = volume.contents().copies.iter().map(shown).collect();
+    let is_new = |own: &ShownCopy| {
+        let is_listed = copies
+            .iter()
+            .any(|copy| own.cluster_id.is_none() || copy.cluster_id == own.cluster_id);
+        !is_listed && volume.fault() != Some(VolumeFault::Missing)
     };
-    let cluster_id = cluster.and_then(known);
-    if copies.is_empty()
-        || cluster_id.is_some() && copies.iter().all(|copy| copy.cluster_id != cluster_id)
-    {
-        copies.push(ShownCopy {
-            cluster_id,
-            last_entry: None,
-            custody,
+    copies.extend(of_last_member(model, volume).filter(is_new));
+    copies
+}
+
+/// The table has no copy for the data directory of a member, until a restore stops that or a reader lists it.
+fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
+    let state = &model.state;
+    if let Some(name) = state.slot_with(volume.id()) {
+        let slot = &state.slots()[name];
+        slot.membership().enrolled()?;
+        let noted = slot.notes().holds.map(|holds| holds.cluster_id);
+        if !slot.is_being_compared() {
+            return Some(ShownCopy {
+                cluster_id: noted.or(state.cluster().id()),
+                last_entry: None,
+                custody: None,
+            });
+        }
+        return Some(ShownCopy {
+            cluster_id: Some(noted?),
+            last_entry: crate::copies::last_entry(model, name),
+            custody: Some(Custody::Unsaved),
         });
     }
-    copies
+    let custody = match volume.owner() {
+        Owner::Nobody(_, Some(Decision::Discard)) => Custody::Discarded,
+        _ if volume.departure()?.had_voter
+            && volume.contents().listing == Listing::Known =>
+        {
+            custody_of_former_member(model, volume)
+        }
+        _ => return None,
+    };
+    let clusters: BTreeSet<ClusterId> = volume
+        .former_members()
+        .filter_map(|member| known(member.cluster_id))
+        .collect();
+    let only = clusters.first().copied().filter(|_| clusters.len() == 1);
+    let cluster_id = state
+        .known_cluster()
+        .filter(|cluster| clusters.contains(cluster))
+        .or(only);
+    Some(ShownCopy {
+        cluster_id,
+        last_entry: None,
+        custody: Some(custody),
+    })
+}
+
+fn custody_of_former_member(model: &Model, volume: &Volume) -> Custody {
+    if save::may_have_only_copy(model, volume) {
+        Custody::Unsaved
+    } else {
+        Custody::Superseded(Successor::Voters)
+    }
+}
+
+fn known(cluster: ClusterId) -> Option<ClusterId> {
+    Some(cluster).filter(|cluster| *cluster != ClusterId::UNKNOWN)
 }
 
 fn hold(model: &Model, volume: &Volume) -> Option<Hold> {

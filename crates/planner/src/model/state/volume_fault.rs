@@ -36,7 +36,9 @@ impl VolumeFault {
         })
     }
 
-    pub(crate) fn as_str(self) -> &'static str {
+    /// The fault in two to four words.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
         match self {
             VolumeFault::Missing => "data missing",
             VolumeFault::Damaged => "data damaged or stale",
