@@ -13,10 +13,10 @@ use crate::changes::{
     SIGNER, TOKEN,
 };
 use crate::table::{Kind, section};
-use crate::text_rules as text;
 use crate::{
     DeployStrategy, DiskType, LogFormat, LogLevel, Megabytes, MemberCount, MilliCpus,
     Millis, PlacementConstraints, PluginLabels, Port, Seconds, ServiceName, TlsCa,
+    text_rules as text,
 };
 
 /// Everything that an operator may ask for.

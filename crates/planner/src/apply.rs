@@ -1,8 +1,5 @@
 //! Changes the model for one event.
 
-use crate::model::state::Initiator;
-use crate::model::state::RestartRequest;
-use crate::model::state::RestoreRequest;
 use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 
@@ -21,7 +18,8 @@ use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::retries::Call;
 use crate::model::state::{
-    PreviousTargets, ReplaceCause, Resize, ResizeStage, Slot, TargetId,
+    Initiator, PreviousTargets, ReplaceCause, Resize, ResizeStage, RestartRequest,
+    RestoreRequest, Slot, TargetId,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod, Remedy};
 use etcd_launch::SlotName;
+pub use waiting::of_service;
 
 use self::scheduler_host::HostTrouble;
 use crate::changes::corruption;
@@ -37,8 +38,6 @@ use crate::model::state::{Lifecycle, NewPlace, ReplaceOptions};
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, other_clusters, risks};
 use crate::words::WaitingReason;
-
-pub use waiting::of_service;
 
 /// Every condition that holds, the most urgent first.
 ///

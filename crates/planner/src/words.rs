@@ -27,8 +27,11 @@ mod quorum_cost;
 
 use std::collections::BTreeMap;
 
+pub use cause::Cause;
 use etcd_conditions::{Code, Condition};
 use etcd_launch::SlotName;
+pub use offers_refused::{OffersRefused, PortCause};
+pub use quorum_cost::{StopWouldCostQuorum, WouldLoseQuorum};
 use thiserror::Error;
 
 use crate::model::adoption::NotAdopted;
@@ -36,10 +39,6 @@ use crate::model::offer::Hostname;
 use crate::model::overrides::{Interruption, PlanName, PlanPart};
 use crate::model::refusal::{self, OfferRefusal};
 use crate::model::time::Timestamp;
-
-pub use cause::Cause;
-pub use offers_refused::{OffersRefused, PortCause};
-pub use quorum_cost::{StopWouldCostQuorum, WouldLoseQuorum};
 
 /// Why a pod, or the whole service, does not go on, in the words that operators read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

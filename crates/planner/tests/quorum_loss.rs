@@ -8,10 +8,10 @@
 mod agents;
 mod observing;
 
-use etcd_planner::model::state::SlotFields;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agents::{T0, decide, subscribed, target};
 use etcd_launch::{
     ClusterId, ClusterToken, EtcdSigns, LogPosition, MemberId, PodGeneration, RoomReport,
     SlotName,
@@ -24,11 +24,11 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::state::{
     Cluster, Enrolled, Incarnation, Launch, Membership, Placement, PlacementStage, Slot,
+    SlotFields,
 };
 use etcd_planner::{Event, Model, Timestamp};
 
 use crate::observing::ObserveAt;
-use agents::{T0, decide, subscribed, target};
 
 /// A word a voter: what is known of it, ten seconds after the scheduler asked first.
 #[track_caller]

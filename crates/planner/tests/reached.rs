@@ -11,6 +11,7 @@ mod observing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agents::{T0, decide, offer, subscribed, target};
 use etcd_launch::{
     ClusterId, LaunchSpec, LogPosition, MemberId, Phase, Refusal, Report, SlotName,
 };
@@ -23,7 +24,6 @@ use etcd_planner::model::state::EndKind;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
 
 use crate::observing::ObserveAt;
-use agents::{T0, decide, offer, subscribed, target};
 
 const POD: SlotName = SlotName::of(0);
 

@@ -24,8 +24,7 @@ use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::etcd_process::EtcdProcess;
 use crate::volume::directories::Directories;
 use crate::volume::files::{self, PathContext};
-use crate::volume::wal_reserve;
-use crate::volume::{self, UNFINISHED};
+use crate::volume::{self, UNFINISHED, wal_reserve};
 
 /// `etcdutl` names the new member and its cluster as etcd does.
 const AS_FOR_ETCD: [&str; 4] = [

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
+use error::MemberError;
 use etcd_admin::EtcdError;
 use etcd_admin::data_dir::{self, DataDir};
 use etcd_admin::member::{
@@ -29,7 +30,6 @@ use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
 use crate::volume::directories::Directories;
 use crate::volume::{self, aside_removal, data_gate, files, kept_data, wal_reserve};
-use error::MemberError;
 
 mod error;
 mod fewer_entries;

@@ -5,11 +5,10 @@ use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use etcd_launch::Identity;
 use etcd_launch::health::{
     CertificateError, Diagnostics, HealthReport, LinkState, REPORT_INTERVAL,
 };
-use etcd_launch::{ExecutorMessage, FORMAT, LaunchSpec};
+use etcd_launch::{ExecutorMessage, FORMAT, Identity, LaunchSpec};
 use tokio::time::{sleep, timeout};
 
 use crate::log::log_findings::LogFindings;

@@ -5,8 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use etcd_launch::{DATA_DIRECTORY, FORMAT, Guard, Identity, LaunchSpec, MemberId, Phase};
-use etcd_launch::{INITIALIZED_MARKER, Refusal};
+use etcd_launch::{
+    DATA_DIRECTORY, FORMAT, Guard, INITIALIZED_MARKER, Identity, LaunchSpec, MemberId,
+    Phase, Refusal,
+};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::data::stopped_member;

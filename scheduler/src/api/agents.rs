@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::extract::{Extension, Path, State};
 use axum::response::Response;
-
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
 use etcd_launch::SlotName;
 use etcd_planner::changes::agents::HostNeeded;

@@ -58,9 +58,10 @@ fn warning(published: &Published, alarm: &Alarm) -> String {
 
 #[cfg(test)]
 mod tests {
+    use etcd_launch::SlotName;
+
     use super::*;
     use crate::samples;
-    use etcd_launch::SlotName;
 
     #[test]
     fn complaints_in_words() {

@@ -8,8 +8,7 @@ use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
 use etcd_launch::SlotName;
 use etcd_planner::WaitingReason;
 use etcd_planner::model::observed::CertificateSeen;
-use etcd_planner::model::state::Authority;
-use etcd_planner::model::state::Slot;
+use etcd_planner::model::state::{Authority, Slot};
 use serde::Deserialize;
 use tracing::info;
 

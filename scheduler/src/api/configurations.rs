@@ -4,15 +4,14 @@
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::put;
-
 use etcd_api::ServiceSpec;
 use etcd_api::routes::Method;
 use etcd_planner::model::state::TargetId;
+use spec::service_spec;
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer, from_store};
-use spec::service_spec;
 
 pub(crate) mod changing;
 mod preview;

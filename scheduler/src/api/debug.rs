@@ -2,20 +2,18 @@
 
 use axum::extract::{Query, State};
 use axum::response::Response;
-use serde::Deserialize;
-
 use etcd_api::debug::{
     DebugPhase, DebugPlan, DebugPlans, DebugStep, ElementKind, InvalidInput, PhaseTasks,
     PlanTasks, Reservations, SchedulerState, StepTask, StepTasks, TopologyElement,
 };
 use etcd_planner::view::plans::{PlanView, Status, StepView};
+use serde::Deserialize;
 
 use super::plans::progress;
 use super::pods::newest_launch;
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::{ApiState, answer};
-
 use crate::state::published::Published;
 
 pub(crate) fn routes() -> Routes {

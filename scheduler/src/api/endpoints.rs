@@ -3,7 +3,6 @@
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-
 use etcd_api::{Endpoint, ScrapeTarget};
 use etcd_config::Options;
 use etcd_planner::model::state::{Membership, Slot};

@@ -8,11 +8,10 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::IntoResponse;
 use axum::response::sse::{self, KeepAlive, Sse};
-use futures_util::{Stream, StreamExt, stream};
-use serde::Deserialize;
-
 use etcd_api::events::{Event, EventList, Missed};
 use etcd_launch::SlotName;
+use futures_util::{Stream, StreamExt, stream};
+use serde::Deserialize;
 
 use super::refusal::{Answer, Refusal};
 use super::{ApiState, answer};

@@ -1,18 +1,17 @@
 //! `/v1/health`, the state of the service as one number, `/v1/quorum` for simple monitors, and `/v1/livez`, which
 //! says only that the scheduler lives.
 
-use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use etcd_conditions::{Code, Condition, explanation};
-
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
+use etcd_conditions::{Code, Condition, explanation};
 use etcd_planner::model::observed::MesosLink;
+use etcd_planner::model::state::MembersPhase;
 use etcd_planner::view::plans::{PlanView, Status};
 
 use super::{ApiState, answer, conditions, status};

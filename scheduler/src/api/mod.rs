@@ -62,10 +62,13 @@ mod volumes;
 
 use std::sync::{Arc, OnceLock};
 
+use access::Access;
 use axum::routing::put;
 use etcd_api::routes::Method;
 use etcd_config::Options;
 use mesos_v1::OperatorClient;
+use refusal::Refusal;
+use routes::Routes;
 use tokio::sync::mpsc;
 
 use crate::adapters::artifacts::{ARTIFACT_PATH, Artifacts};
@@ -83,9 +86,6 @@ use crate::told::events::EventLog;
 use crate::told::history::History;
 use crate::told::metrics::Metrics;
 use crate::told::offer_history::OfferHistory;
-use access::Access;
-use refusal::Refusal;
-use routes::Routes;
 
 /// What answers are made from.
 #[derive(Clone)]

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::StatusCode;
-use serde::Deserialize;
-
 use etcd_api::asks::{CommandId, Given, Kind, Sent, arg};
 use etcd_api::backup_id::{self, UNLEASED};
 use etcd_api::routes::Who;
@@ -17,6 +15,7 @@ use etcd_conditions::Pod;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanRefusal, PlanVerb};
 use etcd_planner::view::plans::PlanView;
+use serde::Deserialize;
 
 use super::access::judge_scope;
 use super::commands::parse::{self, Parser};

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-
 use etcd_api::pods::{
     Command, ContainerStatus, Label, Labels, Resource, ResourceValue, TaskInfo,
     TaskStatus, Wrapped,

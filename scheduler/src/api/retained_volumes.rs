@@ -3,11 +3,9 @@
 use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use etcd_api::Message;
-use etcd_api::retained_volumes as api;
+use etcd_api::{Message, retained_volumes as api};
 use etcd_conditions::Pod;
-use etcd_planner::changes::volumes::save::SaveError;
-use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::changes::volumes::save::{SaveError, VolumeState};
 use etcd_planner::view::volumes::Row;
 
 use super::refusal::{Answer, Refused};

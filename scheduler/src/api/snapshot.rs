@@ -9,14 +9,13 @@ use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use futures_util::{Stream, TryStreamExt, stream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
-
 use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SUM_LENGTH;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
 use etcd_launch::SlotName;
+use futures_util::{Stream, TryStreamExt, stream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use super::refusal::{Answer, Refusal};
 use super::{ApiState, answer, download};

@@ -2,9 +2,6 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use etcd_planner::model::state::MembersPhase;
-use etcd_planner::model::state::{Cluster, Membership, Slot, SnapshotTaken};
-
 use etcd_api::ServiceStatus;
 use etcd_api::status::{
     ClusterState, ClusterStatus, Leader, MemberHealth, MemberState, MesosState,
@@ -18,6 +15,9 @@ use etcd_planner::health::serving::Serving;
 use etcd_planner::model::member_status::MemberStatus;
 use etcd_planner::model::observed::{MesosLink, OfferStream};
 use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::state::{
+    Cluster, MembersPhase, Membership, Slot, SnapshotTaken,
+};
 use etcd_planner::view::plans::PlanView;
 
 use super::plans::progress;

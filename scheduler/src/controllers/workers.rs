@@ -9,14 +9,20 @@ mod tests;
 
 use std::sync::Arc;
 
+pub(crate) use etcd_api::backup_id::LATEST;
 use etcd_api::backups::{Backup, BackupState};
 use etcd_config::{GivenOptions, Options};
 use etcd_planner::model::state::{SnapshotTaken, TargetId};
 use tokio::sync::watch;
 
-use crate::adapters::store::Entry;
-use crate::adapters::store::Store;
-use crate::adapters::store::option_keys;
+pub(crate) use super::backups::full::importing::Upload;
+pub(crate) use super::backups::repository::Moved;
+pub(crate) use super::backups::settings::read as read_store_settings;
+pub(crate) use super::backups::stores::{probe_store, validate_store};
+pub(crate) use super::context::Context;
+pub(crate) use super::errors::{NoBackup, NoKeys};
+pub(crate) use super::keyspace::aside;
+use crate::adapters::store::{Entry, Store, option_keys};
 use crate::controllers::backups::full::{BackupRequest, FullBackups};
 use crate::controllers::backups::monitor::Monitor;
 use crate::controllers::backups::pins;
@@ -32,16 +38,6 @@ use crate::controllers::keyspace::comparing::MemberComparison;
 use crate::controllers::keyspace::usage::UsageMeter;
 use crate::controllers::prefix_restore::PrefixRestore;
 use crate::state::clock;
-
-pub(crate) use etcd_api::backup_id::LATEST;
-
-pub(crate) use super::backups::full::importing::Upload;
-pub(crate) use super::backups::repository::Moved;
-pub(crate) use super::backups::settings::read as read_store_settings;
-pub(crate) use super::backups::stores::{probe_store, validate_store};
-pub(crate) use super::context::Context;
-pub(crate) use super::errors::{NoBackup, NoKeys};
-pub(crate) use super::keyspace::aside;
 
 /// The workers of the service.
 pub(crate) struct Backups {

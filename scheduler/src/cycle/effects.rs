@@ -16,17 +16,15 @@ use mesos_v1::{Epoch, SchedulerHandle, v1};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
+use crate::adapters::artifacts::reuse::LaunchKind;
 pub(crate) use crate::adapters::artifacts::source::{FileSource, NoCall};
 use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Connection;
-use crate::adapters::members::trials;
-use crate::adapters::members::{maintenance, snapshots};
+use crate::adapters::members::{maintenance, snapshots, trials};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
-
-use crate::adapters::artifacts::reuse::LaunchKind;
 use crate::adapters::secrets::SecretReader;
 use crate::controllers::context::Context;
 use crate::controllers::workers::{Backups, NoBackup};

@@ -1,7 +1,6 @@
 //! The event loop: the single owner of the model. A turn takes in events, and then goes
 //! through the steps of [`cycle`].
 
-use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,12 +8,11 @@ use std::time::{Duration, Instant};
 use etcd_launch::SlotName;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::health::expiry::AnswerAge;
-use etcd_planner::health::member_status;
-use etcd_planner::health::quorum;
-use etcd_planner::model::effect::CompactionScope;
-use etcd_planner::model::effect::Outcome;
+use etcd_planner::health::{member_status, quorum};
+use etcd_planner::model::effect::{CompactionScope, Outcome};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::offer::Offer;
+use etcd_planner::model::state::MembersPhase;
 use etcd_planner::view::volumes;
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, PersistedState, Timestamp, Turn,

@@ -1,6 +1,5 @@
 //! The persisted state, the targets, and the entries that the state store reads itself.
 
-use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeSet;
 
 use etcd_api::keys::{KeyRemark, PartialRestore, PartialState};
@@ -8,8 +7,8 @@ use etcd_api::sealed;
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::PersistedState;
 use etcd_planner::model::state::{
-    Membership, ReplaceCause, ReplaceMethod, Replacement, RestoreSource, RestoreStage,
-    TargetId,
+    MembersPhase, Membership, ReplaceCause, ReplaceMethod, Replacement, RestoreSource,
+    RestoreStage, TargetId,
 };
 
 use crate::release_1_7_0::{

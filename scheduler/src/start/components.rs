@@ -10,6 +10,8 @@ use etcd_planner::model::task_list::TaskList;
 use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
 
+use super::credentials::service_account;
+use super::{StartError, sources, teardown};
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::members::breaker::Breaker;
 use crate::adapters::members::client::Client;
@@ -23,8 +25,7 @@ use crate::controllers::context::TaskFaults;
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
 use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::rollback;
-use crate::controllers::options::options_in_use::{self, Beginning, Started};
+use crate::controllers::options::options_in_use::{self, Beginning, Started, rollback};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
 use crate::controllers::workers::{Backups, Context};
@@ -32,17 +33,11 @@ use crate::cycle::event_loop::RESULTS_AT_MOST;
 use crate::http::ApiState;
 use crate::start::credentials::Credentials;
 use crate::state::clock;
-use crate::state::commands::QUEUE_LENGTH;
-use crate::state::commands::{Order, SaveOrder};
-use crate::state::observer::ObservationReceiver;
-use crate::state::observer::Observer;
+use crate::state::commands::{Order, QUEUE_LENGTH, SaveOrder};
+use crate::state::observer::{ObservationReceiver, Observer};
 use crate::state::published::Published;
 use crate::told::metrics::Metrics;
-use crate::told::past::Keeper;
-use crate::told::past::Past;
-
-use super::credentials::service_account;
-use super::{StartError, sources, teardown};
+use crate::told::past::{Keeper, Past};
 
 /// All parts of an active scheduler. None of them runs yet.
 pub(super) struct Components {

@@ -31,10 +31,13 @@ mod upgrade;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use error::{EXIT_OPTIONS, EXIT_SYSTEM, StartError};
 use etcd_api::dcos_commands::DcosCommands;
 use etcd_config::Options;
 use mesos_v1::Masters;
+pub(crate) use store::open_store;
 use tokio::sync::{mpsc, oneshot, watch};
+pub(crate) use uninstall_options::UninstallOptions;
 
 use self::components::Components;
 use self::credentials::Credentials;
@@ -43,18 +46,14 @@ use self::subscribing::Subscriber;
 use self::supervisor::{Supervisor, run_essential};
 use crate::adapters::mesos::framework;
 use crate::adapters::secrets;
+pub(crate) use crate::adapters::start_files::note_start_files;
 use crate::adapters::store::Store;
+pub(crate) use crate::controllers::options::binaries::sources;
 use crate::controllers::options::marathon::Marathon;
 use crate::controllers::options::options_in_use::{Beginning, Started};
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring, is_removed};
 use crate::told::events::Journal;
-
-pub(crate) use crate::adapters::start_files::note_start_files;
-pub(crate) use crate::controllers::options::binaries::sources;
-pub(crate) use error::{EXIT_OPTIONS, EXIT_SYSTEM, StartError};
-pub(crate) use store::open_store;
-pub(crate) use uninstall_options::UninstallOptions;
 
 /// Runs the scheduler until `shutdown` says so. With options from [`UninstallOptions::refused_identity`], it only lets
 /// DC/OS remove its app.

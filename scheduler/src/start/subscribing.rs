@@ -14,12 +14,10 @@ use super::credentials::service_account;
 use super::supervisor::Supervisor;
 use super::{StartError, masters};
 use crate::adapters::mesos::adoption::{EVENT_QUEUE, Looker, LostState, NoStart};
-use crate::adapters::mesos::fetch_errors;
 use crate::adapters::mesos::witness::Witness;
-use crate::adapters::mesos::{agents, framework, role, task_list};
+use crate::adapters::mesos::{agents, fetch_errors, framework, role, task_list};
 use crate::adapters::service_account::Login;
 use crate::cycle::effects::{self, MesosJob};
-
 use crate::http::ApiState;
 
 /// What a subscription needs beside the options.

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save::SaveError;
-use tokio::sync::oneshot;
-
 pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};
+use tokio::sync::oneshot;
 
 /// Commands that may wait for the event loop. It takes one within milliseconds, so a full
 /// queue means that the loop hangs, and the operator should know.

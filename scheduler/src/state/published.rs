@@ -12,9 +12,8 @@ use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, SlotName};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::commands::judging::refused_advice;
-use etcd_planner::health::quorum;
 use etcd_planner::health::serving::{self, Serving};
-use etcd_planner::health::{member_status, planned, tolerance};
+use etcd_planner::health::{member_status, planned, quorum, tolerance};
 use etcd_planner::model::member_status::MemberStatus;
 use etcd_planner::model::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,

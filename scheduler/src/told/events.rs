@@ -19,22 +19,20 @@ mod requests;
 pub(crate) use requests::has_work;
 pub(crate) mod sentences;
 
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use etcd_api::events::{Event, What};
 use etcd_launch::SlotName;
-use etcd_planner::Timestamp;
 use etcd_planner::model::offer::ReservationId;
-use etcd_planner::{Effect, PersistedState, ReleaseGround};
+use etcd_planner::{Effect, PersistedState, ReleaseGround, Timestamp};
+use narrator::Narrator;
+use requests::Requests;
+use sentences::Detail;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::state::commands::{Actor, Taken};
 use crate::state::published::Published;
-use narrator::Narrator;
-use requests::Requests;
-use sentences::Detail;
 
 /// Days of a quiet service, an hour of a restless one. With [`LONGEST_TEXT`] it
 /// also bounds the memory: about 0.4 MB as a rule, 3 MB at worst.

@@ -15,9 +15,8 @@ use super::document::Frame;
 use super::quantities::with_code;
 use crate::api::access::judge_scope;
 use crate::api::commands::parse::{self, Parser};
-use crate::api::diagnostic;
 use crate::api::refusal::Refusal;
-use crate::api::{ApiState, asking, commands};
+use crate::api::{ApiState, asking, commands, diagnostic};
 use crate::state::commands::{Actor, Command};
 
 /// What is asked for, as forms name it.

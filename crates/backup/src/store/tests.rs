@@ -2,10 +2,9 @@ mod servers;
 
 use std::collections::BTreeMap;
 
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
 use super::*;
 use crate::doubt::Doubt;

@@ -6,21 +6,13 @@ use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::Backup;
 use etcd_api::configurations::ConfigurationDiff;
 
-use crate::client::refusal;
 use crate::client::request::Request;
-use crate::client::{Answer, Client, NOTHING_TO_DO};
-use crate::commands::agents;
-use crate::commands::backup;
-use crate::commands::deployment;
-use crate::commands::tls;
-use crate::commands::update;
-use crate::commands::volumes;
+use crate::client::{Answer, Client, NOTHING_TO_DO, refusal};
 use crate::commands::wait::{self, Waiting};
 use crate::commands::wish::Wish;
+use crate::commands::{agents, backup, deployment, tls, update, volumes};
 use crate::failure::Failure;
-use crate::output::tree;
-use crate::output::utc;
-use crate::output::{Output, laid_out, one_line};
+use crate::output::{Output, laid_out, one_line, tree, utc};
 
 /// What the scheduler adds to the answer of a plan command.
 #[derive(serde::Deserialize)]

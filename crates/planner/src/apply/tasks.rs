@@ -3,6 +3,7 @@
 use etcd_config::Megabytes;
 use etcd_launch::{Phase, Refusal, SlotName};
 
+use super::Model;
 use crate::changes::agents;
 use crate::changes::volumes::readers;
 use crate::health::history;
@@ -19,8 +20,6 @@ use crate::model::state::{
 };
 use crate::model::target::Network;
 use crate::model::time::Timestamp;
-
-use super::Model;
 
 /// An agent, as it is now.
 struct Host {

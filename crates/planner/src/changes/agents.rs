@@ -7,8 +7,6 @@
 mod deletion;
 
 pub use deletion::{HostNeeded, judge_deletion};
-
-use crate::model::state::Initiator;
 use etcd_launch::SlotName;
 
 use crate::changes::replacement::ReplaceRefusal;
@@ -17,8 +15,8 @@ use crate::health::{assess, quorum};
 use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::state::{
-    Lifecycle, NewPlace, PersistedState, Placement, PlacementStage, ReplaceCause,
-    ReplaceOptions, ReplaceRequest, Slot, Volume,
+    Initiator, Lifecycle, NewPlace, PersistedState, Placement, PlacementStage,
+    ReplaceCause, ReplaceOptions, ReplaceRequest, Slot, Volume,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;

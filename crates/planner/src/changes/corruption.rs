@@ -6,10 +6,10 @@
 //! member. In two cases an operator has to decide: only the scheduler's own comparison
 //! has found the difference, or no majority agrees.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Remedy};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_conditions::{Action, Code, Condition, Pod, Remedy};
 use etcd_launch::{MemberId, SlotName};
 
 use crate::changes::replacement;

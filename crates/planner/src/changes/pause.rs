@@ -5,7 +5,6 @@
 //! again without etcd. Resuming works the same way. The pause is recorded, so it survives
 //! a restart of the scheduler.
 
-use crate::model::state::Initiator;
 use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::SlotName;
 
@@ -13,7 +12,7 @@ use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::observed::TaskState;
-use crate::model::state::{Slot, StopCause};
+use crate::model::state::{Initiator, Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 

@@ -1,8 +1,6 @@
 //! Restarts that an operator asked for: one pod at a time, never at the cost of quorum. A
 //! leader hands over the leadership first.
 
-use crate::model::state::MembersPhase;
-use crate::model::state::RestartRequest;
 use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::SlotName;
 
@@ -12,7 +10,9 @@ use crate::health::{assess, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::retries::{Call, OperationKind};
-use crate::model::state::{ReplaceCause, ReplaceOptions, StopCause};
+use crate::model::state::{
+    MembersPhase, ReplaceCause, ReplaceOptions, RestartRequest, StopCause,
+};
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
 

@@ -10,11 +10,10 @@ pub mod preview;
 pub(crate) mod saving;
 pub mod staging;
 
-pub use jobs::report as volume_report;
-pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
-
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
+pub use jobs::report as volume_report;
+pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
 
 use super::lifecycle::rollback;
 use crate::model::Model;

@@ -9,9 +9,9 @@
 //! Two members can always call each other, whatever stops in between. Clients need the new
 //! authority, and new certificates if they have some, before the last stage.
 
-use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report, Subject};
 use std::time::Duration;
 
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report, Subject};
 use etcd_launch::SlotName;
 
 use crate::changes::switch_tls;

@@ -12,8 +12,9 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname};
 use crate::model::retries::Call;
-use crate::model::state::{Decision, Volume};
-use crate::model::state::{PersistedState, Placement, StopCause, Uninstall};
+use crate::model::state::{
+    Decision, PersistedState, Placement, StopCause, Uninstall, Volume,
+};
 use crate::model::time::Timestamp;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;

@@ -18,19 +18,18 @@ use etcd_launch::SlotName;
 
 use crate::changes;
 use crate::changes::lifecycle::adoption;
+pub use crate::changes::rotate_ca::next_authorities;
 use crate::changes::volumes::{ReleaseError, release};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
+pub use crate::model::plan_command::PlanRefusal;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
 use crate::view::plans;
 use crate::view::plans::{PhaseView, PlanView, Status, StepView};
-
-pub use crate::changes::rotate_ca::next_authorities;
-pub use crate::model::plan_command::PlanRefusal;
 
 /// Judges a command by the SDK's rules.
 ///

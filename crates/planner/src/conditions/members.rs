@@ -1,6 +1,5 @@
 //! The state of each member and its host, whatever its pod waits for.
 
-use crate::model::state::MembersPhase;
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Verdict};
 use etcd_launch::SlotName;
 
@@ -13,7 +12,7 @@ use crate::health::{certificates, defragmenting, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::member_status::{MemberStatus, Operation};
-use crate::model::state::{Slot, VolumeFault};
+use crate::model::state::{MembersPhase, Slot, VolumeFault};
 
 /// `known` are the conditions that were found so far. A cause among them hides its symptoms.
 pub(super) fn conditions(

@@ -13,10 +13,8 @@ use crate::model::state::{
     NewPlace, PlacementStage, ReplaceCause, ReplaceOptions, Volume,
 };
 use crate::places::{exclusion, placing};
-use crate::view::kept_volumes;
-use crate::view::notes;
 use crate::view::plans::left_undone;
-use crate::view::volumes;
+use crate::view::{kept_volumes, notes, volumes};
 
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions = notes::conditions(model);

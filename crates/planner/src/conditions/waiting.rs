@@ -1,6 +1,5 @@
 //! Waiting reasons as conditions, with the remedies that depend on the pod and the cluster.
 
-use crate::model::state::Initiator;
 use etcd_conditions::{
     Action, Code, Condition, Pod, Precondition, Remedy, Report, Subject,
 };
@@ -10,7 +9,7 @@ use super::failing::ADVISED_AFTER;
 use crate::changes::{pause, rotate_ca, switch_tls, update};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::state::{NewPlace, Slot};
+use crate::model::state::{Initiator, NewPlace, Slot};
 use crate::places::placing::fit;
 use crate::places::{earlier_service, lent_memory};
 use crate::view::plans::PlanView;

@@ -14,13 +14,12 @@ pub(crate) mod idle;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+pub(crate) use collect::{READ_WITHIN, READER_ATTEMPTS, last_entry};
 use etcd_launch::{ClusterId, LogPosition, MemberId, SlotName, SupersededIdentity};
 
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::PersistedState;
-
-pub(crate) use collect::{READ_WITHIN, READER_ATTEMPTS, last_entry};
 
 /// One copy of the data.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,6 @@
 //! The quorum guard. A task is killed only with a [`StopPermit`], and a member is removed only with a
 //! [`RemovalPermit`]. Only this module can create them.
 
-use crate::model::state::MembersPhase;
-use crate::model::state::RestartRequest;
 use etcd_launch::{MemberId, SlotName};
 
 use super::relaunch;
@@ -17,7 +15,7 @@ use crate::model::effect::Effect;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::observed::MemberSeen;
 use crate::model::offer::{AgentId, TaskId};
-use crate::model::state::{Slot, StopCause};
+use crate::model::state::{MembersPhase, RestartRequest, Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 

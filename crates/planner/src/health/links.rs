@@ -2,10 +2,10 @@
 //!
 //! Raft gets by with one direction between two members, so both can serve while the other one fails.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use std::ops::Range;
 use std::time::Duration;
 
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::health::{HealthReport, LinkState};
 use etcd_launch::{MemberId, SlotName};
 

@@ -1,14 +1,12 @@
 //! Gives up places and members that are lost, or that a procedure no longer needs.
 
-use crate::model::state::LossCause;
-use crate::model::state::MembersPhase;
 use etcd_launch::SlotName;
 
 use crate::floor::stopping;
 use crate::model::offer::AgentId;
-use crate::model::state::Departure;
 use crate::model::state::{
-    AvoidedAgent, Membership, PlacementStage, ReplaceCause, VolumeFault, back_off,
+    AvoidedAgent, Departure, LossCause, MembersPhase, Membership, PlacementStage,
+    ReplaceCause, VolumeFault, back_off,
 };
 use crate::places::placing::AVOIDED_IS_FORGOTTEN_AFTER;
 use crate::turn::draft::Draft;

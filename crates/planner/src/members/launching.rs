@@ -1,6 +1,5 @@
 //! Launches pods on the places that they have.
 
-use crate::model::state::MembersPhase;
 use etcd_launch::certificates::CERTIFICATE_DIRECTORY;
 use etcd_launch::{
     ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, SlotName,
@@ -13,9 +12,9 @@ use crate::members::{launch_config, peer_url};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::retries::OperationKind;
-use crate::model::state::VolumeFault;
 use crate::model::state::{
-    EndKind, Launch, Membership, Placement, Restore, RestoreSource, SwitchStep,
+    EndKind, Launch, MembersPhase, Membership, Placement, Restore, RestoreSource,
+    SwitchStep, VolumeFault,
 };
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;

@@ -6,7 +6,6 @@ use etcd_launch::volume_jobs::Job;
 use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, SlotName};
 
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
-
 use super::state::{Failures, Holds};
 use super::task_list::Labels;
 use super::time::Timestamp;

@@ -5,14 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use etcd_launch::EtcdVersion;
-
-use etcd_launch::SlotName;
+use etcd_launch::{EtcdVersion, SlotName};
 
 use super::adoption::PlaceFound;
 use super::evidence::{AuthState, ClientCheckError};
-use super::inventory::BackupChecks;
-use super::inventory::StoredBackups;
+use super::inventory::{BackupChecks, StoredBackups};
 use super::observed::{HashSeen, MemberAnswer, NoAnswer};
 use super::offer::AgentId;
 use super::revisions::HistoryReading;

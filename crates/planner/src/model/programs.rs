@@ -4,15 +4,13 @@
 //! to its old launch configuration gets exactly the programs of its launch configuration, whatever the scheduler was
 //! started with since.
 
-use crate::model::state::Slot;
 use std::collections::{BTreeMap, BTreeSet};
-
-use serde::{Deserialize, Serialize};
 
 pub use etcd_launch::EtcdVersion;
 use etcd_launch::{EtcdProgram, Sha256};
+use serde::{Deserialize, Serialize};
 
-use crate::model::state::PersistedState;
+use crate::model::state::{PersistedState, Slot};
 use crate::model::target::LaunchConfig;
 
 /// The programs of a member.

@@ -11,9 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
 use etcd_launch::{ClusterId, Identity, PodGeneration, SlotName, SupersededIdentity};
+use serde::{Deserialize, Serialize};
 
 use crate::model::offer::{AgentId, FrameworkId, Hostname, ReservationId};
 use crate::model::overrides::Overrides;

@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
 use etcd_config::DeployStrategy;
 use etcd_config::placement::PlacementConstraints;
 use etcd_launch::{SlotName, TlsStage, Tuning};
+use serde::{Deserialize, Serialize};
 
 use crate::model::offer::{
     Bundle, DiskKind, DiskSource, Megabytes, MilliCpus, PortRange,

@@ -1,8 +1,9 @@
 //! A state store that is empty by mistake, beside a running service: nothing is reserved
 //! and no second cluster is founded before an operator has decided.
 
-use etcd_conditions::{Code, Condition, Precondition, Remedy};
 use std::collections::BTreeSet;
+
+use etcd_conditions::{Code, Condition, Precondition, Remedy};
 
 use crate::model::Model;
 use crate::model::offer::ReservationId;

@@ -8,6 +8,7 @@
 //! looks at the quorum again then. An offer that shows the place proves that its task has
 //! ended.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -21,7 +22,6 @@ use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{Lifecycle, Membership, PersistedState, Slot, Volume};
 use crate::turn::draft::Draft;
 use crate::words::Cause;
-use std::collections::BTreeSet;
 
 /// A member that barely works gives a good answer now and then. So only one that was healthy in
 /// every answer for this long may displace another member, or its data.
@@ -261,7 +261,6 @@ mod tests {
     use super::*;
     use crate::model::offer::{Disk, DiskKind, DiskSource, Megabytes};
     use crate::model::state::{Placement, TargetId};
-
     use crate::model::time::Timestamp;
 
     fn place(reservation: &str, provider: Option<&str>) -> Volume {

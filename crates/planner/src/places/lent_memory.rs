@@ -4,9 +4,9 @@
 //! alike. So the member gets what it lacks from its agent. Once a later launch runs without that, it is
 //! given back like any surplus.
 
-use etcd_conditions::{Action, Code, Condition, Remedy};
 use std::time::Duration;
 
+use etcd_conditions::{Action, Code, Condition, Remedy};
 use etcd_launch::SlotName;
 
 use crate::model::observed::RoomSeen;

@@ -1,12 +1,11 @@
 //! Why agents were refused, as far as the state and the master's list of agents tell.
 
-use crate::model::state::MembersPhase;
 use std::collections::BTreeMap;
 
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId, PortRange, ReservationId, ReservedFor};
 use crate::model::refusal::{self, OfferRefusal};
-use crate::model::state::PersistedState;
+use crate::model::state::{MembersPhase, PersistedState};
 use crate::turn::draft::Draft;
 use crate::words::{OffersRefused, PortCause};
 

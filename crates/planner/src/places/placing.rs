@@ -12,11 +12,16 @@ mod old_place;
 
 mod refusing;
 
-use crate::model::state::MembersPhase;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use choice::Choice;
+pub(crate) use elsewhere::{
+    could_move, could_move_with, could_stay, could_stay_with, may_be_elsewhere,
+};
 use etcd_launch::SlotName;
+pub(crate) use refusing::AVOIDED_IS_FORGOTTEN_AFTER;
+use refusing::Rules;
 
 use crate::floor::plan_order;
 use crate::floor::priority::Priority;
@@ -25,7 +30,9 @@ use crate::model::effect::Operation;
 use crate::model::offer::{AgentFacts, Disk, Offer, ReservationId, VolumeId};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
-use crate::model::state::{Membership, NewPlace, Placement, PlacementStage};
+use crate::model::state::{
+    MembersPhase, Membership, NewPlace, Placement, PlacementStage,
+};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::model::{Model, refusal};
@@ -34,12 +41,6 @@ use crate::places::{constraints, earlier_service, fallback, offers_refused};
 use crate::turn::decision::OfferOutcome;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
-use choice::Choice;
-pub(crate) use elsewhere::{
-    could_move, could_move_with, could_stay, could_stay_with, may_be_elsewhere,
-};
-pub(crate) use refusing::AVOIDED_IS_FORGOTTEN_AFTER;
-use refusing::Rules;
 
 /// How many results are described in a turn. The others are only counted.
 const OUTCOMES_IN_FULL: usize = 100;

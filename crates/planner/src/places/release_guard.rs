@@ -29,6 +29,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use etcd_launch::volume_jobs::Release;
 use etcd_launch::{ClusterId, PodIndex};
 
 use crate::model::effect::Effect;
@@ -39,7 +40,6 @@ use crate::model::state::{
     Custody, DataCopy, Decision, Departure, Lifecycle, Listing, Owner, PersistedState,
     Retention, Successor, Volume, VolumeBackup,
 };
-use etcd_launch::volume_jobs::Release;
 
 /// What is to be destroyed.
 #[derive(Clone, Copy, Debug)]

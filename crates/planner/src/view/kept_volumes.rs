@@ -7,7 +7,6 @@ use crate::changes::volumes::release;
 use crate::changes::volumes::save::{self, VolumeState};
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-
 use crate::model::state::{Volume, VolumeBackup};
 
 pub(crate) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {

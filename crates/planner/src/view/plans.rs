@@ -4,9 +4,9 @@
 //! model is from the step's goal. Operators' commands to plans are part of the model (see
 //! [`crate::model::overrides`]).
 
-use etcd_conditions::Code;
 use std::collections::BTreeMap;
 
+use etcd_conditions::Code;
 pub use etcd_config::DeployStrategy as Strategy;
 use etcd_launch::SlotName;
 

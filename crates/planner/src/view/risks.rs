@@ -1,6 +1,5 @@
 //! Faults that need an operator although the members may all answer.
 
-use crate::model::state::MembersPhase;
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 use etcd_launch::SlotName;
 
@@ -8,7 +7,9 @@ use crate::changes::replacement;
 use crate::health::{links, quorum, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions, UnmanagedMember};
+use crate::model::state::{
+    MembersPhase, NewPlace, ReplaceCause, ReplaceOptions, UnmanagedMember,
+};
 
 /// All that hold, the most urgent first.
 pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {

@@ -1,8 +1,9 @@
 //! The table of volumes as operators see it: each row with the release guard's answer.
 
+use std::collections::BTreeSet;
+
 use etcd_conditions::Remedy;
 use etcd_launch::{ClusterId, LogPosition, SlotName};
-use std::collections::BTreeSet;
 
 use super::kept_volumes;
 use crate::changes::volumes::release;

@@ -1,9 +1,9 @@
 //! Why no offer suits a pod, and what helps, where more is known than the offers say.
 
-use etcd_conditions::{Action, Precondition, Remedy};
 use std::collections::BTreeMap;
 use std::fmt;
 
+use etcd_conditions::{Action, Precondition, Remedy};
 use etcd_launch::SlotName;
 
 use crate::model::offer::{Hostname, PortRange};

@@ -9,6 +9,7 @@ mod properties;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agents::{T0, decide, facts, offer, places, subscribed, target};
 use etcd_launch::{Phase, Refusal, Report, SlotName};
 use etcd_planner::model::event::{
     OperationStatus, OperationVerdict, TaskStatus, TaskVerdict,
@@ -18,8 +19,6 @@ use etcd_planner::model::offer::{ReservationId, ReservedBundle, ReservedFor};
 use etcd_planner::model::state::PlacementStage;
 use etcd_planner::model::target::DiskRequirement;
 use etcd_planner::{Decision, Effect, Event, Model, Target, Timestamp};
-
-use agents::{T0, decide, facts, offer, places, subscribed, target};
 
 /// Offers of these agents for this target, in both orders: the choice must not
 /// depend on it.

@@ -13,8 +13,9 @@ use etcd_planner::model::offer::{
     Bundle, ExecutorId, FrameworkId, Offer, OfferId, ReservedBundle, TaskId,
 };
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{Membership, PersistedState, ReplaceOptions, TargetId};
+use etcd_planner::model::state::{
+    Membership, PersistedState, ReplaceCause, ReplaceOptions, TargetId,
+};
 use etcd_planner::{Event, Model, Target, Timestamp, adopt, plan};
 
 use super::hosts::{Host, Hosts};

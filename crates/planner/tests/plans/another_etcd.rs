@@ -3,8 +3,7 @@
 use etcd_launch::{Phase, PodGeneration, Report};
 use etcd_planner::model::effect::{Effect, EffectId, InFlight, Outcome};
 use etcd_planner::model::programs::{EtcdVersion, Programs};
-use etcd_planner::model::state::Update;
-use etcd_planner::model::state::{SnapshotTaken, UpdateAttempt};
+use etcd_planner::model::state::{SnapshotTaken, Update, UpdateAttempt};
 
 use super::changes::{settle, taken_by_all};
 use super::*;

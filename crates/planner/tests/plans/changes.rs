@@ -3,8 +3,7 @@
 use etcd_launch::TrialVerdict;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::Trial;
-use etcd_planner::model::state::FailureCause;
-use etcd_planner::model::state::FailureOutcome;
+use etcd_planner::model::state::{FailureCause, FailureOutcome};
 
 use super::*;
 use crate::observing::ObserveAt;

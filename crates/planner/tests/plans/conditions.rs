@@ -9,13 +9,12 @@ use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::NoAnswer;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::state::{Volume, VolumeFault};
+use etcd_planner::model::state::{Listing, Volume, VolumeFault};
 
 use super::lost_hosts::{facts, offer_of};
 use super::resizing::{Run, whole};
 use super::*;
 use crate::observing::ObserveAt;
-use etcd_planner::model::state::Listing;
 
 fn conditions(run: &mut Run) -> Vec<Condition> {
     run.model.apply(Event::MasterHeard, run.now);

@@ -3,8 +3,9 @@
 use etcd_planner::Effect;
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::state::Initiator;
-use etcd_planner::model::state::{Membership, Restore, RestoreSource, RestoreStage};
+use etcd_planner::model::state::{
+    Initiator, Membership, Restore, RestoreSource, RestoreStage,
+};
 
 use super::resizing::{Run, whole};
 use super::*;

@@ -6,15 +6,14 @@ use etcd_planner::changes::volumes::save;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{
-    Restore, RestoreSource, RestoreStage, Volume, VolumeFault,
+    Contents, Custody, DataCopy, Listing, Restore, RestoreSource, RestoreStage,
+    Retention, Volume, VolumeBackup, VolumeFault,
 };
 
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;
 use super::*;
 use crate::observing::ObserveAt;
-use etcd_planner::model::state::Retention;
-use etcd_planner::model::state::{Contents, Custody, DataCopy, Listing, VolumeBackup};
 
 const POD: SlotName = SlotName::of(1);
 const OLD_AGENT: u16 = 5;

@@ -1,7 +1,5 @@
 //! Hosts that are lost for good, or that come back as others, while a member is on them.
 
-use etcd_planner::model::state::SlotFields;
-
 use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::health::assess;
@@ -11,8 +9,9 @@ use etcd_planner::model::offer::{
     ReservedPorts,
 };
 use etcd_planner::model::overrides::ForcedStep;
-use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{NewPlace, ReplaceOptions, Replacement, Volume};
+use etcd_planner::model::state::{
+    NewPlace, ReplaceCause, ReplaceOptions, Replacement, SlotFields, Volume,
+};
 
 use super::resizing::{Run, whole};
 use super::*;

@@ -2,16 +2,14 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::{ClusterId, SlotName};
+use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, SaveError};
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::state::RestoreSource;
+use etcd_planner::model::programs::ExecutorProgram;
+use etcd_planner::model::state::{RestoreSource, TargetId, VolumeFault};
 
 use super::hosts::{Host, Hosts};
-use etcd_planner::Event;
-use etcd_planner::model::programs::ExecutorProgram;
-use etcd_planner::model::state::TargetId;
-use etcd_planner::model::state::VolumeFault;
 
 const OLD: u64 = 1;
 const NEW: u64 = 2;

@@ -62,7 +62,6 @@ mod verifying;
 mod witnesses;
 mod wrong_answers;
 
-use etcd_planner::model::state::SlotFields;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -79,7 +78,7 @@ use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::state::{
     Cluster, EndKind, Enrolled, Incarnation, Launch, LaunchEnd, Membership,
-    PersistedState, Placement, PlacementStage, Slot, TargetId, UpdateFailure,
+    PersistedState, Placement, PlacementStage, Slot, SlotFields, TargetId, UpdateFailure,
 };
 use etcd_planner::model::target::{DiskRequirement, Needs, Network};
 use etcd_planner::view::plans::plans;

@@ -6,8 +6,7 @@ use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::state::Initiator;
-use etcd_planner::model::state::{MaintenanceRequest, Paused, ReplaceMethod};
+use etcd_planner::model::state::{Initiator, MaintenanceRequest, Paused, ReplaceMethod};
 use etcd_planner::model::target::DefragmentWhen;
 
 use super::*;

@@ -6,8 +6,7 @@ use etcd_planner::changes::restore::{self, RestoreRefusal};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::{TaskSeen, TaskState};
 use etcd_planner::model::offer::{AgentFacts, Domain};
-use etcd_planner::model::state::MembersPhase;
-use etcd_planner::model::state::Membership;
+use etcd_planner::model::state::{MembersPhase, Membership};
 
 use super::lost_hosts::facts;
 use super::*;

@@ -4,12 +4,9 @@
 use etcd_planner::changes::{replacement, rollout};
 use etcd_planner::health::assess;
 use etcd_planner::model::offer::{Bundle, Domain, Offer, OfferId};
-use etcd_planner::model::state::FailureCause;
-use etcd_planner::model::state::FailureOutcome;
-use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::Update;
 use etcd_planner::model::state::{
-    NewPlace, ReplaceMethod, ReplaceOptions, Resize, ResizeStage, UpdateAttempt,
+    FailureCause, FailureOutcome, NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions,
+    Resize, ResizeStage, Update, UpdateAttempt,
 };
 use etcd_planner::model::target::LaunchConfig;
 

@@ -2,18 +2,15 @@
 
 use etcd_api::next_step::{most_urgent, slow_disk};
 use etcd_conditions::{Code, Pod, Verdict};
-use etcd_launch::Phase;
-use etcd_launch::SlotName;
 use etcd_launch::health::CertificateError;
+use etcd_launch::{Phase, SlotName};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::Update;
-use etcd_planner::model::state::UpdateAttempt;
-use etcd_planner::model::state::VolumeFault;
+use etcd_planner::model::state::{Update, UpdateAttempt, VolumeFault};
 
 use super::ticking::{ONE, Service, Sources, no_leader, only, refused};
 use super::*;

@@ -1,8 +1,7 @@
 //! The quorum guard's decision about removals, and the drain before them.
 
 use etcd_planner::Effect;
-use etcd_planner::model::state::SlotFields;
-use etcd_planner::model::state::{NewPlace, ReplaceOptions};
+use etcd_planner::model::state::{NewPlace, ReplaceOptions, SlotFields};
 
 use super::ticking::{ONE, Service, Sources, answer_of, refused};
 use super::*;

@@ -1,7 +1,6 @@
 //! `pod replace` on three agents and three members: what is done, what is refused, and
 //! what can be taken back.
 
-use etcd_planner::model::state::SlotFields;
 use std::time::Duration;
 
 use etcd_planner::changes::replacement::{self, CancelRefusal, ReplaceRefusal};
@@ -10,8 +9,9 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::AgentFacts;
-use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{NewPlace, ReplaceMethod, ReplaceOptions, Replacement};
+use etcd_planner::model::state::{
+    NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions, Replacement, SlotFields,
+};
 
 use super::changes::settle;
 use super::*;

@@ -2,15 +2,15 @@
 
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
-use etcd_planner::model::state::MembersPhase;
-use etcd_planner::model::state::{Paused, RestoreSource, StopCause, Volume};
+use etcd_planner::model::state::{
+    Initiator, MembersPhase, Paused, RestoreSource, StopCause, Volume,
+};
 use etcd_planner::view::plans::Status;
 use etcd_planner::{Effect, conditions};
 
 use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
 use super::resizing::Run;
 use super::*;
-use etcd_planner::model::state::Initiator;
 
 const AWAY: SlotName = SlotName::of(2);
 const MB: u64 = 1 << 20;

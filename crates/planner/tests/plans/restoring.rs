@@ -1,8 +1,5 @@
 //! Back to a backup, or to the data of the last member.
 
-use etcd_planner::model::state::Initiator;
-use etcd_planner::model::state::MemberData;
-use etcd_planner::model::state::MembersPhase;
 use std::time::Duration;
 
 use etcd_launch::{
@@ -15,8 +12,8 @@ use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
 use etcd_planner::model::state::{
-    EndKind, Enrolled, Incarnation, LaunchEnd, Membership, RestoreSource, RestoreStage,
-    VolumeFault,
+    EndKind, Enrolled, Incarnation, Initiator, LaunchEnd, MemberData, MembersPhase,
+    Membership, RestoreSource, RestoreStage, VolumeFault,
 };
 
 use super::resizing::Run;

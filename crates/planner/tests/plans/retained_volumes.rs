@@ -2,18 +2,16 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SlotName;
-use etcd_planner::changes::volumes::save::VolumeState;
-use etcd_planner::changes::volumes::save::{self, SaveError};
+use etcd_planner::changes::volumes::save::{self, SaveError, VolumeState};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{PlacementStage, Volume};
+use etcd_planner::model::state::{Custody, PlacementStage, Volume};
 
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;
 use super::{NOW, pod};
-use etcd_planner::model::state::Custody;
 
 const POD: SlotName = SlotName::of(1);
 const EARLIER: u64 = 7;

@@ -2,18 +2,18 @@
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
+use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
-use etcd_planner::model::state::MemberData;
-use etcd_planner::model::state::{Paused, RestoreSource, RestoreStage, Volume};
+use etcd_planner::model::state::{
+    Custody, DataCopy, Initiator, MemberData, Paused, RestoreSource, RestoreStage,
+    Volume, VolumeBackup,
+};
 use etcd_planner::view::notes::notes;
 use etcd_planner::{Decision, Effect};
 
 use super::resizing::{Run, whole};
 use super::*;
 use crate::observing::ObserveAt;
-use etcd_planner::model::observation::Observation;
-use etcd_planner::model::state::Initiator;
-use etcd_planner::model::state::{Custody, DataCopy, VolumeBackup};
 
 const MB: u64 = 1 << 20;
 

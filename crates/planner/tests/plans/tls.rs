@@ -2,9 +2,9 @@
 
 use etcd_launch::TlsStage::{self, Off, On, Peers, Prepared};
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
-use etcd_planner::model::state::Update;
-use etcd_planner::model::state::UpdateAttempt;
-use etcd_planner::model::state::{RollingRestart, Rotation, RotationStage};
+use etcd_planner::model::state::{
+    RollingRestart, Rotation, RotationStage, Update, UpdateAttempt,
+};
 use etcd_planner::{Decision, Effect};
 
 use super::changes::settle;

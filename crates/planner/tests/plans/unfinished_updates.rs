@@ -3,8 +3,7 @@
 use etcd_planner::Effect;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::offer::{Offer, OfferId};
-use etcd_planner::model::state::SlotFields;
-use etcd_planner::model::state::{RestoreStage, VolumeFault};
+use etcd_planner::model::state::{RestoreStage, SlotFields, VolumeFault};
 
 use super::resizing::{Run, whole};
 use super::*;

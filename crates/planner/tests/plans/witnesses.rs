@@ -5,14 +5,14 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code};
 use etcd_launch::health::{LinkState, ProcessState};
 use etcd_planner::changes::replacement;
-use etcd_planner::health::assess;
-use etcd_planner::health::member_status;
+use etcd_planner::health::{assess, member_status};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::ExecutorProgram;
-use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::{MaintenanceRequest, ReplaceOptions, Stage};
+use etcd_planner::model::state::{
+    MaintenanceRequest, ReplaceCause, ReplaceOptions, Stage,
+};
 
 use super::ticking::{
     ONE, Service, Sources, answer_of, crashed, no_leader, only, refused,

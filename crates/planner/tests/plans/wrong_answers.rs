@@ -1,8 +1,7 @@
 //! A probe's answer is wrong, once or for a long time.
 
 use etcd_conditions::{Code, Verdict};
-use etcd_planner::health::member_status;
-use etcd_planner::health::quorum;
+use etcd_planner::health::{member_status, quorum};
 use etcd_planner::model::member_status::{MemberStatus, Symptom};
 use etcd_planner::model::observed::MemberSeen;
 

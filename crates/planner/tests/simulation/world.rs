@@ -14,8 +14,7 @@ use etcd_launch::{
 };
 use etcd_planner::commands::plan_commands;
 use etcd_planner::cycle::{self, Shell};
-use etcd_planner::health::member_status;
-use etcd_planner::health::quorum;
+use etcd_planner::health::{member_status, quorum};
 use etcd_planner::model::effect::{Operation, Outcome};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -83,17 +82,17 @@ mod update_table;
 mod updates;
 mod year;
 
-use self::inbox::{Inbox, Input};
-use crate::chance::Chance;
-use crate::digest::Digest;
-use crate::etcd::{Disk, Etcd, Tls, Wal};
-
 pub(crate) use disturbed_view::ViewFault;
 pub(crate) use hidden_faults::HiddenFault;
 pub(crate) use host_away::Row;
 pub(crate) use lies::Lie;
 pub(crate) use meeting_changes::Change;
 pub(crate) use replacement_previews::ReplacementCase;
+
+use self::inbox::{Inbox, Input};
+use crate::chance::Chance;
+use crate::digest::Digest;
+use crate::etcd::{Disk, Etcd, Tls, Wal};
 
 /// What members have at first.
 const FIRST_ETCD: EtcdVersion = EtcdVersion::new(3, 5, 30);

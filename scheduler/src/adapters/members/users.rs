@@ -9,7 +9,6 @@ use super::client::{Client, is_password_change_unsafe};
 use super::snapshots;
 use crate::adapters::credential_file;
 use crate::adapters::secrets::SecretReader;
-
 use crate::state::clock;
 use crate::state::published::{Published, PublishedReceiver};
 

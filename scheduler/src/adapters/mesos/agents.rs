@@ -17,8 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::adapters::mesos::translate::found;
-use crate::adapters::mesos::translate::{agents, agents_page};
+use crate::adapters::mesos::translate::{agents, agents_page, found};
 use crate::state::clock;
 use crate::state::observer::Observer;
 use crate::state::published::{Published, PublishedReceiver};

@@ -42,26 +42,23 @@ mod zookeeper;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use entry::Entry;
+pub(crate) use error::StoreError;
 use etcd_api::status::StandbyStatus;
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{STATE_FORMAT, STATE_LIMIT_BYTES, TargetId};
 use etcd_planner::{PersistedState, Target};
+pub(crate) use fence::{Fence, LockNotHeld};
+use file::FileStore;
+pub(crate) use past::PAST_LIMIT_BYTES;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-
-pub(crate) use entry::Entry;
-pub(crate) use error::StoreError;
-pub(crate) use fence::Fence;
-pub(crate) use fence::LockNotHeld;
-use file::FileStore;
-pub(crate) use past::PAST_LIMIT_BYTES;
-pub(crate) use zookeeper::ZooKeeperPlace;
 pub(crate) use zookeeper::election::{Readiness, holder as this_scheduler};
 pub(crate) use zookeeper::servers::resolve as resolve_zookeeper;
 pub(crate) use zookeeper::standbys::StandbyReport;
 pub(crate) use zookeeper::{
-    LockHolder, REFUSES as ZOOKEEPER_REFUSES, StateAccess, ZooKeeper,
+    LockHolder, REFUSES as ZOOKEEPER_REFUSES, StateAccess, ZooKeeper, ZooKeeperPlace,
 };
 
 /// Name of the store's file in the state directory.

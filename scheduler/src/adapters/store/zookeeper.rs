@@ -22,21 +22,20 @@ mod uptime;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+pub(crate) use credentials::StateAccess;
+use credentials::{Credentials, Line};
+use election::{Lock, Readiness, keep, lock_of, take};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use uptime::Uptime;
 use zookeeper_client::{Acls, Client, CreateMode, Error, OwnedLockClient};
 
 use super::{Fence, StoreError, Table};
 use crate::state::task::spawn_detached;
-pub(crate) use credentials::StateAccess;
-use credentials::{Credentials, Line};
-use election::{Lock, Readiness, keep, lock_of, take};
-use uptime::Uptime;
 
 /// ZooKeeper forgets a scheduler that it has not heard of for so long. The servers may
 /// choose another time, within their limits.

@@ -6,22 +6,19 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use etcd_api::dcos_commands::DcosCommands;
-use etcd_api::routes::Who;
-use serde::Deserialize;
-
 use etcd_api::configurations::{
     ChangePreview, ChangeReason, ChangeRefused, ConfigurationDiff, ConfigurationOptions,
     OptionChange,
 };
+use etcd_api::dcos_commands::DcosCommands;
+use etcd_api::routes::Who;
 use etcd_config::load::{LoadError, abbreviate};
 use etcd_config::{
     Change, GivenOptions, Options, Schedule, Value, changes, redact_document,
 };
-
-use etcd_planner::Model;
-use etcd_planner::PersistedState;
 use etcd_planner::model::state::TargetId;
+use etcd_planner::{Model, PersistedState};
+use serde::Deserialize;
 
 use super::preview;
 use crate::adapters::store::{StoredTarget, option_keys};

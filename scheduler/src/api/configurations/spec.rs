@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
 use etcd_api::ServiceSpec;
 use etcd_api::configurations::{
     CommandSpec, PlacementRule, PodSpec, ResourceSet, ResourceSpec, TaskSpec, VolumeSpec,
@@ -14,6 +12,7 @@ use etcd_config::ServiceOptions;
 use etcd_launch::DATA_DIRECTORY;
 use etcd_planner::Target;
 use etcd_planner::model::target::{DiskRequirement, Network};
+use serde_json::Value;
 
 /// The one kind of pods that we have, and the program that it runs.
 const ETCD: &str = "etcd";

@@ -24,8 +24,8 @@ use etcd_backup::catalog::{
 use etcd_backup::store::{Half, SILENT_FOR};
 use etcd_backup::{BackupError, Known, Manifest, Store, catalog};
 use etcd_config::{BackupOptions, GivenOptions};
-
 use etcd_planner::model::state::{RestoreSource, RestoreStage};
+pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -41,7 +41,6 @@ use crate::adapters::credential_file::Changes;
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoBackup;
 use crate::state::published::Published;
-pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
 const MANIFEST_CACHE_FILE: &str = "backup-manifests.json";

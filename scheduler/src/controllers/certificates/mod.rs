@@ -43,7 +43,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use authorities::{Authority, Leaf, RENEW_AFTER};
 use aws_lc_rs::error::Unspecified;
+use dcos::DcosAuthority;
 use etcd_admin::TlsFiles;
 use etcd_admin::member::ClientIdentity;
 use etcd_api::sealed::KeptAuthority;
@@ -54,27 +56,22 @@ use etcd_launch::certificates::Certificates as ForMember;
 use etcd_launch::{FORMAT, SlotName, write_private};
 use etcd_planner::model::state::Authority as Numbers;
 use etcd_planner::{PersistedState, Target};
+use given::Given;
+pub(crate) use given::validate_given;
+pub(crate) use key_file::Key;
 use rcgen::KeyPair;
+pub(crate) use requests::{NoCertificates, Refusals, Wanted};
 use rustls::ClientConfig;
+use sealing::Sealing;
+pub(crate) use sealing::{KEY_FILE, validate_key};
+pub(crate) use transfer::provided_keys;
+pub(crate) use watching::watch_certificates;
 use x509_parser::certificate::X509Certificate;
 
 use crate::adapters::mesos::framework::mesos_dns_name;
 use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::service_account::ServiceAccount;
 use crate::adapters::store::{Store, StoreError};
-use authorities::{Authority, Leaf, RENEW_AFTER};
-use dcos::DcosAuthority;
-use given::Given;
-use sealing::Sealing;
-
-pub(crate) use given::validate_given;
-pub(crate) use key_file::Key;
-pub(crate) use requests::{NoCertificates, Refusals, Wanted};
-pub(crate) use sealing::KEY_FILE;
-pub(crate) use sealing::validate_key;
-pub(crate) use transfer::provided_keys;
-
-pub(crate) use watching::watch_certificates;
 
 /// For the scheduler's own calls to etcd: the authorities, its certificate, and its key.
 const OWN_FILES: [&str; 3] = ["etcd-authority.crt", "etcd-client.crt", "etcd-client.key"];

@@ -43,8 +43,10 @@ mod unreadable;
 pub(crate) use found::effective;
 use found::{Found, Verdict};
 pub(crate) use preview::{Preview, preview};
-pub(crate) use proposal::{Combination, propose_for, validate_hazards, validate_signer};
-pub(crate) use proposal::{NotProposed, Proposal, judge_quota};
+pub(crate) use proposal::{
+    Combination, NotProposed, Proposal, judge_quota, propose_for, validate_hazards,
+    validate_signer,
+};
 pub(crate) use restored::propose_restored;
 pub(crate) use stored::in_full;
 use stored::{PERMISSION, is_about_the_service, options_of, store_target};

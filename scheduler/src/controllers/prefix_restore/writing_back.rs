@@ -15,7 +15,6 @@ use super::PrefixRestore;
 use crate::adapters::members::breaker::Initiator;
 use crate::controllers::errors::NoKeys;
 use crate::controllers::jobs::Job;
-
 use crate::controllers::keyspace::aside;
 use crate::controllers::keyspace::usage::Fill;
 

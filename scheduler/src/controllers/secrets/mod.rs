@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+pub(crate) use digests::files;
+use digests::{ROOT_PASSWORD, Snapshot};
 use etcd_api::What;
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_config::Options;
 use etcd_planner::model::state::TargetId;
+use history::{Comparison, History};
+use revocation::{Outdated, Revocations};
 use tracing::warn;
 
 use super::context::Context;
 use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::store::{Entry, Store, StoreError, this_scheduler};
-pub(crate) use digests::files;
-use digests::{ROOT_PASSWORD, Snapshot};
-use history::{Comparison, History};
-use revocation::{Outdated, Revocations};
 
 const KEY: &str = "secret-digests";
 

@@ -6,9 +6,12 @@ mod recovery;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(crate) use copy::StateCopy;
+use copy::{Encrypted, SavedState};
 use etcd_backup::BackupError;
 use etcd_backup::store::StateCopyId;
 use etcd_config::Options;
+pub(crate) use recovery::newest_readable;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -22,9 +25,6 @@ use crate::adapters::mesos::adoption::LostState;
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::state::clock;
 use crate::state::published::Published;
-pub(crate) use copy::StateCopy;
-use copy::{Encrypted, SavedState};
-pub(crate) use recovery::newest_readable;
 
 const KEY: &str = "installation";
 /// Finds a copy that was deleted or damaged.

@@ -16,21 +16,18 @@ use etcd_api::keys::PrefixOrder;
 use etcd_backup::Manifest;
 use etcd_launch::verification::{DataSeen, Verified};
 use etcd_launch::{ClusterId, MemberId};
-use etcd_planner::Event;
-use etcd_planner::Timestamp;
 use etcd_planner::model::state::Cluster;
+use etcd_planner::{Event, Timestamp};
 use futures_util::stream::BoxStream;
 use mesos_v1::v1;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
-
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, advance, sleep};
 
 use super::*;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::client::tests::Etcd;
-
 use crate::controllers::jobs::Job;
 use crate::samples;
 use crate::state::clock::Clock;

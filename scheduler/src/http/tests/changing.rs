@@ -1,14 +1,12 @@
 //! `PUT /v1/configurations/target`, with a loop that does what the event loop does
 //! with it.
 
-use etcd_planner::model::state::FailureCause;
-use etcd_planner::model::state::FailureOutcome;
 use std::sync::Mutex;
 
 use etcd_launch::TlsStage;
 use etcd_planner::Event;
 use etcd_planner::model::programs::Programs;
-use etcd_planner::model::state::{TargetId, UpdateFailure};
+use etcd_planner::model::state::{FailureCause, FailureOutcome, TargetId, UpdateFailure};
 
 use super::*;
 use crate::adapters::store::StoredTarget;

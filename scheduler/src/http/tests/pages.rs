@@ -1,8 +1,6 @@
 //! Endpoints, state, health, status, metrics.
 
-use etcd_planner::model::state::FailureCause;
-use etcd_planner::model::state::FailureOutcome;
-use etcd_planner::model::state::UpdateFailure;
+use etcd_planner::model::state::{FailureCause, FailureOutcome, UpdateFailure};
 use etcd_planner::model::target::{Network, VirtualNetwork};
 
 use super::*;

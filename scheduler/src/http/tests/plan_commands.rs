@@ -2,9 +2,7 @@
 
 use etcd_planner::commands::plan_commands;
 use etcd_planner::model::plan_command::PlanCommand;
-use etcd_planner::model::state::FailureCause;
-use etcd_planner::model::state::FailureOutcome;
-use etcd_planner::model::state::UpdateFailure;
+use etcd_planner::model::state::{FailureCause, FailureOutcome, UpdateFailure};
 
 use super::*;
 

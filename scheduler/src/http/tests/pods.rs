@@ -2,8 +2,7 @@
 
 use etcd_planner::changes::pause::PauseRefusal;
 use etcd_planner::changes::replacement::{CancelRefusal, ReplaceRefusal};
-use etcd_planner::model::state::Initiator;
-use etcd_planner::model::state::{NewPlace, Paused, ReplaceOptions};
+use etcd_planner::model::state::{Initiator, NewPlace, Paused, ReplaceOptions};
 use etcd_planner::words::WouldLoseQuorum;
 
 use super::*;

@@ -1,6 +1,5 @@
 //! Compares two published states of the service and turns differences into events.
 
-use etcd_planner::model::state::MembersPhase;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_api::events::What;
@@ -9,11 +8,10 @@ use etcd_conditions::Code;
 use etcd_launch::{MemberId, Phase, SlotName};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::quorum;
-use etcd_planner::model::observed::TaskState;
-use etcd_planner::model::observed::{MesosLink, TaskSeen};
+use etcd_planner::model::observed::{MesosLink, TaskSeen, TaskState};
 use etcd_planner::model::state::{
-    Cluster, EndKind, Launch, Membership, PersistedState, Placement, PlacementStage,
-    Slot, Stage, StopCause,
+    Cluster, EndKind, Launch, MembersPhase, Membership, PersistedState, Placement,
+    PlacementStage, Slot, Stage, StopCause,
 };
 use etcd_planner::words::Cause;
 

@@ -3,8 +3,9 @@
 use etcd_launch::{Phase, Report};
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen, TaskState};
 use etcd_planner::model::offer::{ReservationId, TaskId};
-use etcd_planner::model::state::RestartRequest;
-use etcd_planner::model::state::{AvoidedAgent, EndKind, Enrolled, LaunchEnd, Volume};
+use etcd_planner::model::state::{
+    AvoidedAgent, EndKind, Enrolled, LaunchEnd, RestartRequest, Volume,
+};
 use etcd_planner::{Model, WaitingReason};
 
 use super::narrator::*;

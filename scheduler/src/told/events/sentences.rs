@@ -9,7 +9,6 @@ use etcd_api::events::What;
 use etcd_conditions::{Code, Severity};
 use etcd_launch::SlotName;
 use etcd_planner::health::alarms::megabytes;
-
 use predicates::Predicate;
 
 /// Which of several situations an event is about, where its JSON is the same for all of them.

@@ -10,8 +10,6 @@
 //! they name. That is what etcd expects after a crash, and a member that was removed before can neither vote nor lead.
 //! Once they have a quorum, they tell who all members are. Members without a volume are replaced.
 
-use crate::model::state::ClusterInput;
-use crate::model::state::Initiator;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +25,9 @@ use crate::model::offer::{Hostname, Offer};
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::programs::EtcdVersion;
-use crate::model::state::{Departure, Volume};
 use crate::model::state::{
-    Enrolled, Launch, Membership, PersistedState, Placement, Slot, TargetId,
+    ClusterInput, Departure, Enrolled, Initiator, Launch, Membership, PersistedState,
+    Placement, Slot, TargetId, Volume,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;

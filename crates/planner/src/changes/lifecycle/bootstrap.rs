@@ -3,9 +3,6 @@
 //! etcd derives all IDs from the token and the initial members' peer URLs. They are stored before the first launch, so
 //! no crash can lead to a second cluster under the same IDs. An attempt that fails is cleared away as a whole.
 
-use crate::model::state::ClusterInput;
-use crate::model::state::MembersPhase;
-use crate::model::state::Restore;
 use etcd_config::DeployStrategy;
 use etcd_launch::{ClusterId, ClusterToken, InitialMember, Phase, SlotName};
 
@@ -15,7 +12,10 @@ use crate::health::{quorum, quorum_loss};
 use crate::members::giving_up;
 use crate::model::finding::Reason;
 use crate::model::overrides::PlanName;
-use crate::model::state::{Incarnation, Membership, RestoreSource, Slot, StopCause};
+use crate::model::state::{
+    ClusterInput, Incarnation, MembersPhase, Membership, Restore, RestoreSource, Slot,
+    StopCause,
+};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 

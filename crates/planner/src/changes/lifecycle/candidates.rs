@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use etcd_conditions::{Action, Candidate, Condition, Pod};
 
-use super::advice;
-use super::choice;
 use super::selection::Doubt;
+use super::{advice, choice};
 use crate::changes::agents;
 use crate::copies::{self, Access, KnownCopy, Location, Ranking};
 use crate::model::Model;

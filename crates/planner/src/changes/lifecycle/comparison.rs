@@ -2,19 +2,16 @@
 //!
 //! No member is launched on a volume before that. [Readers](crate::changes::volumes::readers) report what each one has.
 
-use crate::model::state::ClusterInput;
 use etcd_launch::{ClusterId, SlotName};
 
 use super::choice::{self, Step};
-use super::selection;
-use super::slots;
-
+use super::{selection, slots};
 use crate::copies::{self, Access, Ranking, Volume};
 use crate::floor::stopping;
 use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::finding::Reason;
-use crate::model::state::{Holds, Initiator, Slot, StopCause};
+use crate::model::state::{ClusterInput, Holds, Initiator, Slot, StopCause};
 use crate::turn::draft::Draft;
 
 /// Notes the cluster of each volume in a member slot, as its executor or its etcd has reported it.

@@ -4,8 +4,6 @@
 //! From then on it is an ordinary restore. A failed check is not stored: the service stays absent, and the check is
 //! repeated, so a repaired store or changed options need no further command.
 
-use crate::model::state::ClusterInput;
-use crate::model::state::RestoreRequest;
 use std::time::Duration;
 
 use etcd_config::LATEST_BACKUP;
@@ -13,7 +11,9 @@ use etcd_launch::SlotName;
 
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::state::{Initiator, Lifecycle, PersistedState, RestoreSource};
+use crate::model::state::{
+    ClusterInput, Initiator, Lifecycle, PersistedState, RestoreRequest, RestoreSource,
+};
 use crate::model::target::Target;
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;

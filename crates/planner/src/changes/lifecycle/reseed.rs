@@ -1,23 +1,21 @@
 //! Finds the copy that `reseed POD` means, and records the request.
 
-use crate::model::state::ClusterInput;
-use crate::model::state::MemberData;
-use crate::model::state::RestoreRequest;
 use std::time::Duration;
 
 use etcd_launch::health::REPORT_INTERVAL;
 use etcd_launch::{SlotName, SupersededIdentity};
 
-use super::choice;
 use super::selection::Doubt;
-use super::slots;
+use super::{choice, slots};
 use crate::changes::replacement;
 use crate::changes::restore::RestoreRefusal;
 use crate::changes::restore::staging::Verdict;
 use crate::copies::{self, Access, KnownCopy, Ranking, idle};
 use crate::health::links;
 use crate::model::Model;
-use crate::model::state::{PersistedState, Restore};
+use crate::model::state::{
+    ClusterInput, MemberData, PersistedState, Restore, RestoreRequest,
+};
 use crate::turn::draft::Draft;
 
 /// An executor has reported whether its etcd has loaded the data within this time.

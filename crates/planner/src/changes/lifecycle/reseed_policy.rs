@@ -1,6 +1,5 @@
 //! `service.reseed_after`: the one case in which the scheduler gives up a formed cluster unasked.
 
-use crate::model::state::RestoreRequest;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -12,7 +11,7 @@ use crate::changes::restore::{judge_member, judge_unsaved};
 use crate::copies::{self, Access, KnownCopy, Location};
 use crate::health::{other_clusters, quorum};
 use crate::model::Model;
-use crate::model::state::{Initiator, PersistedState, Slot, VolumeFault};
+use crate::model::state::{Initiator, PersistedState, RestoreRequest, Slot, VolumeFault};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 

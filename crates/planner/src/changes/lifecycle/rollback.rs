@@ -6,12 +6,10 @@
 //! | are stopping | starts them again on their untouched data |
 //! | have all stopped | reseeds from the newest former data on a host that is up |
 
-use crate::model::state::ClusterInput;
-use crate::model::state::MemberData;
-use crate::model::state::MembersPhase;
 use std::cmp::Reverse;
 
 use etcd_conditions::{Action, PlanCommand, Remedy};
+use etcd_launch::volume_jobs::KeptData;
 
 use super::choice::{self, Step};
 use super::fencing;
@@ -19,9 +17,10 @@ use crate::copies;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::state::{PersistedState, Restore, RestoreStage, Slot};
+use crate::model::state::{
+    ClusterInput, MemberData, MembersPhase, PersistedState, Restore, RestoreStage, Slot,
+};
 use crate::turn::draft::Draft;
-use etcd_launch::volume_jobs::KeptData;
 
 /// Returns whether there was anything to roll back. `why` becomes the plan's error.
 pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {

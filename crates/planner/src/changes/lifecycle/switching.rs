@@ -1,8 +1,5 @@
 //! Checks the source of a restore or reseed, and decides when the members stop for it.
 
-use crate::model::state::ClusterInput;
-use crate::model::state::MemberData;
-use crate::model::state::RestoreRequest;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -17,7 +14,10 @@ use crate::copies::{self, Access};
 use crate::health::quorum;
 use crate::members::launch_config;
 use crate::model::effect::Effect;
-use crate::model::state::{PersistedState, Restore, RestoreSource, Slot};
+use crate::model::state::{
+    ClusterInput, MemberData, PersistedState, Restore, RestoreRequest, RestoreSource,
+    Slot,
+};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 

@@ -11,9 +11,8 @@ use crate::members::giving_up;
 use crate::members::removal::DueRemovals;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::state::Departure;
 use crate::model::state::{
-    Membership, PersistedState, ReplaceMethod, Replacement, Slot, StopCause,
+    Departure, Membership, PersistedState, ReplaceMethod, Replacement, Slot, StopCause,
 };
 use crate::places::giving_back;
 use crate::turn::draft::Draft;

@@ -1,14 +1,14 @@
 //! The old member stops and is given up. `members/joining.rs` then removes it, and adds its successor.
 
-use crate::model::state::LossCause;
-use crate::model::state::ReplaceInput;
 use etcd_launch::SlotName;
 
 use super::{give_up, is_up, obstacle};
 use crate::floor::stopping;
 use crate::health::{member_list, quorum, quorum_loss};
 use crate::members::giving_up;
-use crate::model::state::{Membership, ReplaceMethod, Slot, StopCause};
+use crate::model::state::{
+    LossCause, Membership, ReplaceInput, ReplaceMethod, Slot, StopCause,
+};
 use crate::turn::draft::Draft;
 use crate::words::{StopWouldCostQuorum, WaitingReason};
 

@@ -25,8 +25,6 @@ mod strategy;
 pub(crate) mod stuck_learner;
 mod validation;
 
-use crate::model::state::Initiator;
-use crate::model::state::ReplaceInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -40,8 +38,8 @@ pub use self::validation::{CancelRefusal, ReplaceRefusal, validate, validate_can
 use crate::changes::pause;
 use crate::floor::priority::Priority;
 use crate::model::state::{
-    Membership, PersistedState, ReplaceCause, ReplaceMethod, ReplaceOptions,
-    ReplaceRequest, Replacement, Slot,
+    Initiator, Membership, PersistedState, ReplaceCause, ReplaceInput, ReplaceMethod,
+    ReplaceOptions, ReplaceRequest, Replacement, Slot,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;

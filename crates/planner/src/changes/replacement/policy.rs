@@ -1,8 +1,8 @@
 //! `service.replace_after`.
 
-use etcd_launch::SlotName;
-
 use std::time::Duration;
+
+use etcd_launch::SlotName;
 
 use super::{cancel, has_begun, request_now, validate};
 use crate::floor::priority::Priority;

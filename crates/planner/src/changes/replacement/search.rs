@@ -1,6 +1,5 @@
 //! The step of a replacement that has no strategy yet: it looks at offers until one can be stored.
 
-use crate::model::state::ReplaceInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -8,7 +7,7 @@ use etcd_launch::SlotName;
 use super::strategy::{self, Choice, Refusal, Strategy, Wait};
 use super::{SEARCH_TIMEOUT, facts, give_up, is_up, join_first, obstacle, preview};
 use crate::health::member_list;
-use crate::model::state::{ReplaceCause, ReplaceRequest};
+use crate::model::state::{ReplaceCause, ReplaceInput, ReplaceRequest};
 use crate::places::offers_refused;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};

@@ -1,10 +1,9 @@
 //! Tells executors which jobs to do on their volumes, and takes in their reports.
 
-use crate::model::state::MembersPhase;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
-use etcd_launch::volume_jobs::{VolumeReport, VolumeRequest};
+use etcd_launch::volume_jobs::{Release, VolumeReport, VolumeRequest};
 
 use super::{saving, staging};
 use crate::changes::lifecycle::rollback;
@@ -12,11 +11,10 @@ use crate::changes::volumes::export;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::state::{Lifecycle, SwitchStep};
+use crate::model::state::{Lifecycle, MembersPhase, SwitchStep};
 use crate::model::time::Timestamp;
 use crate::places::release_guard::{self, ReleasePermit, Subject, Voters};
 use crate::turn::draft::Draft;
-use etcd_launch::volume_jobs::Release;
 
 /// Executors report changes by themselves, so this only makes up for lost messages.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);

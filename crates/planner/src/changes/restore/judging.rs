@@ -1,6 +1,5 @@
 //! Judges requests to restore a backup, and to begin anew with the data of a member.
 
-use crate::model::state::MembersPhase;
 use std::time::Duration;
 
 use etcd_launch::{Phase, SlotName};
@@ -14,7 +13,7 @@ use crate::health::{assess, links, quorum, quorum_loss, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::Reason;
-use crate::model::state::{Lifecycle, Restore, Slot, SwitchStep};
+use crate::model::state::{Lifecycle, MembersPhase, Restore, Slot, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Members that restore a backup form a cluster within seconds.

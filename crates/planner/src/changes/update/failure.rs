@@ -1,12 +1,11 @@
 //! How an update fails. A failure is persisted with its cause, and keeps every other member from being changed.
 
-use crate::model::state::FailureCause;
-use crate::model::state::UpdateInput;
 use etcd_launch::SlotName;
 
 use super::{apply, changed_options, moving};
 use crate::changes::upgrade;
 use crate::members::launch_config;
+use crate::model::state::{FailureCause, UpdateInput};
 use crate::model::target::LaunchConfig;
 use crate::turn::draft::Draft;
 

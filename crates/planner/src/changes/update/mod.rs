@@ -34,15 +34,13 @@ mod resize;
 pub(crate) mod rolling;
 pub(crate) mod trial;
 
-use crate::model::state::UpdateInput;
-use crate::model::state::UpdateStage;
 use etcd_launch::SlotName;
 
 pub(crate) use self::plan::{Plan, why_stopped};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::state::Slot;
+use crate::model::state::{Slot, UpdateInput, UpdateStage};
 use crate::places::amounts;
 use crate::turn::draft::Draft;
 

@@ -1,6 +1,5 @@
 //! The state `Moving`: `replacement/` gives the pod a new member, and the update follows how that goes.
 
-use crate::model::state::UpdateInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -10,7 +9,9 @@ use super::{apply, failure, is_misplaced};
 use crate::changes::replacement::{self, stuck_learner};
 use crate::health::quorum;
 use crate::members::launch_config;
-use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions, UpdateFailure};
+use crate::model::state::{
+    NewPlace, ReplaceCause, ReplaceOptions, UpdateFailure, UpdateInput,
+};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::words::Cause;

@@ -1,6 +1,5 @@
 //! The state `Observing`: a voter runs with the new configuration, and either proves healthy or fails.
 
-use crate::model::state::UpdateInput;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -9,7 +8,7 @@ use super::{apply, failure};
 use crate::health::{links, member_list, quorum};
 use crate::members::launch_config;
 use crate::model::member_status::{Gap, MemberStatus};
-use crate::model::state::Slot;
+use crate::model::state::{Slot, UpdateInput};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 

@@ -1,6 +1,5 @@
 //! The plan `update`: which members are due, what holds them back, and what operators see.
 
-use crate::model::state::UpdateInput;
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
 
@@ -11,7 +10,9 @@ use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::state::{PersistedState, ReplaceCause, ReplaceOptions, Slot, Slots};
+use crate::model::state::{
+    PersistedState, ReplaceCause, ReplaceOptions, Slot, Slots, UpdateInput,
+};
 use crate::model::target::{LaunchConfig, Target};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;

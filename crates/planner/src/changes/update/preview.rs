@@ -1,6 +1,5 @@
 //! A dry run of the plans `update` and `switch-tls` on a copy of the persisted state, in which every step succeeds.
 
-use crate::model::state::ClusterInput;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{MemberId, SlotName};
@@ -14,7 +13,7 @@ use crate::health::assess;
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::state::{Enrolled, Membership, Slot};
+use crate::model::state::{ClusterInput, Enrolled, Membership, Slot};
 use crate::model::target::LaunchConfig;
 use crate::places::placing::fit;
 

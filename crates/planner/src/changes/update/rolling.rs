@@ -4,8 +4,6 @@
 //! the member is told to stop for it. So a member that crashes during an update restarts with
 //! its old launch configuration, and a bad change reaches one member only.
 
-use crate::model::state::UpdateInput;
-use crate::model::state::UpdateRestart;
 use etcd_launch::SlotName;
 
 use super::trial::{self, TrialPermit, Tried};
@@ -18,7 +16,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::member_status::Gap;
 use crate::model::overrides::PlanName;
-use crate::model::state::{PersistedState, Slot, StopCause};
+use crate::model::state::{PersistedState, Slot, StopCause, UpdateInput, UpdateRestart};
 use crate::model::target::LaunchConfig;
 use crate::places::amounts;
 use crate::procedure::{Next, Procedure};

@@ -5,7 +5,6 @@
 //! ([`etcd_launch::trial`]). Its messages can be lost, and are not recorded. After a
 //! restart the scheduler asks again.
 
-use crate::model::state::UpdatePermit;
 use std::time::Duration;
 
 use etcd_config::hide_url_passwords;
@@ -20,7 +19,7 @@ use crate::model::finding::Standing;
 use crate::model::observed::{TaskState, Trial};
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
-use crate::model::state::Slot;
+use crate::model::state::{Slot, UpdatePermit};
 use crate::model::target::LaunchConfig;
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;

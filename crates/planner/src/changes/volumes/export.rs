@@ -16,7 +16,6 @@ use crate::model::state::{
     DataCopy, Export, Listing, MembersPhase, Owner, PersistedState, ReplacedCluster,
     Upload, Volume, VolumeBackup,
 };
-
 use crate::turn::draft::Draft;
 
 /// Executors report within seconds of their launch. Later, the copies that are known have to do.

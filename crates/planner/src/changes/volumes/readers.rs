@@ -22,7 +22,6 @@ use crate::model::event::{TaskStatus, TaskVerdict};
 use crate::model::inventory::{Reader, ReaderTask};
 use crate::model::observed::TaskState;
 use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
-
 use crate::model::state::{Failures, Holds, Placement, VolumeFault};
 use crate::turn::draft::Draft;
 

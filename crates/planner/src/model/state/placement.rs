@@ -1,8 +1,7 @@
 //! Places on agents: reservations and volumes.
 
-use serde::{Deserialize, Serialize};
-
 use etcd_launch::ClusterId;
+use serde::{Deserialize, Serialize};
 
 use crate::model::offer::{
     AgentId, Attributes, BaseReservation, Bundle, Disk, DiskKind, Domain, Hostname,

@@ -10,10 +10,8 @@ use crate::model::offer::{AgentId, Offer};
 use crate::model::refusal::OfferRefusal;
 use crate::model::state::{PersistedState, Placement};
 use crate::model::target::Target;
-use crate::places::amounts;
-use crate::places::constraints;
 use crate::places::constraints::Spot;
-use crate::places::fallback;
+use crate::places::{amounts, constraints, fallback};
 use crate::turn::draft::Draft;
 
 type Refusals = BTreeMap<AgentId, OfferRefusal>;

@@ -1,9 +1,9 @@
 //! What a plan counts as complete although it was not done: an operator forced the step, or the
 //! scheduler gave up.
 
-use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use std::collections::BTreeSet;
 
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::SlotName;
 
 use super::{maintenance, needs_recovery};

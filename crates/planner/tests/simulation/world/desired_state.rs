@@ -1,7 +1,6 @@
 //! No decision drops a restart, pause or update that has not been carried out.
 
-use etcd_planner::model::state::FailureCause;
-use etcd_planner::model::state::{Slot, StopCause};
+use etcd_planner::model::state::{FailureCause, Slot, StopCause};
 use etcd_planner::{Model, PersistedState};
 
 pub(super) fn check(model: &Model, next: &PersistedState) -> Result<(), String> {

@@ -1,6 +1,5 @@
 //! Faults that neither Mesos nor a member's client port shows, and what executors report of them.
 
-use etcd_planner::model::state::MembersPhase;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
@@ -9,7 +8,7 @@ use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::event::TaskStatus;
 use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
-use etcd_planner::model::state::{NewPlace, ReplaceOptions};
+use etcd_planner::model::state::{MembersPhase, NewPlace, ReplaceOptions};
 
 use super::sources::Source;
 use super::{TaskPhase, World};

@@ -1,6 +1,5 @@
 //! Each operation with a host that goes off before it or in one of its phases. The operator follows only the remedies.
 
-use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeSet;
 
 use etcd_launch::{ClusterId, SlotName, TlsStage};
@@ -8,7 +7,7 @@ use etcd_planner::commands::judging::Command;
 use etcd_planner::health::quorum;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{ReplaceOptions, RestoreStage};
+use etcd_planner::model::state::{MembersPhase, ReplaceOptions, RestoreStage};
 
 use super::World;
 

@@ -2,14 +2,13 @@
 //!
 //! The world knows which cluster came after which, and what each disk has. The scheduler has to find that out.
 
-use etcd_planner::model::state::MemberData;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_conditions::Action;
 use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId};
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::offer::ReservationId;
-use etcd_planner::model::state::{Membership, PersistedState};
+use etcd_planner::model::state::{MemberData, Membership, PersistedState};
 
 use super::{Agent, World};
 use crate::etcd::Wal;

@@ -3,12 +3,10 @@
 use etcd_launch::SlotName;
 use etcd_planner::Event;
 use etcd_planner::changes::replacement;
-use etcd_planner::health::assess;
-use etcd_planner::health::member_status;
+use etcd_planner::health::{assess, member_status};
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::ReplaceCause;
-use etcd_planner::model::state::ReplaceOptions;
+use etcd_planner::model::state::{ReplaceCause, ReplaceOptions};
 
 use super::World;
 

@@ -8,10 +8,9 @@ use etcd_planner::health::assess;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::model::state::MembersPhase;
-use etcd_planner::model::state::ReplaceCause;
 use etcd_planner::model::state::{
-    EndKind, MaintenanceRequest, Membership, NewPlace, Placement, ReplaceOptions, Slot,
+    EndKind, MaintenanceRequest, MembersPhase, Membership, NewPlace, Placement,
+    ReplaceCause, ReplaceOptions, Slot,
 };
 use etcd_planner::model::versions;
 

@@ -6,13 +6,11 @@
 
 use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
-use etcd_planner::health::member_status;
-use etcd_planner::health::quorum;
+use etcd_planner::health::{member_status, quorum};
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::MembersPhase;
-use etcd_planner::model::state::ReplaceOptions;
+use etcd_planner::model::state::{MembersPhase, ReplaceOptions};
 
 use super::World;
 

@@ -43,7 +43,8 @@ pub(crate) struct ReplacementCase {
 impl ReplacementCase {
     /// The lengths of the lists have no common factor, so 840 seeds in a row have each combination.
     pub(crate) fn of_seed(seed: u64) -> Self {
-        use {SpareAgent::*, Twist::*};
+        use SpareAgent::*;
+        use Twist::*;
         let (members, force) = by_seed(
             seed,
             &[

@@ -1,14 +1,12 @@
 //! Stand-ins for the jobs of executors and for the backup store during a restore, and the property that
 //! replaced data is deleted only after it is saved.
 
-use etcd_planner::model::state::MemberData;
-use etcd_planner::model::state::MembersPhase;
 use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_planner::changes::restore::preview::{self, SafetyBackup};
 use etcd_planner::model::offer::{ExecutorId, ReservationId};
-use etcd_planner::model::state::VolumeFault;
+use etcd_planner::model::state::{MemberData, MembersPhase, VolumeFault};
 
 use super::shut_out::OBEDIENT;
 use super::*;

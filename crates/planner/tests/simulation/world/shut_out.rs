@@ -5,8 +5,7 @@ use etcd_launch::LogPosition;
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observed::NoAnswer;
-use etcd_planner::model::state::MemberData;
-use etcd_planner::model::state::MembersPhase;
+use etcd_planner::model::state::{MemberData, MembersPhase};
 
 use super::*;
 

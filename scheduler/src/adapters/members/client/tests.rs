@@ -1,12 +1,11 @@
 //! On real etcd, from `ETCD_TEST_BIN_DIR` or PATH.
 
-use etcd_planner::model::state::Update;
 use std::path::PathBuf;
 use std::process::Stdio;
 
 use etcd_launch::EtcdVersion;
 use etcd_planner::Event;
-use etcd_planner::model::state::{UnmanagedMember, UpdateAttempt};
+use etcd_planner::model::state::{UnmanagedMember, Update, UpdateAttempt};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};

@@ -1,9 +1,8 @@
 //! A launch order as Mesos wants it.
 
-use etcd_launch::LaunchSpec;
 use etcd_launch::certificates::SELF_SIGNED_FILE;
 use etcd_launch::verification::VerifyBackup;
-use etcd_launch::{EtcdProgram, FORMAT};
+use etcd_launch::{EtcdProgram, FORMAT, LaunchSpec};
 use etcd_planner::model::effect::LaunchOrder;
 use etcd_planner::model::observed::Verification;
 use etcd_planner::model::offer::AgentId;

@@ -1,12 +1,12 @@
 //! The upgrade of the frozen state of release 1.7.0.
 
-use etcd_planner::model::state::Membership;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::{fs, io};
 
 use etcd_config::load::Origin;
 use etcd_config::{GivenOptions, Options};
+use etcd_planner::model::state::Membership;
 use serde_json::{Value, json};
 
 use crate::adapters::artifacts::KeptPrograms;

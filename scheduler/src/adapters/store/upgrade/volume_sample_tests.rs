@@ -7,8 +7,7 @@ use etcd_planner::{Model, PersistedState};
 use serde_json::{Value, json};
 
 use crate::adapters::store::upgrade::state::{Entries, convert};
-use crate::release_1_7_0 as release;
-use crate::samples;
+use crate::{release_1_7_0 as release, samples};
 
 fn sample(name: &str) -> Value {
     serde_json::from_slice(&release::read(name)).unwrap()

@@ -9,7 +9,6 @@ use etcd_backup::catalog::BackupKind;
 use etcd_launch::volume_jobs::DATABASE_ONLY;
 use etcd_launch::{ClusterId, EtcdVersion, SlotName};
 use etcd_planner::Event;
-
 use etcd_planner::model::state::{Export, VolumeBackup};
 use tokio::time::timeout;
 use tracing::warn;

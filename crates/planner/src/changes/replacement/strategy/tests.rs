@@ -45,7 +45,9 @@ fn plain(voters: usize) -> Facts {
 }
 
 fn all_facts() -> Vec<Facts> {
-    use {Health::*, NewPlace::*, OtherAgent::*};
+    use Health::*;
+    use NewPlace::*;
+    use OtherAgent::*;
     const BOTH: &[bool] = &[false, true];
     let own = [
         OwnAgent::Volume,

@@ -1,10 +1,9 @@
-use crate::model::state::Slots;
-use etcd_launch::PodIndex;
-use etcd_launch::SlotName;
 use std::collections::BTreeSet;
 
+use etcd_launch::{PodIndex, SlotName};
+
 use super::*;
-use crate::model::state::{ReplaceCause, ReplaceOptions};
+use crate::model::state::{ReplaceCause, ReplaceOptions, Slots};
 
 const POD: PodIndex = PodIndex(1);
 const OLD: Timestamp = Timestamp(1);

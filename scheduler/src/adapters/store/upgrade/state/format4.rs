@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::LogPosition;
 use etcd_launch::volume_jobs::KeptData;
-use etcd_launch::{ClusterId, MemberId, SupersededIdentity};
+use etcd_launch::{ClusterId, LogPosition, MemberId, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -7,14 +7,10 @@ use etcd_launch::health::Diagnostics;
 use etcd_launch::{
     ClusterId, EtcdSigns, LogPosition, OpenFiles, Refusal, SlotName, TlsStage,
 };
-use etcd_planner::Event;
-use etcd_planner::Timestamp;
 use etcd_planner::model::adoption::{NotAdopted, TaskFound};
 use etcd_planner::model::effect::{Effect, Operation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
-use etcd_planner::model::task_list::{LabelledTask, TaskList};
-
 use etcd_planner::model::observed::{
     CertificateSeen, CertificatesSeen, HashSeen, TaskEnd,
 };
@@ -23,9 +19,11 @@ use etcd_planner::model::offer::{
 };
 use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::model::state::{
-    Cluster, Membership, RestoreSource, Rotation, RotationStage, Volume, VolumeFault,
+    Cluster, Membership, Resize, ResizeStage, RestoreSource, Rotation, RotationStage,
+    Volume, VolumeFault,
 };
-use etcd_planner::model::state::{Resize, ResizeStage};
+use etcd_planner::model::task_list::{LabelledTask, TaskList};
+use etcd_planner::{Event, Timestamp};
 
 use super::scenario::{PODS, Scenario, placement};
 use crate::api::conditions;

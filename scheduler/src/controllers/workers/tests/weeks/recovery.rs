@@ -1,15 +1,14 @@
 //! Stands in for the planner and the executors: retained volumes, full restores and adoptions.
 
 use etcd_backup::unpacking::Unpacker;
-use etcd_planner::model::state::Initiator;
-use etcd_planner::model::state::VolumeBackup;
-use etcd_planner::model::state::{Restore, RestoreStage, Volume};
+use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::model::state::{
+    Custody, DataCopy, Initiator, Restore, RestoreStage, Volume, VolumeBackup,
+};
 use etcd_planner::view::volumes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::*;
-use etcd_planner::changes::volumes::save::VolumeState;
-use etcd_planner::model::state::{Custody, DataCopy};
 
 impl World {
     async fn archive_of(&self, id: &str) -> Vec<Bytes> {
