@@ -112,7 +112,7 @@ async fn fill(mut client: Client) -> Result<()> {
     let (started, mut random) = (Instant::now(), vec![0; 1 << 20]);
     fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
     random.iter_mut().for_each(|byte| *byte = b'a' + *byte % 16);
-    let mut values = random.chunks_exact(VALUE_BYTES).cycle();
+    let mut values = random.as_chunks::<VALUE_BYTES>().0.iter().cycle();
     for first in (0..KEYS).step_by(PUTS_AT_ONCE) {
         let puts =
             (first..first + PUTS_AT_ONCE)

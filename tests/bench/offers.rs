@@ -4,7 +4,6 @@
 //! API over HTTP, and ignores all calls but `SUBSCRIBE` and `DECLINE`. It redirects the search for an
 //! earlier service to a real master.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -178,7 +177,7 @@ async fn handle_call(
         }
         let stream =
             futures_util::stream::unfold(events.subscribe(), async |mut events| {
-                Some((Ok::<_, Infallible>(events.recv().await.ok()?), events))
+                Some((Ok::<_, !>(events.recv().await.ok()?), events))
             });
         let headers = [
             ("mesos-stream-id", "stream"),

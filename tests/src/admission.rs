@@ -39,6 +39,7 @@ impl Admitted {
         let _door = DOOR.lock().unwrap_or_else(PoisonError::into_inner);
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let started = Instant::now();
+        #[expect(clippy::missing_spin_loop, reason = "`idle_share` sleeps")]
         while RUNNING.load(Ordering::Relaxed) >= ALWAYS_FOR_EACH_CORE * cores
             && idle_share().is_some_and(|share| share < IDLE_SHARE)
             && started.elapsed() < PATIENCE

@@ -1,8 +1,6 @@
 //! Who may import whom: the table of ARCHITECTURE.md, held against what
 //! `cargo metadata` says.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,5 @@
 //! Imports run one way: a module uses only those below it in its table of ARCHITECTURE.md.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -44,7 +44,6 @@ pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Byt
 
 /// Passes on each piece only when another one, or the end, has followed it without an error. A reader that knows the
 /// length can then never have all of a stream that fails.
-#[must_use]
 pub fn hold_back_end<Piece: AsRef<[u8]> + Send + 'static>(
     pieces: Pieces<Piece>,
 ) -> Pieces<Piece> {

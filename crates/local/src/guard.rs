@@ -6,7 +6,6 @@
 //! such things between fork and exec is unsafe; a program that does them and then
 //! executes the real one is not, and it keeps the process id.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -19,10 +18,7 @@ use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal, set
 /// With `die_with` the program gets SIGKILL when the *thread* that started it ends.
 /// `die_with` is the parent's process id: if that is no longer our parent, it died
 /// before the wish could be made, and nothing is executed.
-pub fn become_guarded(
-    die_with: Option<i32>,
-    command: &[OsString],
-) -> io::Result<Infallible> {
+pub fn become_guarded(die_with: Option<i32>, command: &[OsString]) -> io::Result<!> {
     let Some((program, arguments)) = command.split_first() else {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,

@@ -5,7 +5,6 @@
 //! only after a delay. It also caches NXDOMAIN, as a resolver in front of them may.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs;
 use std::io;
@@ -37,7 +36,7 @@ const SCALED_NEGATIVE_TTL: Duration = Duration::from_secs(2);
 const ADDRESS: [u8; 4] = [0, 1, 0, 1];
 
 /// Answers until the socket fails.
-pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<Infallible> {
+pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<!> {
     let socket = UdpSocket::bind((listen, PORT)).await?;
     let mut tasks = discovery::poll(master, PUBLICATION_DELAY, PUBLICATION_DELAY)?;
     let mut question = [0; LONGEST_MESSAGE];

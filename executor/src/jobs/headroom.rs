@@ -1,7 +1,6 @@
 //! Keeps a job from taking the memory and disk space of the member in the same container. Mesos kills the
 //! whole container at either limit.
 
-use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -78,7 +77,7 @@ fn disk_shortage(data: &Path, volume_bytes: u64) -> io::Result<Option<&'static s
 
 /// Flushes growing files in small steps. One large flush would hold up the member's WAL on the same disk,
 /// and dirty pages count against the memory limit.
-pub(crate) async fn keep_flushing(files: &[PathBuf]) -> Infallible {
+pub(crate) async fn keep_flushing(files: &[PathBuf]) -> ! {
     loop {
         for path in files {
             if let Ok(file) = tokio::fs::File::open(path).await {

@@ -1,7 +1,6 @@
 //! Does the jobs of [`etcd_launch::volume_jobs`] beside the member, and reports them.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -64,15 +63,15 @@ struct Worker<'a> {
     applied: Cell<Option<(PathBuf, i64)>>,
 }
 
-/// Never returns. Must be awaited on the main thread, see [`crate::etcd_process`].
+/// Must be awaited on the main thread, see [`crate::etcd_process`].
 pub(crate) async fn run(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
     directories: &Directories,
     requests: watch::Receiver<VolumeRequest>,
-) -> Infallible {
+) -> ! {
     let Some(spec) = spec else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     let worker = Worker {
         spec,
@@ -109,7 +108,7 @@ async fn follow<Wanted>(
     progress: &Progress,
     work: impl AsyncFn(Wanted) -> Result<(), JobState>,
     clean_up: impl AsyncFn(),
-) -> Infallible {
+) -> ! {
     loop {
         let wanted = pick(&requests.borrow_and_update());
         let id = wanted.as_ref().map(|(id, _)| id.clone());
@@ -133,7 +132,7 @@ async fn follow<Wanted>(
                 }
                 None => {}
             }
-            std::future::pending::<Infallible>().await
+            std::future::pending::<!>().await
         };
         let is_other = |request: &VolumeRequest| pick(request).map(|(id, _)| id) != id;
         let replaced = async { requests.wait_for(is_other).await.is_ok() };
@@ -281,7 +280,7 @@ impl Worker<'_> {
         &self,
         handle: &ExecutorHandle,
         mut requests: watch::Receiver<VolumeRequest>,
-    ) -> Infallible {
+    ) -> ! {
         let (mut stages, mut exports) =
             (self.stage.0.subscribe(), self.export.0.subscribe());
         loop {

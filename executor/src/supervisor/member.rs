@@ -1,6 +1,5 @@
 //! All runs of the member in one container: start, watch, restart, stop.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -397,7 +396,7 @@ impl<R: Reporter> Member<'_, R> {
             Box::pin(super::silent_peers::follow(&url, tls.as_ref(), publish));
         let tidy_up = async {
             aside_removal::once_it_votes(self.data(), &client).await;
-            std::future::pending::<Infallible>().await
+            std::future::pending::<!>().await
         };
         let end = tokio::select! {
             never = follow_log => match never {},

@@ -3,7 +3,6 @@
 //! The launch spec has only the position from before the launch. But an older copy can take
 //! the place of the data at any time, and etcd may be started again on it years later.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_admin::EtcdError;
@@ -23,7 +22,7 @@ pub(crate) async fn follow(
     connect: impl AsyncFn() -> Result<MemberClient, EtcdError>,
     note_serves: impl Fn(bool),
     reached: &mut Option<LogPosition>,
-) -> Infallible {
+) -> ! {
     let mut is_rejected = false;
     loop {
         let looked = match connect().await {

@@ -5,7 +5,6 @@
 //! (`streamReader.decodeLoop` in rafthttp).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_admin::member::TlsFiles;
@@ -25,7 +24,7 @@ pub(super) async fn follow(
     client_url: &str,
     tls: Option<&TlsFiles>,
     publish: impl Fn(BTreeSet<MemberId>),
-) -> Infallible {
+) -> ! {
     let mut followers = Followers::default();
     loop {
         sleep(READ_EVERY).await;

@@ -1,6 +1,5 @@
 //! Sends the scheduler a [`HealthReport`] at once, at regular intervals, when a link changes, and on request.
 
-use std::convert::Infallible;
 use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -26,7 +25,7 @@ pub(crate) async fn run(
     spec: Option<&LaunchSpec>,
     data: &Path,
     findings: &LogFindings,
-) -> Infallible {
+) -> ! {
     let mut changes = reporter.links.subscribe();
     changes.mark_changed();
     let identity = spec.map(|spec| &spec.identity);

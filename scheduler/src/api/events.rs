@@ -1,6 +1,5 @@
 //! `/v1/events`: the list of what happened, and the same as it happens.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::extract::rejection::QueryRejection;
@@ -116,7 +115,7 @@ fn stream_to(follower: Option<Follower>, pod: Option<String>, state: ApiState) -
 fn sent(
     follower: Follower,
     pod: Option<String>,
-) -> impl Stream<Item = Result<sse::Event, Infallible>> {
+) -> impl Stream<Item = Result<sse::Event, !>> {
     stream::unfold((follower, pod), |(mut follower, pod)| async move {
         let before = follower.newest_sequence();
         let page = follower.next().await;

@@ -179,7 +179,6 @@ mod tests {
 
     #[tokio::test]
     async fn an_event_stream_ends_with_its_token() {
-        use std::convert::Infallible;
         use std::time::Duration;
 
         use axum::response::sse::{Event, Sse};
@@ -190,9 +189,8 @@ mod tests {
         std::fs::write(file.path(), "read:0123456789abcdef").unwrap();
         let access =
             Arc::new(Access::from_file(file.path(), RevokedSecrets::default()).unwrap());
-        let endless = async || {
-            Sse::new(futures_util::stream::pending::<Result<Event, Infallible>>())
-        };
+        let endless =
+            async || Sse::new(futures_util::stream::pending::<Result<Event, !>>());
         let router = axum::Router::new()
             .route("/v1/events", axum::routing::get(endless))
             .layer(axum::middleware::from_fn_with_state(access, check));

@@ -5,7 +5,6 @@
 //! liveness checks get through, whatever others do from the same host. If all are busy, the new
 //! connection waits for its turn: it may be an agent that fetches programs, beside many open pages.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
@@ -146,7 +145,7 @@ async fn answer(
         let answer = service.call(request.map(|body| DrainOnDrop(Body::new(body))));
         async move {
             let answer = answer.await?;
-            Ok::<_, Infallible>(answer.map(|body| Counted {
+            Ok::<_, !>(answer.map(|body| Counted {
                 body,
                 _answering: answering,
             }))

@@ -84,7 +84,6 @@ enum InitError {
 
 impl Init {
     /// Prints what it checks and writes. Exits with 1 after a failed check.
-    #[must_use]
     pub(crate) fn run(&self, options_file: Option<&Path>) -> ExitCode {
         // One TLS provider for the whole process; a second call would only say so.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();

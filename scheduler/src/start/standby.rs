@@ -1,6 +1,5 @@
 //! What a standby does while it waits for the lock: it rehearses a takeover, and reports the result.
 
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -51,7 +50,7 @@ pub(super) async fn serve(
     place: ZooKeeperPlace,
     login: Option<MesosLogin>,
     readiness: watch::Sender<Readiness>,
-) -> Result<Infallible, StartError> {
+) -> Result<!, StartError> {
     let (doors, url) = match Doors::open(&started.options, credentials.tls.clone()).await
     {
         Ok(doors) => {

@@ -213,7 +213,7 @@ mod tests {
         let time = |text: &str| Duration::from_millis(text.parse().unwrap());
         let letters: Vec<char> = deed.chars().collect();
         let value = |letter: char| letter.to_digit(10).map(u64::from);
-        let answer = |letter: char| Some(letter == '+').filter(|_| answered.is_some());
+        let answer = |letter: char| answered.is_some().then_some(letter == '+');
         let deed = match letters[..] {
             ['p', new] => Deed::Put(value(new).unwrap()),
             ['g', seen] => Deed::Get(value(seen)),

@@ -1,7 +1,5 @@
 //! The system tests of `make test`. They are a binary of their own, so that it need not compile the others.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod compare_decisions;
 mod coverage;
 #[path = "../system/mission.rs"]

@@ -1,8 +1,6 @@
 //! The whole system on real Mesos. One program, so that Cargo links once, and tests run side
 //! by side: each has its own Mesos cluster on its own addresses, and mostly waits.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod a_while;
 mod addresses;
 mod adoption;

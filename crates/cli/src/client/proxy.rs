@@ -80,7 +80,8 @@ mod tests {
                 .https("http://me:secret@p:3128")
                 .all("http://q:80/")
                 .no("10.0.0.0/8")
-                .build();
+                .build_strict()
+                .unwrap();
             let variables = |name: &str| match name {
                 "https_proxy" => Some("http://me:secret@p:3128".to_owned()),
                 "ALL_PROXY" => Some("http://q:80/".to_owned()),

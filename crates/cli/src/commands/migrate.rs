@@ -244,7 +244,7 @@ async fn import(
 const HEARTBEAT: &[&str] = &["v1", "migration", "heartbeat"];
 
 /// Keeps `debug dismiss-migration` from ending the warning. The migration does not depend on it.
-async fn send_heartbeats(client: &Client) -> std::convert::Infallible {
+async fn send_heartbeats(client: &Client) -> ! {
     loop {
         let _ = client.ask(&Request::post(HEARTBEAT)).await;
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;

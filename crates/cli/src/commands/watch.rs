@@ -73,7 +73,7 @@ pub(crate) async fn plan(
                 heard = Some(Instant::now());
                 let may_be_uninstall =
                     name == "deploy" && client.dcos_service().is_some();
-                completed = Some(plan).filter(|_| complete > 0 && may_be_uninstall);
+                completed = (complete > 0 && may_be_uninstall).then_some(plan);
             }
             // Cosmos deletes the app as soon as the plan of an uninstall is complete.
             Err(Failure::Refused(refusal))

@@ -3,7 +3,6 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -158,8 +157,7 @@ pub fn archive(etcd: &EtcdBinaries, cache: &Path) -> Result<PathBuf> {
         .into_iter()
         .chain(etcd.etcdutl())
     {
-        let mut file = fs::File::open(&binary).or_cannot("read", &binary)?;
-        io::copy(&mut file, &mut digest).or_cannot("read", &binary)?;
+        digest.update(fs::read(&binary).or_cannot("read", &binary)?);
     }
     let directory =
         cache.join(format!("packed-{}", hex::encode(&digest.finalize()[..8])));

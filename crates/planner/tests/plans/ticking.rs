@@ -152,7 +152,7 @@ impl Service {
             client_check: Some(Ok(())),
             serves_executor: None,
             links: PeerLinks::default(),
-            executor: Some(diagnostics).filter(|_| !self.is_master_silent),
+            executor: (!self.is_master_silent).then_some(diagnostics),
         };
         for (learner, _) in self
             .model

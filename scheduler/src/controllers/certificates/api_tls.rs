@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use etcd_conditions::{Action, Code, Condition, Remedy};
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -175,6 +176,7 @@ fn load(
     let pair = read(certificate, key)?;
     let own_key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes())
         .map_err(|why| Unusable::new(KEY, key.display(), why))?;
+    let provider = Arc::new(aws_lc_rs::default_provider());
     let mut client_cas = Vec::new();
     let verifier = match clients {
         None => WebPkiClientVerifier::no_client_auth(),
@@ -183,15 +185,22 @@ fn load(
             client_cas = reading::certificates_in(&reading::file(CLIENT_CA, path)?);
             authorities.add_parsable_certificates(ders(&client_cas));
             // Clients with a token need no certificate.
-            WebPkiClientVerifier::builder(Arc::new(authorities))
-                .allow_unauthenticated()
-                .build()
-                .map_err(|why| Unusable::new(CLIENT_CA, path.display(), why))?
+            WebPkiClientVerifier::builder_with_provider(
+                Arc::new(authorities),
+                Arc::clone(&provider),
+            )
+            .allow_unauthenticated()
+            .build()
+            .map_err(|why| Unusable::new(CLIENT_CA, path.display(), why))?
         }
     };
-    let config = ServerConfig::builder()
-        .with_client_cert_verifier(Arc::clone(&verifier))
-        .with_single_cert(ders(&pair.certificates), own_key)
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| {
+            builder
+                .with_client_cert_verifier(Arc::clone(&verifier))
+                .with_single_cert(ders(&pair.certificates), own_key)
+        })
         .map_err(|why| Unusable::new(CERTIFICATE, certificate.display(), why))?;
     Ok(Loaded {
         certificates: pair.certificates,
@@ -210,7 +219,6 @@ mod tests {
 
     #[test]
     fn files_as_people_save_them() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key] =
             ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
@@ -241,7 +249,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_renewed_certificate_is_served() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key] =
             ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
@@ -288,7 +295,6 @@ mod tests {
 
     #[test]
     fn an_expired_certificate_is_a_condition() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key] =
             ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
@@ -313,7 +319,6 @@ mod tests {
 
     #[tokio::test]
     async fn clients_are_known_by_their_certificates() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key, clients] = ["cert.pem", "key.pem", "clients.pem"]
             .map(|name| directory.path().join(name));

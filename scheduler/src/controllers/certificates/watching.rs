@@ -231,7 +231,9 @@ pub(super) fn valid_for(pem: &str) -> Option<time::Duration> {
 /// one.
 pub(super) fn handshake(shown: Option<(&str, &str)>) -> Option<ClientConfig> {
     let provider = Arc::clone(CryptoProvider::get_default()?);
-    let config = ClientConfig::builder()
+    let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .ok()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Anyone(provider)));
     let Some((certificate, key)) = shown else {

@@ -19,7 +19,6 @@ pub(crate) struct NewSecret {
 
 impl NewSecret {
     /// Exits with 71 if it cannot be generated or printed.
-    #[must_use]
     pub(crate) fn run(&self) -> ExitCode {
         let secret = if self.backup_key {
             let (name, key) = etcd_backup::generate_key();

@@ -1,7 +1,6 @@
 //! One watch of all keys. Memory holds at most two segments: if the store is slower, the watch is closed.
 //! It resumes from etcd's history if a member can afford that, and otherwise at the current revision.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -118,10 +117,7 @@ impl Recorder {
     }
 
     /// Watches the best member but the last one, until that fails and all that it sent is stored.
-    async fn record(
-        &self,
-        last_pod: &mut Option<SlotName>,
-    ) -> Result<Infallible, NoBackup> {
+    async fn record(&self, last_pod: &mut Option<SlotName>) -> Result<!, NoBackup> {
         let config = self.repository.config();
         // The watch continues where the segments end.
         self.repository.wait_for_fetch().await;
@@ -150,7 +146,7 @@ impl Recorder {
 }
 
 impl Session<'_> {
-    async fn run(&self) -> Result<Infallible, Ended> {
+    async fn run(&self) -> Result<!, Ended> {
         let Err(mut ended) = Box::pin(self.catch_up()).await;
         while let Ended::Overtaken
         | Ended::TooFarBehind(_)
@@ -181,7 +177,7 @@ impl Session<'_> {
         })
     }
 
-    async fn catch_up(&self) -> Result<Infallible, Ended> {
+    async fn catch_up(&self) -> Result<!, Ended> {
         let first = self.checkpoint().await?;
         let head = self.stored_head().unwrap_or_else(|| start_at(first));
         let bytes = self.check_backlog(head.revision, first.revision).await?;
@@ -233,7 +229,7 @@ impl Session<'_> {
         head: Head,
         first: Checkpoint,
         backlog_bytes: u64,
-    ) -> Result<Infallible, Ended> {
+    ) -> Result<!, Ended> {
         let max_bytes = self.recorder.max_change_bytes();
         let (watch, permit) = self
             .client
@@ -263,7 +259,7 @@ impl Session<'_> {
         current: i64,
         mut watch: Watch,
         mut permit: Permit,
-    ) -> Result<Infallible, Ended> {
+    ) -> Result<!, Ended> {
         let mut changes = buffer.subscribe();
         let mut head = buffer.borrow().head.revision;
         loop {
@@ -298,7 +294,7 @@ impl Session<'_> {
     async fn keep_baselines(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
-    ) -> Result<Infallible, Ended> {
+    ) -> Result<!, Ended> {
         let mut last: Option<(Instant, u64)> = None;
         loop {
             let budget = self.recorder.backlog_budget();
@@ -336,7 +332,7 @@ impl Session<'_> {
     async fn keep_checking(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
-    ) -> Result<Infallible, Ended> {
+    ) -> Result<!, Ended> {
         let mut auth_asked: Option<Instant> = None;
         while self.is_configured() {
             if auth_asked.is_none_or(|at| at.elapsed() >= ASK_AUTH_EVERY) {
@@ -377,7 +373,7 @@ fn start_at(checkpoint: Checkpoint) -> Head {
 }
 
 /// After a pause, reading on would make the member load all that was written meanwhile.
-async fn detect_pause() -> Result<Infallible, Ended> {
+async fn detect_pause() -> Result<!, Ended> {
     loop {
         let started = Instant::now();
         sleep(CHECKPOINT_EVERY).await;

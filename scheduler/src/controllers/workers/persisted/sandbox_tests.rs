@@ -67,7 +67,7 @@ fn open(directory: PathBuf, faults: AgentFaults) -> Result<SandboxFiles, Sandbox
         let hiccup =
             faults
                 .hiccups
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                     left.checked_sub(1)
                 });
         let content = match &faults.broken_download {
