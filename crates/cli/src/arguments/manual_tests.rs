@@ -146,8 +146,11 @@ fn every_link_resolves_with_its_anchor() {
 }
 
 fn argument_table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
+    // In the order of `--help`.
+    let mut arguments: Vec<&Arg> = arguments.filter(|it| it.get_id() != "help").collect();
+    arguments.sort_by_key(|it| (!it.is_positional(), it.get_display_order()));
     let rows: String = arguments
-        .filter(|it| it.get_id() != "help")
+        .into_iter()
         .map(|argument| {
             let mut help = argument
                 .get_help()
