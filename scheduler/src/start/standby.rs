@@ -23,11 +23,12 @@ use crate::adapters::store::{
     Readiness, StandbyReport, StateAccess, Store, StoreError, ZOOKEEPER_REFUSES,
     ZooKeeperPlace,
 };
+use crate::controllers::certificates;
 use crate::controllers::options::brought;
 use crate::controllers::options::etcd_choice::Served;
 use crate::controllers::options::options_in_use::{self, NotProposed, Started};
 use crate::controllers::secrets::ActiveSecrets;
-use crate::controllers::{certificates, workers};
+use crate::controllers::workers;
 use crate::http::standby::{self, LockState};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
