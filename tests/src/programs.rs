@@ -10,9 +10,10 @@ use etcd_local::setup::{self, etcd::EtcdBinaries};
 /// Cargo puts test programs into `deps/` below the others.
 pub fn own_directory() -> Result<PathBuf> {
     let own = std::env::current_exe().context("where this program lies is unknown")?;
+    // Cargo leaves a test in `build/PACKAGE/HASH/out` below the directory of the binaries.
+    let is_test = own.parent().is_some_and(|parent| parent.ends_with("out"));
     own.ancestors()
-        .skip(1)
-        .find(|directory| !directory.ends_with("deps"))
+        .nth(if is_test { 5 } else { 1 })
         .map(Path::to_owned)
         .context("this program does not lie in a target directory")
 }
