@@ -20,16 +20,16 @@ struct Packages {
     what: &'static str,
     /// One installation after the other.
     steps: &'static [&'static [&'static str]],
-    /// Python code that every start runs first.
+    /// Python code that every start runs first, also during the installation.
     runs_first: &'static str,
     /// Fails if something is missing.
     check: &'static str,
 }
 
 /// The C part of its parser does not compile with Python 3.11 and later. Without it, the
-/// package uses the same code in Python.
+/// package uses the same code in Python. The parser's `setup.py` needs `imp.load_source`, which Python 3.12 has removed.
 const PYMESOS: Packages = Packages {
-    directory: "pymesos-0.3.15-2",
+    directory: "pymesos-0.3.15-3",
     what: "pymesos",
     steps: &[
         &["http-parser==0.9.0"],
@@ -40,7 +40,9 @@ const PYMESOS: Packages = Packages {
             "pymesos==0.3.15",
         ],
     ],
-    runs_first: "",
+    runs_first: "import runpy, sys, types\n\
+                 load = lambda name, path: types.SimpleNamespace(**runpy.run_path(path))\n\
+                 sys.modules['imp'] = types.SimpleNamespace(load_source=load)\n",
     check: "import pymesos",
 };
 
@@ -274,15 +276,6 @@ fn ensure(
 fn install(packages: &Packages, environment: &Path) -> Result<()> {
     let log = environment.join("install.log");
     make_environment(environment, &log)?;
-    for step in packages.steps {
-        let mut command = Command::new(environment.join("bin/pip"));
-        command
-            .args(["install", "--no-deps", "--disable-pip-version-check"])
-            .args(*step)
-            // A compiler that does nothing leaves out optional parts in C.
-            .env("CC", "true");
-        run(command, "install Python packages", INSTALL_LIMIT, &log)?;
-    }
     let python = |code: &str| {
         let mut command = Command::new(environment.join("bin/python"));
         command.args(["-W", "ignore", "-c", code]);
@@ -296,6 +289,15 @@ fn install(packages: &Packages, environment: &Path) -> Result<()> {
     ] {
         let file = Path::new(directory.trim()).join(name);
         fs::write(&file, text).or_cannot("write", &file)?;
+    }
+    for step in packages.steps {
+        let mut command = Command::new(environment.join("bin/pip"));
+        command
+            .args(["install", "--no-deps", "--disable-pip-version-check"])
+            .args(*step)
+            // A compiler that does nothing leaves out optional parts in C.
+            .env("CC", "true");
+        run(command, "install Python packages", INSTALL_LIMIT, &log)?;
     }
     python(packages.check).map(drop)
 }
