@@ -4,6 +4,11 @@
 //!
 //! The request for a restore may instead end with a [`UserChoice`], which is no part of an id.
 
+use clap::ValueEnum;
+use clap::builder::PossibleValue;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use etcd_keys::rewriting::Leases;
 
 /// Stands for the id of the newest backup.
@@ -15,7 +20,8 @@ pub const UNLEASED: &str = "_unleased";
 const USERS: &str = "_users-";
 
 /// Whose users and roles a restored cluster gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
 pub enum UserChoice {
     /// The users and roles of the cluster that the restore replaces.
     Current,
@@ -38,6 +44,17 @@ impl UserChoice {
     pub fn parse(word: &str) -> Option<Self> {
         let all = [UserChoice::Current, UserChoice::Backup];
         all.into_iter().find(|choice| choice.as_str() == word)
+    }
+}
+
+/// The derive would add a list of the variants' doc comments to `--help`.
+impl ValueEnum for UserChoice {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[UserChoice::Current, UserChoice::Backup]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(self.as_str().into())
     }
 }
 

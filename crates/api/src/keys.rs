@@ -4,8 +4,6 @@ pub use etcd_keys::report::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::asks::{Given, arg};
-
 /// The media type of answers with one [`KeyLine`] in each line.
 pub const LINES: &str = "application/x-ndjson";
 
@@ -86,41 +84,5 @@ pub fn size(bytes: u64) -> String {
         0..10_000 => format!("{bytes} B"),
         10_000..10_240_000 => format!("{} kB", bytes.div_ceil(1 << 10)),
         _ => crate::summary::bytes(bytes),
-    }
-}
-
-/// Whether a request for a prefix restore wants the keys that had a lease.
-#[must_use]
-pub fn restores_leased_keys(given: &Given) -> bool {
-    let implying = [
-        arg::WITH_LEASED,
-        arg::DROP_ENDED_LEASES,
-        arg::OVERWRITE_LEASED,
-    ];
-    !given.is_set(arg::SKIP_LEASED) && implying.into_iter().any(|flag| given.is_set(flag))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::asks::CommandId;
-
-    #[test]
-    fn leased_keys_are_restored_only_on_request() {
-        for (flags, expected) in [
-            ("", false),
-            ("delete-new only-missing", false),
-            ("skip-leased", false),
-            ("skip-leased overwrite-leased", false),
-            ("with-leased", true),
-            ("drop-ended-leases", true),
-            ("overwrite-leased", true),
-        ] {
-            let mut given = Given::to(CommandId::RestorePrefix.ask());
-            for flag in flags.split_whitespace() {
-                given = given.with(flag, "true");
-            }
-            assert_eq!(restores_leased_keys(&given), expected, "{flags}");
-        }
     }
 }

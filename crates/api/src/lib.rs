@@ -6,15 +6,14 @@
 //! CLI, Cosmos and years of scripts read them. [`status`] and [`events`] are
 //! our own and have none to keep.
 //!
-//! [`asks`] is the one table of all requests, and [`openapi`] the document that
-//! is made from it and from the types.
+//! [`requests`] has a struct for each request, and [`openapi`] the document that
+//! is made from those and from the responses.
 //!
 //! Everything can be written and read: the scheduler writes, the CLI, the
 //! one-machine mode and the tests read. Readers ignore fields that they do not
 //! know, so a newer scheduler may add some.
 
 pub mod agents;
-pub mod asks;
 pub mod backup_id;
 pub mod backups;
 #[cfg(test)]
@@ -34,8 +33,8 @@ pub mod next_step;
 pub mod openapi;
 pub mod plans;
 pub mod pods;
+pub mod requests;
 pub mod retained_volumes;
-pub mod routes;
 pub mod sealed;
 pub mod snapshot;
 pub mod state_copy;

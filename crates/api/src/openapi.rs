@@ -1,13 +1,16 @@
-//! The OpenAPI document, made from [`crate::asks`] and the types of this crate.
+//! The OpenAPI document, made from [`crate::requests`] and the types of this crate.
 
 use std::collections::BTreeMap;
 
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use crate::asks::{Argument, Ask, Kind, Sent, routes};
 use crate::events::{Event, Missed};
-use crate::routes::{Answer, Content, Method, Who, answer, refuses, says_or_refuses};
+use crate::requests::catalog::{self, RequestInfo};
+use crate::requests::parameters::{Kind, Parameter};
+use crate::requests::route::{
+    Content, Method, Response, Route, Scope, problem, response, text_or_problem,
+};
 
 /// The version of OpenAPI whose schemas are JSON Schema without exceptions.
 const OPENAPI: &str = "3.1.0";
@@ -30,9 +33,10 @@ pub fn document() -> Value {
         .for_serialize()
         .into_generator();
     let mut paths = Map::new();
-    for route in routes() {
+    for request in catalog::all() {
+        let route = &request.route;
         let operations = paths.entry(route.path).or_insert_with(|| json!({}));
-        operations[route.method.as_str()] = operation(route, &mut generator);
+        operations[route.method.as_str()] = operation(request, &mut generator);
     }
     // Told of in words only: OpenAPI cannot say what server-sent events hold.
     generator.subschema_for::<Event>();
@@ -72,18 +76,21 @@ pub fn document() -> Value {
     })
 }
 
-fn operation(route: &Ask, generator: &mut SchemaGenerator) -> Value {
+fn operation(request: &RequestInfo, generator: &mut SchemaGenerator) -> Value {
+    let route = &request.route;
+    let description = request.description.as_str();
+    let summary = description.lines().next().unwrap_or_default();
     let shared: Vec<&SharedAnswer> = SHARED
         .iter()
-        .filter(|shared| (shared.applies)(route))
+        .filter(|shared| (shared.applies)(request))
         .collect();
     let mut answers = Map::new();
-    for own in route.answers {
+    for own in route.responses {
         let same_status = shared
             .iter()
             .map(|shared| shared.answer)
             .filter(|shared| shared.status == own.status);
-        let all: Vec<Answer> = [*own].into_iter().chain(same_status).collect();
+        let all: Vec<Response> = [*own].into_iter().chain(same_status).collect();
         answers.insert(own.status.to_owned(), answer_of(&all, generator));
     }
     for SharedAnswer { name, answer, .. } in shared {
@@ -93,30 +100,30 @@ fn operation(route: &Ask, generator: &mut SchemaGenerator) -> Value {
     }
     let mut operation = json!({
         "tags": [tag(route.path)],
-        "summary": route.summary(),
+        "summary": summary,
         "operationId": operation_id(route),
         "responses": answers,
     });
-    if route.description() != route.summary() {
-        operation["description"] = route.description().into();
+    if description != summary {
+        operation["description"] = description.into();
     }
-    let in_url = route.arguments.iter().filter(|it| it.sent == Sent::Url);
-    let parameters: Vec<Value> = in_url.map(|it| parameter(route, it)).collect();
+    let fields = request.parameters.iter();
+    let parameters: Vec<Value> = fields.map(|field| parameter(route, field)).collect();
     if !parameters.is_empty() {
         operation["parameters"] = parameters.into();
     }
-    if let Some(content) = &route.takes {
+    if let Some(content) = &route.body {
         operation["requestBody"] =
             json!({"required": false, "content": contents(&[*content], generator)});
     }
-    if route.who == Who::Anyone {
+    if route.scope == Scope::Public {
         operation["security"] = json!([]);
     }
     operation
 }
 
 /// `get_v1_pod_pod_status`.
-fn operation_id(route: &Ask) -> String {
+fn operation_id(route: &Route) -> String {
     let words = route
         .path
         .split(|char: char| !char.is_ascii_alphanumeric())
@@ -131,8 +138,8 @@ fn operation_id(route: &Ask) -> String {
 /// An answer that comes from the server around the handlers.
 struct SharedAnswer {
     name: &'static str,
-    answer: Answer,
-    applies: fn(&Ask) -> bool,
+    answer: Response,
+    applies: fn(&RequestInfo) -> bool,
 }
 
 const PAGE_OR_TEXT: &[Content] = &[Content::Other("text/html"), Content::Text];
@@ -140,42 +147,43 @@ const PAGE_OR_TEXT: &[Content] = &[Content::Other("text/html"), Content::Text];
 const SHARED: &[SharedAnswer] = &[
     SharedAnswer {
         name: "BadRequest",
-        answer: refuses("400", "The path, the query or the body is invalid."),
-        applies: |route| has_input(route) && !is_page(route),
+        answer: problem("400", "The path, the query or the body is invalid."),
+        applies: |request| has_input(request) && !is_page(request),
     },
     SharedAnswer {
         name: "Unauthorized",
-        answer: refuses("401", "A token is needed, or this one is not known."),
-        applies: |route| route.who > Who::Anyone && !is_page(route),
+        answer: problem("401", "A token is needed, or this one is not known."),
+        applies: |request| request.route.scope > Scope::Public && !is_page(request),
     },
     SharedAnswer {
         name: "Forbidden",
-        answer: refuses(
+        answer: problem(
             "403",
             "The token's scope is too small, or another site sent the request.",
         ),
-        applies: |route| {
-            (route.who > Who::Readers || route.method != Method::Get) && !is_page(route)
+        applies: |request| {
+            let Route { scope, method, .. } = request.route;
+            (scope > Scope::Read || method != Method::Get) && !is_page(request)
         },
     },
     SharedAnswer {
         name: "NotFound",
-        answer: refuses("404", "The path does not exist."),
-        applies: |route| route.path.contains('{'),
+        answer: problem("404", "The path does not exist."),
+        applies: |request| request.route.path.contains('{'),
     },
     SharedAnswer {
         name: "SlowBody",
-        answer: refuses("408", "The body did not arrive in time."),
-        applies: |route| route.method != Method::Get,
+        answer: problem("408", "The body did not arrive in time."),
+        applies: |request| request.route.method != Method::Get,
     },
     SharedAnswer {
         name: "TooLarge",
-        answer: refuses("413", "The body is too large."),
-        applies: |route| route.method != Method::Get,
+        answer: problem("413", "The body is too large."),
+        applies: |request| request.route.method != Method::Get,
     },
     SharedAnswer {
         name: "Unavailable",
-        answer: says_or_refuses(
+        answer: text_or_problem(
             "503",
             "The scheduler is standing by, stopping, or did not answer in time.",
         ),
@@ -183,7 +191,7 @@ const SHARED: &[SharedAnswer] = &[
     },
     SharedAnswer {
         name: "PageRefused",
-        answer: answer(
+        answer: response(
             "4XX",
             "The input is invalid, the token is missing or too weak, or the object does not exist.",
             PAGE_OR_TEXT,
@@ -192,27 +200,23 @@ const SHARED: &[SharedAnswer] = &[
     },
 ];
 
-fn has_input(route: &Ask) -> bool {
-    route.method != Method::Get
-        || route
-            .arguments
-            .iter()
-            .any(|argument| argument.sent != Sent::Never)
+fn has_input(request: &RequestInfo) -> bool {
+    request.route.method != Method::Get || !request.parameters.is_empty()
 }
 
-fn is_page(route: &Ask) -> bool {
-    route.path.starts_with("/page/")
+fn is_page(request: &RequestInfo) -> bool {
+    request.route.path.starts_with("/page/")
 }
 
 /// One response for answers that have the same status. The first one describes it.
-fn answer_of(answers: &[Answer], generator: &mut SchemaGenerator) -> Value {
+fn answer_of(answers: &[Response], generator: &mut SchemaGenerator) -> Value {
     let bodies: Vec<Content> = answers
         .iter()
-        .flat_map(|answer| answer.body)
+        .flat_map(|answer| answer.bodies)
         .copied()
         .collect();
     json!({
-        "description": answers.first().map(|answer| answer.meaning),
+        "description": answers.first().map(|answer| answer.description),
         "content": contents(&bodies, generator),
     })
 }
@@ -254,22 +258,22 @@ fn tag(path: &str) -> &str {
     }
 }
 
-fn parameter(route: &Ask, argument: &Argument) -> Value {
-    let is_in_path = route.has_in_path(argument);
-    let schema = match argument.kind {
-        Kind::Switch => json!({"type": "boolean"}),
+fn parameter(route: &Route, field: &Parameter) -> Value {
+    let is_in_path = route.has_in_path(field.name);
+    let schema = match &field.kind {
+        Kind::Boolean | Kind::LenientBoolean => json!({"type": "boolean"}),
         Kind::Range(min, max) => {
             json!({"type": "integer", "minimum": min, "maximum": max})
         }
-        Kind::Count | Kind::Since => json!({"type": "integer", "minimum": 0}),
-        Kind::OneOf(words) => json!({"type": "string", "enum": words}),
-        _ => json!({"type": "string"}),
+        Kind::Integer => json!({"type": "integer", "minimum": 0}),
+        Kind::Enum(words) => json!({"type": "string", "enum": words}),
+        Kind::Text => json!({"type": "string"}),
     };
     json!({
-        "name": argument.sent_name(),
+        "name": field.name,
         "in": if is_in_path { "path" } else { "query" },
         "required": is_in_path,
-        "description": argument.help,
+        "description": field.description,
         "schema": schema,
     })
 }
@@ -320,7 +324,10 @@ mod tests {
             let schema = schema.unwrap_or_else(|| panic!("{reference}"));
             assert!(schema["description"].is_string(), "{reference}");
         }
-        let ids: BTreeSet<String> = routes().map(operation_id).collect();
-        assert_eq!(ids.len(), routes().count());
+        let ids: BTreeSet<String> = catalog::all()
+            .iter()
+            .map(|request| operation_id(&request.route))
+            .collect();
+        assert_eq!(ids.len(), catalog::all().len());
     }
 }

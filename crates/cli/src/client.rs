@@ -16,6 +16,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{io, iter};
 
+use etcd_api::requests::ApiRequest;
+use etcd_api::requests::service::GetLiveness;
 use etcd_config::text_file;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
 use reqwest::{Identity, Method, Response, Url, redirect};
@@ -326,6 +328,18 @@ impl Client {
         self.ask(request).await?.parse()
     }
 
+    /// Sends a request of the API, and parses its response.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::read`].
+    pub(crate) async fn call<R: ApiRequest>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        self.read(&Request::of(request)).await
+    }
+
     /// Sends a request whose answer is too large for memory.
     ///
     /// # Errors
@@ -398,7 +412,7 @@ impl Client {
         for base in all.filter(|_| !self.standbys.is_empty()).cloned() {
             let check = self
                 .http
-                .get(Request::get(&["v1", "livez"]).url(&base))
+                .get(Request::of(&GetLiveness {}).url(&base))
                 .timeout(CONNECT_WITHIN.min(self.answer_within));
             checks.spawn(async move {
                 check.send().await.map(|response| (response.status(), base))

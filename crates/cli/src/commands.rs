@@ -1,13 +1,22 @@
-//! One module for each command that needs more than a single request, and the dispatch to them.
+//! The commands of the CLI. Each group has a module with its arguments, what it does and what it prints.
+//!
+//! A command's help is the doc comment of its variant, or else that of the request which the variant holds.
 
+mod accepted;
 mod agents;
 mod backup;
+mod config;
+mod context;
 mod cosmos;
+mod debug;
+mod defragment;
 mod deployment;
+mod describe;
 mod diagnostic;
 mod doctor;
 mod endpoints;
 mod events;
+pub(crate) mod grammar;
 mod health;
 mod history;
 mod key_lines;
@@ -17,7 +26,8 @@ mod migrate;
 mod operation;
 mod output_file;
 mod partial_restore;
-mod plain;
+mod plans;
+mod pods;
 mod reseed;
 mod reservations;
 mod restore;
@@ -25,7 +35,8 @@ mod snapshot;
 mod state;
 mod status;
 mod tls;
-pub(crate) mod update;
+mod uninstall;
+mod update;
 mod usage;
 mod version;
 mod volumes;
@@ -36,317 +47,184 @@ mod wish;
 use std::fs;
 use std::path::PathBuf;
 
-use etcd_api::asks::{CommandId as Id, Given, arg};
-use etcd_api::configurations::{ConfigurationOptions, TargetChange};
+use clap::Subcommand;
+use clap_complete::Shell;
+use etcd_api::requests::agents::ListVolumes;
+use etcd_api::requests::keys::GetUsage;
+use etcd_api::requests::plan_starts::Defragment;
+use etcd_api::requests::service::{GetDoctorReport, GetStatus};
 
-use self::operation::Operation;
+pub(crate) use self::context::{Context, variable};
+use self::grammar::{completion, grammar};
 use self::output_file::interruptible;
 use self::snapshot::cannot_write;
-use self::wait::Waiting;
-use crate::arguments::{Common, completion, grammar};
-use crate::called_as::Call;
-use crate::client::request::{Request, status_request};
-use crate::client::{Client, address, dcos_config};
+use crate::arguments::flags::OutputFile;
 use crate::failure::Failure;
-use crate::output::{Output, overview, pretty, terminal};
+use crate::output::overview;
 
-/// An environment variable. An empty one counts as not set.
-pub(crate) fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Status {
+        #[command(flatten)]
+        request: GetStatus,
+        /// Keep showing the status. A terminal is redrawn every second; a pipe gets the status again after each change.
+        /// Stop with Ctrl-C.
+        #[arg(long)]
+        watch: bool,
+    },
+    /// Check each member and the cluster. Exit code 1 if not healthy.
+    Health,
+    Doctor(GetDoctorReport),
+    /// Show and control plans: deploy, recovery, update and others.
+    #[command(subcommand, alias = "plans")]
+    Plan(plans::PlanCommand),
+    /// Show, restart and replace pods.
+    #[command(subcommand, alias = "pods")]
+    Pod(pods::PodCommand),
+    /// Show what is on each agent, drain agents, or mark them as gone.
+    #[command(subcommand, alias = "agents")]
+    Agent(agents::AgentCommand),
+    /// Show the service's volumes and the data on them.
+    #[command(subcommand, alias = "volumes")]
+    Volume(VolumeCommand),
+    /// Show the members of the cluster.
+    #[command(subcommand, alias = "members")]
+    Member(MemberCommand),
+    #[command(alias = "endpoint")]
+    Endpoints(endpoints::EndpointsArgs),
+    /// Show member certificates, and issue client certificates.
+    #[command(subcommand)]
+    Tls(tls::TlsCommand),
+    Events(events::EventsArgs),
+    #[command(alias = "log")]
+    Logs(logs::LogsArgs),
+    /// Take, show and download backups in the service's store, and inspect them.
+    #[command(subcommand, alias = "backups")]
+    Backup(backup::BackupCommand),
+    Restore(restore::RestoreArgs),
+    Migrate(migrate::MigrateArgs),
+    /// Show or stop what `restore --prefix` does.
+    #[command(subcommand)]
+    PartialRestore(partial_restore::PartialRestoreCommand),
+    Reseed(reseed::ReseedArgs),
+    /// Save a snapshot of the cluster's data.
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Show current and earlier configurations of the service.
+    #[command(subcommand, alias = "configs")]
+    Config(config::ConfigCommand),
+    Describe(describe::DescribeArgs),
+    /// Change options of the service, and control the update.
+    #[command(subcommand)]
+    Update(update::UpdateCommand),
+    Usage(GetUsage),
+    Defragment(Defragment),
+    /// Recover the scheduler's CAs and options.
+    #[command(subcommand)]
+    State(state::StateCommand),
+    /// Save the state of the service in one archive, for example to send it to support.
+    ///
+    /// Keys and values of clients are not in it. Options that are secret are left out.
+    Diagnostic(OutputFile),
+    Uninstall(uninstall::UninstallArgs),
+    /// Pause pods, and show what the scheduler stores and decides.
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
+    /// Show the versions of this CLI, the scheduler and etcd.
+    Version,
+    /// Print the completion for a shell: bash, zsh or fish.
+    Completion {
+        /// The shell.
+        shell: Shell,
+    },
+    /// Write the manual pages.
+    Manual {
+        /// Directory for the pages. It is made if it is missing.
+        directory: PathBuf,
+    },
 }
 
-/// A client for the scheduler that the arguments or the environment name.
-fn connect(common: &Common, call: &Call) -> Result<Client, Failure> {
-    let settings = dcos_config::variables(&variable);
-    let settings = |name: &str| variable(name).or_else(|| settings.get(name).cloned());
-    let address = address::find(common, call, &settings)?;
-    let identity = settings("ETCDFW_CERT_FILE").map(PathBuf::from);
-    Client::new(address, identity.as_deref(), common)
+#[derive(Debug, Subcommand)]
+pub(crate) enum VolumeCommand {
+    List(ListVolumes),
 }
 
-pub(crate) async fn carry_out(
-    common: &Common,
-    given: &Given,
-    call: &Call,
-    output: &Output,
-) -> Result<(), Failure> {
-    let client = || connect(common, call);
-    let waiting = Waiting {
-        plan: given.ask.plan,
-        at_most: common.timeout,
-        json: output.json,
-        verbose: output.verbose,
-        restart: None,
-        operation: None,
-    };
-    let id = match (given.ask.id(), given.required(arg::NAME)) {
-        // As with etcdctl.
-        (Some(Id::Endpoint), "health") => Id::Health,
-        (Some(Id::Endpoint), "status") => Id::Status,
-        (Some(id), _) => id,
-        (None, _) => {
-            return Err(Failure::Usage(format!(
-                "`{}` is no command",
-                given.ask.words
-            )));
+#[derive(Debug, Subcommand)]
+pub(crate) enum MemberCommand {
+    /// List all members: id, pod, role, URL, version.
+    List,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Take a snapshot from a follower, check it and save it to a file.
+    ///
+    /// The file appears only when the snapshot is complete and correct. It contains all data of the cluster, so only its
+    /// owner may read it.
+    Save(OutputFile),
+}
+
+pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), Failure> {
+    let output = context.output;
+    match command {
+        Command::Status { watch: true, .. } => {
+            status::watch(&context.client()?, output).await
         }
-    };
-    match id {
-        Id::Status if given.is_set(arg::WATCH) => status::watch(&client()?, output).await,
-        Id::Status => status::show(&client()?, output).await,
-        Id::PlanStatus if given.optional(arg::PLAN).is_none() => {
-            status::active_plans(&client()?, output).await
-        }
-        Id::Health => show_health(&client()?, output).await,
-        Id::MemberList => {
-            let status = client()?.read(&status_request()).await?;
-            let drawn = |_: &_| overview::members(&status, output.paint);
-            output.data(&overview::member_list(&status), drawn)
-        }
-        Id::Doctor => doctor::run(&client()?, given, &call.typed(), common, output).await,
-        Id::Endpoint if given.is_set(arg::WATCH) => {
-            endpoints::watch(client, given, output).await
-        }
-        Id::PlanWatch => {
-            if common.timeout.is_some()
-                && given.optional(arg::FOR).is_none()
-                && !output.json
-            {
-                eprintln!(
-                    "note: --timeout limits only each request. To limit the watch, use --for"
-                );
-            }
-            watch::plan(&client()?, given, output).await
-        }
-        Id::AgentGone => agents::gone(&client()?, given, output).await,
-        Id::AgentDrain if given.is_set(arg::WAIT) => {
-            agents::drain(&client()?, given, &waiting, output).await
-        }
-        Id::TlsIssue => {
-            interruptible(
-                "certificate",
-                Box::pin(tls::issue(&client()?, given, output)),
-            )
-            .await
-        }
-        Id::TlsExportCa => {
-            interruptible("CA", Box::pin(tls::export(&client()?, given, output))).await
-        }
-        Id::Events if given.is_set(arg::FOLLOW) => {
-            events::follow(&client()?, given, output).await
-        }
-        Id::Events => events::list(&client()?, given, output).await,
-        Id::Logs => logs::show(&client()?, given, output).await,
-        Id::BackupCreate if let Some(pod) = given.optional(arg::RETAINED) => {
-            backup::retained::save(&client()?, pod, given, &waiting, output).await
-        }
-        Id::BackupCreate | Id::BackupImport | Id::BackupVerify => {
-            backup::run(&client()?, given, output).await
-        }
-        Id::BackupDownload | Id::BackupSave => {
-            interruptible("file", Box::pin(backup::save(&client()?, given, output))).await
-        }
-        Id::BackupDelete => backup::delete(&client()?, given, output).await,
-        Id::Restore => restore::restore(&client()?, given, waiting, output).await,
-        Id::BackupDiscardKeptData => restore::discard(&client()?, given, output).await,
-        Id::BackupKeys | Id::BackupGet | Id::BackupDiff => {
-            keys::look(client, given, output).await
-        }
-        Id::BackupHistory => history::show(&client()?, given, output).await,
-        Id::RestorePrefix => partial_restore::run(&client()?, given, output).await,
-        Id::PartialRestoreStatus | Id::PartialRestoreStop => {
-            let restore = client()?.read(&Request::of(given)).await?;
-            output.data(&restore, partial_restore::drawn)
-        }
-        Id::Migrate => Box::pin(migrate::run(&client()?, given, waiting, output)).await,
-        Id::StateRestore => state::restore(&client()?, given, &waiting, output).await,
-        Id::StateIgnore => state::ignore(&client()?, given, &waiting, output).await,
-        Id::Usage => usage::show(&client()?, given, output).await,
-        Id::Reseed => reseed::run(&client()?, given, output).await,
-        Id::SnapshotSave => {
-            interruptible("snapshot", Box::pin(snapshot::save(client, given, output)))
+        Command::Status { .. } => status::show(&context.client()?, output).await,
+        Command::Health => health::show(context).await,
+        Command::Doctor(request) => doctor::run(&request, context).await,
+        Command::Plan(command) => plans::run(command, context).await,
+        Command::Pod(command) => pods::run(command, context).await,
+        Command::Agent(command) => agents::run(command, context).await,
+        Command::Volume(VolumeCommand::List(request)) => {
+            context
+                .show(&request, |list| volumes::format(&list, output.paint))
                 .await
         }
-        Id::Describe => describe(&client()?, given.is_set(arg::ALL), output).await,
-        Id::UpdateStart | Id::UpdateCancel => {
-            let named = common.name.as_ref().map(|name| format!(" --name={name}"));
-            change_options(&client()?, given, call, named, waiting, output).await
+        Command::Member(MemberCommand::List) => {
+            let status = context.client()?.call(&GetStatus {}).await?;
+            let table = |_: &_| overview::members(&status, output.paint);
+            output.data(&overview::member_list(&status), table)
         }
-        Id::UpdatePackageVersions => package_versions(&client()?, output).await,
-        Id::Diagnostic => {
+        Command::Endpoints(args) => endpoints::run(args, context).await,
+        Command::Tls(command) => tls::run(command, context).await,
+        Command::Events(args) if args.follow => {
+            events::follow(&context.client()?, &args, output).await
+        }
+        Command::Events(args) => events::list(&context.client()?, &args, output).await,
+        Command::Logs(args) => logs::show(&context.client()?, &args, output).await,
+        Command::Backup(command) => Box::pin(backup::run(command, context)).await,
+        Command::Restore(args) => Box::pin(restore::run(args, context)).await,
+        Command::Migrate(args) => {
+            let waiting = context.waiting("restore");
+            Box::pin(migrate::run(&context.client()?, &args, waiting, output)).await
+        }
+        Command::PartialRestore(command) => partial_restore::run(command, context).await,
+        Command::Reseed(args) => reseed::run(&context.client()?, &args, output).await,
+        Command::Snapshot(SnapshotCommand::Save(to)) => {
+            interruptible("snapshot", Box::pin(snapshot::save(&to, context))).await
+        }
+        Command::Config(command) => config::run(command, context).await,
+        Command::Describe(args) => describe::run(&context.client()?, &args, output).await,
+        Command::Update(command) => Box::pin(update::run(command, context)).await,
+        Command::Usage(request) => {
+            usage::show(&context.client()?, &request, output).await
+        }
+        Command::Defragment(request) => defragment::run(&request, context).await,
+        Command::State(command) => state::run(command, context).await,
+        Command::Diagnostic(to) => {
             interruptible(
                 "file",
-                Box::pin(diagnostic::save(&client()?, given, output)),
+                Box::pin(diagnostic::save(&context.client()?, &to, output)),
             )
             .await
         }
-        Id::Uninstall => {
-            agree_to_uninstall(given)?;
-            plain::run(&client()?, given, &waiting, output).await
-        }
-        Id::DebugReservations => reservations::run(&client()?, given, output).await,
-        Id::DebugStateRefreshCache => output.print(&pretty(&serde_json::json!({
-            "message": "This scheduler has no cache: it reads its state from its store."
-        }))?),
-        Id::Version => version::show(client(), output).await,
-        Id::Completion => output.print(&completion(given.required(arg::SHELL))?),
-        Id::Manual => {
-            let directory = given.path(arg::DIRECTORY);
-            let made = fs::create_dir_all(directory);
-            let written =
-                made.and_then(|()| clap_mangen::generate_to(grammar(), directory));
-            written.map_err(|why| cannot_write(directory, why))
-        }
-        Id::PlanList
-        | Id::PlanStatus
-        | Id::PlanStart
-        | Id::PlanStop
-        | Id::PlanPause
-        | Id::PlanResume
-        | Id::PlanForceRestart
-        | Id::PlanForceComplete
-        | Id::PodList
-        | Id::PodStatus
-        | Id::PodStatusOfOne
-        | Id::PodInfo
-        | Id::PodRestart
-        | Id::PodReplace
-        | Id::PodReplaceCancel
-        | Id::PodReset
-        | Id::AgentList
-        | Id::VolumeList
-        | Id::AgentDrain
-        | Id::AgentMayDelete
-        | Id::Endpoints
-        | Id::Endpoint
-        | Id::TlsStatus
-        | Id::TlsAuthority
-        | Id::BackupList
-        | Id::BackupShow
-        | Id::BackupAccept
-        | Id::BackupPin
-        | Id::BackupUnpin
-        | Id::ConfigList
-        | Id::ConfigShow
-        | Id::ConfigTarget
-        | Id::ConfigTargetId
-        | Id::ConfigDiff
-        | Id::UpdateStatus
-        | Id::UpdatePause
-        | Id::UpdateResume
-        | Id::UpdateForceComplete
-        | Id::UpdateForceRestart
-        | Id::Defragment
-        | Id::DefragmentFreeSpace
-        | Id::DebugPodPause
-        | Id::DebugPodResume
-        | Id::DebugStateFrameworkId
-        | Id::DebugStateProperties
-        | Id::DebugStateProperty
-        | Id::DebugDismissMigration
-        | Id::StateKept
-        | Id::DebugOffers
-        | Id::DebugPlans
-        | Id::DebugTaskStatuses => plain::run(&client()?, given, &waiting, output).await,
+        Command::Uninstall(args) => uninstall::run(&args, context).await,
+        Command::Debug(command) => debug::run(command, context).await,
+        Command::Version => version::show(context.client(), output).await,
+        Command::Completion { shell } => output.print(&completion(shell)),
+        Command::Manual { directory } => fs::create_dir_all(&directory)
+            .and_then(|()| clap_mangen::generate_to(grammar(), &directory))
+            .map_err(|why| cannot_write(&directory, why)),
     }
-}
-
-async fn show_health(client: &Client, output: &Output) -> Result<(), Failure> {
-    let report = health::judge(&client.read(&status_request()).await?);
-    output.data(&report, |report| health::drawn(report, output.paint))?;
-    match report.healthy {
-        true => Ok(()),
-        false => Err(Failure::NotHealthy),
-    }
-}
-
-/// Changes the options of the service. `named` repeats how the service was named.
-async fn change_options(
-    client: &Client,
-    given: &Given,
-    call: &Call,
-    named: Option<String>,
-    mut waiting: Waiting,
-    output: &Output,
-) -> Result<(), Failure> {
-    if let Some(service) = client.dcos_service() {
-        let typed = call.typed() + &named.unwrap_or_default();
-        cosmos::update(client, service, given, &typed, output, &mut waiting).await?;
-    } else {
-        let answer = client.ask(&update::request(given)?).await?;
-        waiting.operation =
-            answer
-                .parse()
-                .ok()
-                .map(|change: TargetChange| Operation::Update {
-                    options: update::changed_options(&change),
-                    target_id: change.target_id,
-                });
-        output.answer(&answer, |change| {
-            update::told(
-                &change,
-                &update::started(given, &call.typed()),
-                output.paint,
-            )
-        })?;
-    }
-    match given.is_set(arg::WAIT) {
-        true => wait::until_complete(client, &waiting).await,
-        false => Ok(()),
-    }
-}
-
-async fn describe(client: &Client, all: bool, output: &Output) -> Result<(), Failure> {
-    let request = Request::get(&["v1", "configurations", "target", "options"]);
-    if let Some(service) = client.dcos_service()
-        && let Ok(known) = cosmos::describe(client, service).await
-        && let Some(set) = known.user_provided_options
-    {
-        let mut shown = known.resolved_options.filter(|_| all).unwrap_or(set);
-        // The package has no defaults for these.
-        if all && let Ok(current) = client.read::<ConfigurationOptions>(&request).await {
-            for (section, key) in etcd_config::option_table()
-                .filter(|row| !row.has_package_default())
-                .filter_map(|row| row.name.split_once('.'))
-            {
-                let value = &current.options[section][key];
-                let file = serde_json::json!({section: {key: value}});
-                shown = etcd_config::merged(etcd_config::for_package(&file), &shown);
-            }
-            // DC/OS does not know the role that the scheduler has taken from its group.
-            if let Some(role) = current.options["service"]["role"].as_str() {
-                shown = etcd_config::merged(
-                    shown,
-                    &serde_json::json!({"service": {"role": role}}),
-                );
-            }
-        }
-        cosmos::hide_passwords(&mut shown);
-        return output.print(&pretty(&shown)?);
-    }
-    let options: ConfigurationOptions = client.read(&request).await?;
-    let shown = options.given.filter(|_| !all).unwrap_or(options.options);
-    output.print(&pretty(&shown)?)
-}
-
-async fn package_versions(client: &Client, output: &Output) -> Result<(), Failure> {
-    let Some(service) = client.dcos_service() else {
-        return Err(Failure::Usage(
-            "Only services that DC/OS installed have package versions.".to_owned(),
-        ));
-    };
-    output.print(&cosmos::versions(&cosmos::describe(client, service).await?))
-}
-
-/// Asks before everything is deleted. Scripts go on as they did before there was a question.
-fn agree_to_uninstall(given: &Given) -> Result<(), Failure> {
-    if given.is_set(arg::YES) || !terminal::can_ask() {
-        return Ok(());
-    }
-    let service = given.required(arg::SERVICE);
-    let loses = format!(
-        "All members of {service} stop, and their data is deleted. This cannot be cancelled.\n\
-         To keep the data, run `backup save FILE` first."
-    );
-    terminal::confirm(&loses, &format!("Uninstall {service}?"))
 }

@@ -1,7 +1,7 @@
 //! `dcos-etcd`: the `dcos etcd` subcommand, usable by itself.
 //!
-//! What is typed is a row of `etcd_api::asks`. Most rows are plain: one request, whose answer is
-//! printed as operators of DC/OS SDK services know it. [`carry_out`] names those that need more.
+//! [`commands::Command`] is what can be typed. Most commands send one request of `etcd_api::requests`, and print its
+//! response as operators of DC/OS SDK services know it.
 
 mod arguments;
 mod called_as;
@@ -19,10 +19,10 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use console::Term;
 
-use crate::arguments::help::EXAMPLE_PREFIX;
-use crate::arguments::understand;
 use crate::called_as::Call;
-use crate::commands::{carry_out, variable};
+use crate::commands::grammar::help::EXAMPLE_PREFIX;
+use crate::commands::grammar::{guesses, understand};
+use crate::commands::{Context, variable};
 use crate::failure::{Failure, exit};
 use crate::output::{Output, one_line, wrap};
 
@@ -40,13 +40,18 @@ async fn main() -> ExitCode {
     if let Some(description) = call.self_description() {
         return ended(&call, false, output.print(description));
     }
-    let (common, given) = match understand(&call) {
+    let (common, command) = match understand(&call) {
         Ok(typed) => typed,
         Err(error) => return not_understood(&call, &error, &output),
     };
     output.json = common.json || common.output.as_deref() == Some("json");
     output.verbose = common.verbose;
-    let done = carry_out(&common, &given, &call, &output).await;
+    let context = Context {
+        common: &common,
+        call: &call,
+        output: &output,
+    };
+    let done = commands::run(command, &context).await;
     ended(&call, output.json, done)
 }
 
@@ -81,7 +86,7 @@ fn not_understood(call: &Call, error: &clap::Error, output: &Output) -> ExitCode
     ];
     let typed = format!(" {} ", words.join(" "));
     let json = json.iter().any(|it| typed.contains(&format!(" {it} ")));
-    let text = arguments::guesses::explain(error, &words)
+    let text = guesses::explain(error, &words)
         .unwrap_or_else(|| text.trim_end().trim_start_matches("error: ").to_owned());
     ended(call, json, Err(Failure::Usage(text)))
 }

@@ -15,6 +15,8 @@ mod failed_work;
 mod logs;
 #[path = "against_a_stand_in/old_scheduler.rs"]
 mod old_scheduler;
+#[path = "fixtures/reference.rs"]
+mod reference;
 #[path = "against_a_stand_in/requests.rs"]
 mod requests;
 #[path = "fixtures/samples.rs"]

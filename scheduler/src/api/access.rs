@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::http::{HeaderMap, Method, header};
-use etcd_api::asks;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::{self, catalog};
 use etcd_config::load::nearest_word;
 use etcd_config::text_file;
 use rustix::process::{getegid, geteuid};
@@ -46,7 +46,7 @@ pub(crate) struct Token {
     digest: [u8; 32],
     id: TokenId,
     /// What it allows.
-    scope: Who,
+    scope: Scope,
     /// Who is said to have asked.
     holder: Actor,
     /// The file that it is from. Its current content replaces the tokens of the start.
@@ -185,16 +185,16 @@ impl Access {
     /// Who asks and what they may, or why they may not.
     pub(crate) async fn judge(
         &self,
-        needed: Who,
+        needed: Scope,
         path: &str,
         token: Option<&str>,
-    ) -> Result<(Actor, Who), Refusal> {
+    ) -> Result<(Actor, Scope), Refusal> {
         let tokens = match self {
-            _ if needed == Who::Anyone => return Ok((Actor::anonymous(), needed)),
-            Access::Open => return Ok((Actor::anonymous(), Who::Writers)),
+            _ if needed == Scope::Public => return Ok((Actor::anonymous(), needed)),
+            Access::Open => return Ok((Actor::anonymous(), Scope::Write)),
             Access::Dcos(admin_router) => {
                 let actor = admin_router.judge(path, token).await?;
-                return Ok((actor, Who::Writers));
+                return Ok((actor, Scope::Write));
             }
             Access::Tokens(tokens) => tokens,
         };
@@ -244,36 +244,36 @@ fn advised_chmod(mode: u32, is_owner: bool, is_own_group: bool) -> Option<&'stat
 }
 
 /// Whether somebody may do what only these may do.
-pub(crate) fn judge_scope(has: Who, needed: Who) -> Result<(), Refusal> {
+pub(crate) fn judge_scope(has: Scope, needed: Scope) -> Result<(), Refusal> {
     match has {
         _ if has >= needed => Ok(()),
-        Who::Anyone | Who::Readers => Err(Refusal::ReadOnlyToken),
-        Who::Operators | Who::Writers => Err(Refusal::NotForData),
+        Scope::Public | Scope::Read => Err(Refusal::ReadOnlyToken),
+        Scope::Operate | Scope::Write => Err(Refusal::NotForData),
     }
 }
 
 /// The name in a certificate can begin as a line of the token file does.
-pub(crate) fn scope_of_certificate(name: &str) -> Who {
+pub(crate) fn scope_of_certificate(name: &str) -> Scope {
     match name.split_once(':') {
-        Some(("read", _)) => Who::Readers,
-        Some(("operate", _)) => Who::Operators,
-        _ => Who::Writers,
+        Some(("read", _)) => Scope::Read,
+        Some(("operate", _)) => Scope::Operate,
+        _ => Scope::Write,
     }
 }
 
-/// Who may send a request, by the path of its route in the table. What the table does not have is
-/// closed.
-pub(crate) fn needed_scope(method: &Method, route: Option<&str>) -> Who {
-    let method = match *method {
-        Method::HEAD => "get",
-        _ => method.as_str(),
+/// The scope that a request needs, by the path of its route. A route without a request type is closed.
+pub(crate) fn needed_scope(method: &Method, route: Option<&str>) -> Scope {
+    // Without such a path or method, the answer says only that.
+    let Some(path) = route else {
+        return Scope::Read;
     };
-    let rows = || asks::routes().filter(|row| Some(row.path) == route);
-    match rows().find(|row| row.method.as_str().eq_ignore_ascii_case(method)) {
-        Some(row) => row.who,
-        None if route.is_some() && rows().next().is_none() => Who::Writers,
-        // There is no such path or method, and the answer says only that.
-        None => Who::Readers,
+    let method = requests::Method::of_request(method.as_str());
+    match method.and_then(|method| catalog::find(method, path)) {
+        Some(route) => route.scope,
+        None if catalog::all().iter().any(|other| other.route.path == path) => {
+            Scope::Read
+        }
+        None => Scope::Write,
     }
 }
 
@@ -297,10 +297,10 @@ fn find<'a>(tokens: &'a [Token], given: &str) -> impl Iterator<Item = &'a Token>
 
 fn parse_token(line: &str, number: usize) -> Result<Token, String> {
     let (scope, rest) = match line.split_once(':') {
-        None => (Who::Writers, line),
-        Some(("write", rest)) => (Who::Writers, rest),
-        Some(("read", rest)) => (Who::Readers, rest),
-        Some(("operate", rest)) => (Who::Operators, rest),
+        None => (Scope::Write, line),
+        Some(("write", rest)) => (Scope::Write, rest),
+        Some(("read", rest)) => (Scope::Read, rest),
+        Some(("operate", rest)) => (Scope::Operate, rest),
         Some((other, _)) => {
             return Err(match nearest_word(other, &["read", "operate", "write"]) {
                 Some(meant) => format!("it must start with `{meant}:`"),
@@ -400,7 +400,7 @@ mod tests {
                 None => fs::remove_file(&file).unwrap(),
             }
             for token in [Some(OLD), Some(NEW), None] {
-                let is_accepted = access.judge(Who::Readers, "", token).await.is_ok();
+                let is_accepted = access.judge(Scope::Read, "", token).await.is_ok();
                 assert_eq!(
                     is_accepted,
                     token.is_some() && token == accepted,
@@ -434,22 +434,19 @@ mod tests {
             // Whatever is wrong with a token, it is not printed.
             assert!(!found.contains("secret"), "{found}");
         }
-        check("secret-secret-secret\n", "Writers token-on-line-1");
+        check("secret-secret-secret\n", "Write token-on-line-1");
         check(
             "# ours\n\nread:secret-secret-secret\nwrite: secret-secret-secre2\n",
-            "Readers token-on-line-3, Writers token-on-line-4",
+            "Read token-on-line-3, Write token-on-line-4",
         );
         check(
             "write:secret-secret-secret  alice@example.com\n\
              secret-secret-secre2 cron\n",
-            "Writers alice@example.com, Writers cron",
+            "Write alice@example.com, Write cron",
         );
         check("secret-secret-secret al!ce", "the name must have");
         check("", "it is empty");
-        check(
-            "\u{feff}write:secret-secret-secret anna\r\n",
-            "Writers anna",
-        );
+        check("\u{feff}write:secret-secret-secret anna\r\n", "Write anna");
         check("Wrote:secret-secret-secret", "it must start with `write:`");
         check("# nothing\n", "contains no token");
         check("read:secret", "line 1");
@@ -551,8 +548,8 @@ mod tests {
 
     #[test]
     fn certificates_can_say_what_their_holders_may_do() {
-        assert_eq!(scope_of_certificate("read:grafana"), Who::Readers);
-        assert_eq!(scope_of_certificate("operate:night-shift"), Who::Operators);
-        assert_eq!(scope_of_certificate("alice"), Who::Writers);
+        assert_eq!(scope_of_certificate("read:grafana"), Scope::Read);
+        assert_eq!(scope_of_certificate("operate:night-shift"), Scope::Operate);
+        assert_eq!(scope_of_certificate("alice"), Scope::Write);
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Extension, Path, State};
+use axum::extract::{Extension, State};
 use axum::response::Response;
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, AgentVolume};
+use etcd_api::requests::agents::{ListAgents, MayDeleteAgent};
 use etcd_launch::SlotName;
 use etcd_planner::changes::agents::HostNeeded;
 use etcd_planner::model::offer::{AgentId, Hostname};
@@ -12,18 +13,16 @@ use etcd_planner::model::state::Placement;
 
 use super::refusal::{Answer, Refusal};
 use super::routes::Routes;
-use super::{ApiState, answer, asking};
+use super::{ApiState, Authorized, answer, asking};
 use crate::adapters::mesos::translate::agents::is_registered;
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 
 pub(crate) fn routes() -> Routes {
-    Routes::new()
-        .get("/v1/agents", list)
-        .get("/v1/agents/{host}/may-delete", may_delete)
+    Routes::new().add(list).add(may_delete)
 }
 
-async fn list(State(state): State<ApiState>) -> Response {
+async fn list(_: Authorized<ListAgents>, State(state): State<ApiState>) -> Response {
     answer::ok(&agents(&state.published()))
 }
 
@@ -94,9 +93,9 @@ fn state_by_pod(published: &Published, pod: SlotName) -> Option<AgentState> {
 
 /// Refuses as long as the host is not known to be empty, so that no client mistakes the answer.
 async fn may_delete(
+    Authorized(MayDeleteAgent { host }): Authorized<MayDeleteAgent>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(host): Path<String>,
 ) -> Answer {
     let command = Command::MayDeleteHost {
         host: Hostname(host.clone()),

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use etcd_api::requests::artifacts::{FetchArtifact, UploadArtifact};
 use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, STREAM_KEY_HEADER};
 use etcd_planner::model::state::{Membership, RestoreSource, RestoreStage};
 use futures_util::{StreamExt, stream};
@@ -16,6 +17,7 @@ use tokio::sync::mpsc;
 use super::ApiState;
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::api::Authorized;
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::Upload;
 use crate::state::task::spawn_detached;
@@ -91,8 +93,8 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
 }
 
 pub(crate) async fn fetch(
+    Authorized(FetchArtifact { path, file }): Authorized<FetchArtifact>,
     State(state): State<ApiState>,
-    Path((path, file)): Path<(String, String)>,
 ) -> Response {
     if let Some(response) = backup(&state, &path, &file).await {
         return response;
@@ -123,8 +125,8 @@ pub(crate) async fn fetch(
 /// Takes the database of a replaced cluster. The planner learns from the backups how that has ended, not from
 /// the executor.
 pub(crate) async fn receive(
+    Authorized(UploadArtifact { path, file }): Authorized<UploadArtifact>,
     State(state): State<ApiState>,
-    Path((path, file)): Path<(String, String)>,
     body: Body,
 ) -> Response {
     let Some(request) = state.artifacts.key.read(&path, &file) else {

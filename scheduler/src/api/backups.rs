@@ -6,59 +6,50 @@ use std::io::Write;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Extension, Path, Query, State};
+use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode, Version, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use etcd_api::asks;
-use etcd_api::asks::{CommandId, arg};
-use etcd_api::backup_id::UserChoice;
 use etcd_api::backups::RestoreCheck;
+use etcd_api::requests::backups::{
+    AcceptBackup, ArchiveFormat, CreateBackup, DeleteBackup, DownloadBackup, GetBackup,
+    ImportBackup, ListBackups, PinBackup, UnpinBackup, VerifyBackup,
+};
+use etcd_api::requests::plan_starts::Restore;
+use etcd_api::requests::restores::CheckRestore;
 use etcd_backup::BackupError;
 use etcd_backup::checked_stream::hold_back_end;
 use etcd_backup::unpacking::Unpacker;
 use etcd_planner::changes::restore::disk_space::Flags;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use serde::Deserialize;
 use tracing::info;
 
-use super::commands::parse;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, asking, download};
+use super::{ApiState, Authorized, answer, asking, download, plan_starts};
 use crate::controllers::backups::restoring::Checked;
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::NoBackup;
 use crate::state::commands::{Actor, Command};
 
-/// Takes as long as the client needs.
-pub(crate) const IMPORT: &str = "/v1/backups/import";
-
-pub(crate) const CHECK: &str = "/v1/backups/check";
-
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/backups", list)
-        .post("/v1/backups", create)
-        .get("/v1/backups/{id}", show)
-        .delete("/v1/backups/{id}", delete)
-        .post(IMPORT, import)
-        .post(CHECK, check)
-        .post("/v1/backups/{id}/accept", accept)
-        .post("/v1/backups/{id}/pin", pin)
-        .delete("/v1/backups/{id}/pin", unpin)
-        .post("/v1/backups/{id}/verify", verify)
-        .get("/v1/backups/{id}/archive", archive)
+        .add(list)
+        .add(create)
+        .add(show)
+        .add(delete)
+        .add(import)
+        .add(check)
+        .add(accept)
+        .add(pin)
+        .add(unpin)
+        .add(verify)
+        .add(download_backup)
 }
 
-async fn list(State(state): State<ApiState>) -> Answer {
+async fn list(_: Authorized<ListBackups>, State(state): State<ApiState>) -> Answer {
     Ok(answer::ok(&state.backups.monitor.overview().await?))
-}
-
-#[derive(Deserialize)]
-struct CreateQuery {
-    label: Option<String>,
 }
 
 /// Each listing holds all labels in memory, and prints them in a table.
@@ -70,11 +61,11 @@ fn validate_label(label: &str) -> Result<(), &'static str> {
 }
 
 async fn create(
+    Authorized(request): Authorized<CreateBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Query(query): Query<CreateQuery>,
 ) -> Answer {
-    let label = query.label.filter(|label| !label.is_empty());
+    let label = request.label.filter(|label| !label.is_empty());
     if let Some(label) = &label {
         validate_label(label).map_err(Refused::bad_request)?;
     }
@@ -83,39 +74,39 @@ async fn create(
     Ok(answer::json(StatusCode::ACCEPTED, &backup))
 }
 
-async fn show(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
+async fn show(
+    Authorized(GetBackup { id }): Authorized<GetBackup>,
+    State(state): State<ApiState>,
+) -> Answer {
     Ok(answer::ok(&state.backups.monitor.show(&id).await?))
 }
 
 async fn delete(
+    Authorized(DeleteBackup { id }): Authorized<DeleteBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(id): Path<String>,
 ) -> Answer {
     let backup = state.backups.delete(&id).await?;
     info!(%by, id = backup.id, "deleted a backup");
     Ok(answer::ok(&backup))
 }
 
-async fn verify(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
+async fn verify(
+    Authorized(VerifyBackup { id }): Authorized<VerifyBackup>,
+    State(state): State<ApiState>,
+) -> Answer {
     let backup = state.backups.verifier.begin_verification(&id).await?;
     Ok(answer::json(StatusCode::ACCEPTED, &backup))
 }
 
 async fn accept(
+    Authorized(AcceptBackup { id }): Authorized<AcceptBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(id): Path<String>,
 ) -> Answer {
     let backup = state.backups.repository.accept(&id).await?;
     info!(%by, id = backup.id, "accepted a backup");
     Ok(answer::ok(&backup))
-}
-
-#[derive(Deserialize)]
-struct PinQuery {
-    #[serde(rename = "for")]
-    duration: Option<String>,
 }
 
 fn parse_pin_duration(text: &str) -> Result<Duration, String> {
@@ -131,12 +122,11 @@ fn parse_pin_duration(text: &str) -> Result<Duration, String> {
 }
 
 async fn pin(
+    Authorized(PinBackup { id, duration }): Authorized<PinBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(id): Path<String>,
-    Query(query): Query<PinQuery>,
 ) -> Answer {
-    let duration = query.duration.as_deref().map(parse_pin_duration);
+    let duration = duration.as_deref().map(parse_pin_duration);
     let duration = duration.transpose().map_err(Refused::bad_request)?;
     let backup = state
         .backups
@@ -148,9 +138,9 @@ async fn pin(
 }
 
 async fn unpin(
+    Authorized(UnpinBackup { id }): Authorized<UnpinBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(id): Path<String>,
 ) -> Answer {
     let backup = state.backups.repository.unpin(&id).await?;
     info!(%by, id = backup.id, "unpinned a backup");
@@ -159,24 +149,16 @@ async fn unpin(
 
 /// The checks of a restore, with its parameters. Without `backup`, the body is the snapshot.
 async fn check(
+    Authorized(request): Authorized<CheckRestore>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Query(query): Query<Vec<(String, String)>>,
     body: Body,
 ) -> Answer {
-    let mut given = asks::Given::to(CommandId::Restore.ask());
-    for (name, value) in &query {
-        if let Some(argument) = given.ask.argument(&name.replace('_', "-")) {
-            given
-                .receive(argument, value)
-                .map_err(Refused::bad_request)?;
-        }
-    }
     let checker = &state.backups.restore;
     let asked_at = crate::state::clock::now();
     let mut source = None;
-    let choice = given.optional(arg::USERS).and_then(UserChoice::parse);
-    let checked = if let Some(id) = given.optional(arg::BACKUP) {
+    let choice = request.users;
+    let checked = if let Some(id) = &request.backup {
         let Checked {
             manifest, users, ..
         } = checker.check_stored(id, choice).await?;
@@ -194,10 +176,16 @@ async fn check(
         })
         .await?
     };
-    let command = match given.optional(arg::BACKUP) {
-        Some(_) => parse::restore(&given)?,
-        None => parse::restore_upload(&given)?,
-    };
+    // An upload has no ID, which a preview does not need.
+    let command = plan_starts::restore(&Restore {
+        backup: request.backup.unwrap_or_default(),
+        delete_old_data: request.delete_old_data,
+        without_saving_present_data: request.without_saving_present_data,
+        drop_leased_keys: false,
+        users: request.users,
+        fenced: request.fenced,
+    })
+    .map_err(Refused::bad_request)?;
     let remarks = asking::preview(&state, by, command.clone()).await?;
     if let Command::Restore {
         deletes_old,
@@ -222,72 +210,60 @@ async fn check(
     Ok(answer::ok(&RestoreCheck { remarks, ..checked }))
 }
 
-/// What is known of a snapshot.
-#[derive(Deserialize)]
-struct Known {
-    /// Its size.
-    bytes: Option<u64>,
-    /// Whether it is a copy of `member/snap/db`.
-    #[serde(default)]
-    plain_copy: bool,
-}
-
 async fn import(
+    Authorized(request): Authorized<ImportBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Query(known): Query<Known>,
     body: Body,
 ) -> Answer {
     let by = by.to_string();
     let import =
-        |upload| Box::pin(state.backups.full.import(upload, &by, known.plain_copy));
-    let backup = upload::receive(body, known.bytes, import).await?;
+        |upload| Box::pin(state.backups.full.import(upload, &by, request.plain_copy));
+    let backup = upload::receive(body, request.bytes, import).await?;
     Ok(answer::ok(&backup))
 }
 
-/// The forms of a backup.
-const TAR_GZ: &str = "tar.gz";
-const DB: &str = "db";
-const DB_ZST: &str = "db.zst";
-
-/// How an archive is sent.
-#[derive(Deserialize)]
-pub(crate) struct Form {
-    format: Option<String>,
+async fn download_backup(
+    Authorized(request): Authorized<DownloadBackup>,
+    State(state): State<ApiState>,
+    version: Version,
+    headers: HeaderMap,
+) -> Answer {
+    archive(&state, request, version, &headers).await
 }
 
 pub(crate) async fn archive(
-    State(state): State<ApiState>,
-    Path(id): Path<String>,
-    Query(form): Query<Form>,
+    state: &ApiState,
+    DownloadBackup { id, format }: DownloadBackup,
     version: Version,
-    request_headers: HeaderMap,
+    request_headers: &HeaderMap,
 ) -> Answer {
-    let format = form.format.as_deref().unwrap_or(TAR_GZ);
-    if ![TAR_GZ, DB, DB_ZST].contains(&format) {
-        return Err(Refusal::BadFormat.into());
-    }
+    let format = format.unwrap_or(ArchiveFormat::TarGz);
     let manifest = state.backups.snapshots.find(&id, &Job::default()).await?;
     let read = |from| state.backups.repository.read(&manifest, from);
-    let name = format!("attachment; filename=\"etcd-{}.{format}\"", manifest.id);
+    let name = format!(
+        "attachment; filename=\"etcd-{}.{}\"",
+        manifest.id,
+        format.extension()
+    );
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CACHE_CONTROL, "no-store".to_owned()),
         (header::CONTENT_DISPOSITION, name),
     ];
     let sized = |length: u64| [(header::CONTENT_LENGTH, length.to_string())];
-    if format == DB_ZST && version == Version::HTTP_10 {
+    if format == ArchiveFormat::DbZst && version == Version::HTTP_10 {
         // Without chunks, the response needs a length, and only a first pass can tell it.
         let length = length_of(compressed(unpacked(read(0).await?))).await?;
         let pieces = download::at_most(length, compressed(unpacked(read(0).await?)));
         let body = Body::from_stream(hold_back_end(pieces.err_into().boxed()));
         return Ok((headers, sized(length), body).into_response());
     }
-    if format == DB_ZST {
+    if format == ArchiveFormat::DbZst {
         let body = Body::from_stream(compressed(unpacked(read(0).await?)));
         return Ok((headers, body).into_response());
     }
-    if format == DB {
+    if format == ArchiveFormat::Db {
         let body = Body::from_stream(unpacked(read(0).await?));
         return Ok((headers, sized(manifest.database_bytes), body).into_response());
     }
@@ -295,7 +271,7 @@ pub(crate) async fn archive(
     let etag = format!("\"{}\"", manifest.archive_sha256);
     // `latest` or a time may have meant another archive before, and `curl -C -` sends no `If-Range`.
     let from = if id == manifest.id {
-        download::resume_offset(&request_headers, &etag)
+        download::resume_offset(request_headers, &etag)
     } else {
         0
     };

@@ -1,19 +1,21 @@
 //! `/v1/tls`: certificates of members and of their clients.
 
 use axum::body::Bytes;
-use axum::extract::{Extension, Query, State};
+use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use etcd_api::requests::tls::{
+    ExportCas, GetCaCertificates, GetTlsStatus, IssueCertificate,
+};
 use etcd_api::tls::{Certificate, ClientCertificate, ClientRequest, TlsStatus};
 use etcd_launch::SlotName;
 use etcd_planner::WaitingReason;
 use etcd_planner::model::observed::CertificateSeen;
 use etcd_planner::model::state::{Authority, Slot};
-use serde::Deserialize;
 use tracing::info;
 
 use super::refusal::Answer;
-use super::{ApiState, Refusal, answer, from_store};
+use super::{ApiState, Authorized, Refusal, answer, from_store};
 use crate::state::commands::Actor;
 use crate::state::published::Published;
 
@@ -48,7 +50,10 @@ pub(crate) fn warnings(state: &ApiState, published: &Published) -> Vec<String> {
 }
 
 /// Which certificates members use.
-pub(crate) async fn status(State(state): State<ApiState>) -> Response {
+pub(crate) async fn status(
+    _: Authorized<GetTlsStatus>,
+    State(state): State<ApiState>,
+) -> Response {
     let published = state.published();
     answer::ok(&TlsStatus {
         enabled: published.target.tls.has_certificates(),
@@ -71,7 +76,10 @@ fn in_use(published: &Published) -> Result<Authority, Refusal> {
 }
 
 /// What clients need to trust the members.
-pub(crate) async fn authority(State(state): State<ApiState>) -> Answer {
+pub(crate) async fn authority(
+    _: Authorized<GetCaCertificates>,
+    State(state): State<ApiState>,
+) -> Answer {
     let published = state.published();
     let numbers = &in_use(&published)?;
     state.certificates.complete_self_signed(&published).await?;
@@ -79,21 +87,16 @@ pub(crate) async fn authority(State(state): State<ApiState>) -> Answer {
     Ok(answer::text(StatusCode::OK, certificates))
 }
 
-#[derive(Deserialize)]
-pub(crate) struct ExportQuery {
-    each_key: Option<String>,
-}
-
 /// The authorities with their keys, encrypted, for an operator who wants to keep them.
 pub(crate) async fn sealed(
+    Authorized(request): Authorized<ExportCas>,
     State(state): State<ApiState>,
-    Query(query): Query<ExportQuery>,
 ) -> Answer {
     let mut lines = from_store(&state, |store| store.encrypted_cas()).await?;
     if lines.is_empty() {
         return Err(Refusal::NoTls.into());
     }
-    if query.each_key.is_none_or(|value| value == "false") {
+    if !request.each_key {
         lines.truncate(1);
     }
     Ok(answer::text(StatusCode::OK, lines.join("\n")))
@@ -101,6 +104,7 @@ pub(crate) async fn sealed(
 
 /// Signs the key of a client.
 pub(crate) async fn issue(
+    _: Authorized<IssueCertificate>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
     body: Bytes,

@@ -1,119 +1,193 @@
-//! The routes whose requests are commands to the event loop. Those to plans are in `plan_commands.rs`.
-
-pub(crate) mod parse;
+//! The requests that become commands to the event loop. Those to plans are in `plan_commands.rs`.
 
 use axum::body::Bytes;
-use axum::extract::{Extension, FromRequest, Path, Query, Request};
-use axum::response::Response;
+use axum::extract::{Extension, State};
 use etcd_api::agents::AgentCommandResult;
-use etcd_api::asks::{CommandId, Given, arg};
+use etcd_api::requests::agents::{DrainAgent, MarkAgentGone};
+use etcd_api::requests::pods::{
+    CancelReplacement, PausePod, Place, ReplacePod, ResetPod, RestartPod, ResumePod,
+};
+use etcd_api::requests::restores::DiscardKeptData;
+use etcd_api::requests::service::Uninstall;
 use etcd_api::{Message, PodCommandResult};
 use etcd_launch::SlotName;
+use etcd_planner::model::offer::Hostname;
 use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
-use self::parse::Parser;
 use super::pods::known_pod;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, arguments, asking};
+use super::{ApiState, Authorized, answer, asking};
 use crate::state::commands::{Actor, Command, CommandRefusal};
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .post("/v1/pod/{pod}/restart", restart_pod)
-        .post("/v1/pod/{pod}/replace", replace_pod)
-        .delete("/v1/pod/{pod}/replace", cancel_replacement)
-        .post("/v1/pod/{pod}/reset", reset_pod)
-        .post("/v1/pod/{pod}/pause", pause_pod)
-        .post("/v1/pod/{pod}/resume", resume_pod)
-        .post("/v1/agents/{host}/gone", mark_agent_gone)
-        .post("/v1/agents/{host}/drain", drain_agent)
-        .delete("/v1/kept-data", discard_kept_data)
-        .post("/v1/uninstall", uninstall)
+        .add(restart_pod)
+        .add(replace_pod)
+        .add(cancel_replacement)
+        .add(reset_pod)
+        .add(pause_pod)
+        .add(resume_pod)
+        .add(mark_agent_gone)
+        .add(drain_agent)
+        .add(discard_kept_data)
+        .add(uninstall)
 }
 
-async fn restart_pod(request: CommandRequest) -> Answer {
-    pod_command(request, CommandId::PodRestart, parse::restart_pod).await
+async fn restart_pod(
+    Authorized(request): Authorized<RestartPod>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let pod = known_pod(&state.published(), &request.pod)?;
+    let command = if request.force {
+        Command::ForceRestartPod { pod }
+    } else {
+        Command::RestartPod { pod }
+    };
+    submit_for_pod(&state, by, pod, command).await
 }
 
-async fn replace_pod(request: CommandRequest) -> Answer {
-    pod_command(request, CommandId::PodReplace, parse::replace_pod).await
+async fn replace_pod(
+    Authorized(request): Authorized<ReplacePod>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let pod = known_pod(&state.published(), &request.pod)?;
+    let place = match request.place {
+        None | Some(Place::Any) => NewPlace::Any,
+        Some(Place::InPlace) => NewPlace::InPlace,
+        Some(Place::Elsewhere) => NewPlace::Elsewhere,
+    };
+    let command = Command::ReplacePod {
+        pod,
+        how: ReplaceOptions {
+            place,
+            force: request.force,
+        },
+        dry_run: request.dry_run,
+    };
+    submit_for_pod(&state, by, pod, command).await
 }
 
-async fn cancel_replacement(request: CommandRequest) -> Answer {
-    let id = CommandId::PodReplaceCancel;
-    pod_command(request, id, parse::cancel_replacement).await
+async fn cancel_replacement(
+    Authorized(request): Authorized<CancelReplacement>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let pod = known_pod(&state.published(), &request.pod)?;
+    submit_for_pod(&state, by, pod, Command::CancelReplace { pod }).await
 }
 
-async fn reset_pod(request: CommandRequest) -> Answer {
-    pod_command(request, CommandId::PodReset, parse::reset_pod).await
+async fn reset_pod(
+    Authorized(request): Authorized<ResetPod>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let pod = known_pod(&state.published(), &request.pod)?;
+    submit_for_pod(&state, by, pod, Command::replace(pod, NewPlace::InPlace)).await
 }
 
-async fn pause_pod(request: CommandRequest) -> Answer {
-    pod_command(request, CommandId::DebugPodPause, parse::pause_pod).await
+async fn pause_pod(
+    Authorized(request): Authorized<PausePod>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    tasks: Bytes,
+) -> Answer {
+    let pod = known_pod(&state.published(), &request.pod)?;
+    validate_tasks(pod, &tasks)?;
+    submit_for_pod(&state, by, pod, Command::PausePod { pod }).await
 }
 
-async fn resume_pod(request: CommandRequest) -> Answer {
-    pod_command(request, CommandId::DebugPodResume, parse::resume_pod).await
+async fn resume_pod(
+    Authorized(request): Authorized<ResumePod>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    tasks: Bytes,
+) -> Answer {
+    let pod = known_pod(&state.published(), &request.pod)?;
+    validate_tasks(pod, &tasks)?;
+    submit_for_pod(&state, by, pod, Command::ResumePod { pod }).await
 }
 
-async fn mark_agent_gone(request: CommandRequest) -> Answer {
-    agent_command(request, CommandId::AgentGone, parse::mark_agent_gone).await
+async fn mark_agent_gone(
+    Authorized(MarkAgentGone { host, dry_run }): Authorized<MarkAgentGone>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let command = Command::AgentGone {
+        host: Hostname(host.clone()),
+        dry_run,
+    };
+    submit_for_agent(&state, by, host, command).await
 }
 
-async fn drain_agent(request: CommandRequest) -> Answer {
-    agent_command(request, CommandId::AgentDrain, parse::drain_agent).await
+async fn drain_agent(
+    Authorized(DrainAgent { host, dry_run }): Authorized<DrainAgent>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let command = Command::DrainAgent {
+        host: Hostname(host.clone()),
+        dry_run,
+    };
+    submit_for_agent(&state, by, host, command).await
 }
 
-async fn discard_kept_data(request: CommandRequest) -> Answer {
-    let id = CommandId::BackupDiscardKeptData;
-    service_command(request, id, Command::DiscardKeptData).await
+async fn discard_kept_data(
+    _: Authorized<DiscardKeptData>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let message = submit(&state, by, Command::DiscardKeptData).await?;
+    Ok(answer::ok(&Message {
+        message: message.unwrap_or_default(),
+    }))
 }
 
-async fn uninstall(request: CommandRequest) -> Answer {
-    let id = CommandId::Uninstall;
-    let command = parse::uninstall(&request.arguments(id)?)?;
-    service_command(request, id, command).await
+async fn uninstall(
+    Authorized(request): Authorized<Uninstall>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let command = Command::Uninstall {
+        service: request.service,
+        skip_lost_agents: request.skip_lost_agents,
+    };
+    submit(&state, by, command).await?;
+    Ok(answer::ok(&Message {
+        message: "Received cmd: uninstall".to_owned(),
+    }))
 }
 
-async fn pod_command(request: CommandRequest, id: CommandId, parse: Parser) -> Answer {
-    let given = request.arguments(id)?;
-    let pod = known_pod(&request.state.published(), given.try_required(arg::POD)?)?;
-    if given.ask.argument("tasks").is_some() {
-        validate_tasks(pod, &request.body)?;
-    }
-    let command = parse(&given)?;
+async fn submit_for_pod(
+    state: &ApiState,
+    by: Actor,
+    pod: SlotName,
+    command: Command,
+) -> Answer {
     let is_dry_run = command.is_dry_run();
-    let message = submit(&request.state, request.by, command).await?;
     let result = PodCommandResult {
         pod: pod.to_string(),
         tasks: vec![pod.task_name()],
-        message,
+        message: submit(state, by, command).await?,
     };
     Ok(answer::result(&result, is_dry_run))
 }
 
-async fn agent_command(request: CommandRequest, id: CommandId, parse: Parser) -> Answer {
-    let given = request.arguments(id)?;
-    let command = parse(&given)?;
-    let is_dry_run = command.is_dry_run();
-    let message = submit(&request.state, request.by, command).await?;
-    let result = AgentCommandResult {
-        host: given.try_required(arg::HOST)?.to_owned(),
-        message: message.unwrap_or_default(),
-    };
-    Ok(answer::result(&result, is_dry_run))
-}
-
-async fn service_command(
-    request: CommandRequest,
-    id: CommandId,
+async fn submit_for_agent(
+    state: &ApiState,
+    by: Actor,
+    host: String,
     command: Command,
 ) -> Answer {
-    let message = submit(&request.state, request.by, command).await?;
-    Ok(answer::ok(&Message {
-        message: message.unwrap_or_else(|| format!("Received cmd: {}", id.ask().words)),
-    }))
+    let is_dry_run = command.is_dry_run();
+    let message = submit(state, by, command).await?.unwrap_or_default();
+    Ok(answer::result(
+        &AgentCommandResult { host, message },
+        is_dry_run,
+    ))
 }
 
 /// Sends a command to the event loop, and waits until it is persisted. Returns what the operator should know.
@@ -146,36 +220,4 @@ fn validate_tasks(pod: SlotName, body: &[u8]) -> Result<(), Refused> {
         }
     }
     Ok(())
-}
-
-/// The parts of a request that the handlers of this module need.
-struct CommandRequest {
-    state: ApiState,
-    by: Actor,
-    path: Vec<(String, String)>,
-    query: Vec<(String, String)>,
-    body: Bytes,
-}
-
-impl CommandRequest {
-    fn arguments(&self, id: CommandId) -> Result<Given, Refused> {
-        arguments::from_url(id, &self.path, &self.query)
-    }
-}
-
-impl FromRequest<ApiState> for CommandRequest {
-    type Rejection = Response;
-
-    async fn from_request(request: Request, state: &ApiState) -> Result<Self, Response> {
-        let (Extension(by), Path(path), Query(query), body) =
-            <(Extension<_>, Path<_>, Query<_>, Bytes)>::from_request(request, state)
-                .await?;
-        Ok(CommandRequest {
-            state: state.clone(),
-            by,
-            path,
-            query,
-            body,
-        })
-    }
 }

@@ -1,17 +1,18 @@
 //! `/v1/configurations`: the stored targets, as the SDK writes a service's
 //! specification, and changes of the present one.
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::response::Response;
-use axum::routing::put;
 use etcd_api::ServiceSpec;
-use etcd_api::routes::Method;
+use etcd_api::requests::configurations::{
+    GetConfiguration, GetTarget, GetTargetId, ListConfigurations,
+};
 use etcd_planner::model::state::TargetId;
 use spec::service_spec;
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, from_store};
+use super::{ApiState, Authorized, answer, from_store};
 
 pub(crate) mod changing;
 mod preview;
@@ -20,33 +21,42 @@ mod spec;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/configurations", list)
-        .get("/v1/configurations/target", target)
-        .on(Method::Put, "/v1/configurations/target", put(changing::put))
-        .get("/v1/configurations/target/options", changing::options)
-        .get("/v1/configurations/{id}/diff/{other}", changing::diff)
-        .get("/v1/configurations/targetId", target_id)
-        .get("/v1/configurations/{id}", show)
+        .add(list)
+        .add(target)
+        .add(changing::put)
+        .add(changing::options)
+        .add(changing::diff)
+        .add(target_id)
+        .add(show)
 }
 
-async fn list(State(state): State<ApiState>) -> Answer {
+async fn list(
+    _: Authorized<ListConfigurations>,
+    State(state): State<ApiState>,
+) -> Answer {
     let ids = from_store(&state, |store| store.targets()).await?;
     let ids: Vec<String> = ids.into_iter().map(|id| id.0).collect();
     Ok(answer::ok(&ids))
 }
 
 /// A list with one entry, as with the SDK.
-async fn target_id(State(state): State<ApiState>) -> Response {
+async fn target_id(
+    _: Authorized<GetTargetId>,
+    State(state): State<ApiState>,
+) -> Response {
     let id = &state.published().target_id;
     answer::with_headers(answer::ok(&[&id.0]), changing::etag(id))
 }
 
-async fn target(State(state): State<ApiState>) -> Answer {
+async fn target(_: Authorized<GetTarget>, State(state): State<ApiState>) -> Answer {
     let id = state.published().target_id.clone();
     answer_with(&state, id).await
 }
 
-async fn show(State(state): State<ApiState>, Path(id): Path<String>) -> Answer {
+async fn show(
+    Authorized(GetConfiguration { id }): Authorized<GetConfiguration>,
+    State(state): State<ApiState>,
+) -> Answer {
     answer_with(&state, understood(&id)?).await
 }
 

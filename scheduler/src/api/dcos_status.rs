@@ -7,10 +7,11 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use etcd_api::requests::service::GetDcosStatus;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_planner::view::plans::{PlanView, Status};
 
-use super::{ApiState, conditions};
+use super::{ApiState, Authorized, conditions};
 use crate::state::freshness;
 use crate::state::published::Published;
 
@@ -39,7 +40,10 @@ impl IntoResponse for DcosStatus {
     }
 }
 
-pub(super) async fn show(State(state): State<ApiState>) -> DcosStatus {
+pub(super) async fn show(
+    _: Authorized<GetDcosStatus>,
+    State(state): State<ApiState>,
+) -> DcosStatus {
     // Each update restarts the scheduler, which must not look like an outage.
     freshness::wait_for_probes(&state.published).await;
     let published = state.published();

@@ -1,35 +1,34 @@
 //! `/v1/debug`: how the scheduler sees plans, tasks, reservations and offers.
 
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::response::Response;
 use etcd_api::debug::{
     DebugPhase, DebugPlan, DebugPlans, DebugStep, ElementKind, InvalidInput, PhaseTasks,
     PlanTasks, Reservations, SchedulerState, StepTask, StepTasks, TopologyElement,
 };
+use etcd_api::requests::debug::{
+    GetDebugPlans, GetOffers, GetOffersV1, GetTaskStatuses, ListReservations,
+};
 use etcd_planner::view::plans::{PlanView, Status, StepView};
-use serde::Deserialize;
 
 use super::plans::progress;
 use super::pods::newest_launch;
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer};
+use super::{ApiState, Authorized, answer};
 use crate::state::published::Published;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/debug/plans", plans)
-        .get("/v1/debug/taskStatuses", task_statuses)
-        .get("/v1/debug/reservations", reservations)
-        .get("/v2/debug/offers", offers)
-        // The SDK's first version answered with a page; its second is what
-        // programs read, and they get it under both paths.
-        .get("/v1/debug/offers", offers)
+        .add(plans)
+        .add(task_statuses)
+        .add(reservations)
+        .add(offers)
+        .add(offers_v1)
 }
 
 /// The requested part of the plans. The `sync` parameter of the SDK is ignored, because
 /// answers are always up to date.
-#[derive(Debug, Default, Deserialize)]
 struct Selection {
     plan: Option<String>,
     phase: Option<String>,
@@ -68,9 +67,10 @@ impl Selection {
 }
 
 async fn plans(
+    Authorized(GetDebugPlans { plan, phase, step }): Authorized<GetDebugPlans>,
     State(state): State<ApiState>,
-    Query(selection): Query<Selection>,
 ) -> Answer {
+    let selection = Selection { plan, phase, step };
     let published = state.published();
     let active = published.plans.iter().filter(|plan| plan.is_active());
     Ok(answer::ok(&DebugPlans {
@@ -86,9 +86,10 @@ async fn plans(
 }
 
 async fn task_statuses(
+    Authorized(GetTaskStatuses { plan, phase, step }): Authorized<GetTaskStatuses>,
     State(state): State<ApiState>,
-    Query(selection): Query<Selection>,
 ) -> Answer {
+    let selection = Selection { plan, phase, step };
     let published = state.published();
     let plans = selection.of(&published)?;
     let plans = plans.iter().map(|plan| PlanTasks {
@@ -109,7 +110,10 @@ async fn task_statuses(
     Ok(answer::ok(&plans.collect::<Vec<_>>()))
 }
 
-async fn reservations(State(state): State<ApiState>) -> Response {
+async fn reservations(
+    _: Authorized<ListReservations>,
+    State(state): State<ApiState>,
+) -> Response {
     let mut by_host = Reservations::new();
     for placement in state.published().state.placements() {
         by_host
@@ -120,7 +124,15 @@ async fn reservations(State(state): State<ApiState>) -> Response {
     answer::ok(&by_host)
 }
 
-async fn offers(State(state): State<ApiState>) -> Response {
+async fn offers(_: Authorized<GetOffers>, State(state): State<ApiState>) -> Response {
+    answer::ok(&state.offer_history.shown())
+}
+
+/// The SDK's first version answered with a page. Programs read its second, and get that here too.
+async fn offers_v1(
+    _: Authorized<GetOffersV1>,
+    State(state): State<ApiState>,
+) -> Response {
     answer::ok(&state.offer_history.shown())
 }
 

@@ -10,11 +10,12 @@ use etcd_api::diagnostic::{
     Diagnostic, DiskLatency, EndpointHash, EndpointHealth, EndpointStatus, Header,
     KeysHash, ListedMember, LogEntry, MemberList, MemberStatus as Said, SilentMember,
 };
+use etcd_api::requests::service::GetDiagnostic;
 use etcd_launch::{LogPosition, SlotName};
 use etcd_planner::model::observed::DiskRoom;
 use futures_util::future::join_all;
 
-use super::{ApiState, answer, certificates, status};
+use super::{ApiState, Authorized, answer, certificates, status};
 use crate::adapters::members::client::{self, Client};
 use crate::adapters::members::probing::running_members;
 use crate::controllers::workers::LATEST;
@@ -44,7 +45,10 @@ pub(crate) fn staging(published: &Published) -> Staging {
     }
 }
 
-pub(crate) async fn show(State(state): State<ApiState>) -> Response {
+pub(crate) async fn show(
+    _: Authorized<GetDiagnostic>,
+    State(state): State<ApiState>,
+) -> Response {
     let published = state.published();
     let members = running_members(&published).into_iter();
     let asked =

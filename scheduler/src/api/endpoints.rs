@@ -1,29 +1,33 @@
 //! `/v1/endpoints`: where clients reach the cluster.
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use etcd_api::requests::service::{GetEndpoint, ListEndpoints, ListScrapeTargets};
 use etcd_api::{Endpoint, ScrapeTarget};
 use etcd_config::Options;
 use etcd_planner::model::state::{Membership, Slot};
 use etcd_planner::model::target::Network;
 
 use super::refusal::{Answer, Refused};
-use super::{ApiState, answer};
+use super::{ApiState, Authorized, answer};
 use crate::adapters::mesos::framework::{dns_domain, mesos_dns_name};
 use crate::state::published::Published;
 
 /// The one endpoint.
 const API: &str = "api";
 
-pub(crate) async fn list(State(state): State<ApiState>) -> Response {
+pub(crate) async fn list(
+    _: Authorized<ListEndpoints>,
+    State(state): State<ApiState>,
+) -> Response {
     let is_there = state.published().state.cluster().is_formed();
     answer::ok(&Vec::from_iter(is_there.then_some(API)))
 }
 
 pub(crate) async fn show(
+    Authorized(GetEndpoint { name }): Authorized<GetEndpoint>,
     State(state): State<ApiState>,
-    Path(name): Path<String>,
 ) -> Answer {
     let published = state.published();
     let refused = |text: &str| Err(Refused::in_words(StatusCode::NOT_FOUND, text));
@@ -42,7 +46,10 @@ pub(crate) async fn show(
 }
 
 /// Every voter, for Prometheus.
-pub(crate) async fn scraped(State(state): State<ApiState>) -> Response {
+pub(crate) async fn scraped(
+    _: Authorized<ListScrapeTargets>,
+    State(state): State<ApiState>,
+) -> Response {
     let published = state.published();
     let voters = published.state.slots().iter().filter(|(_, pod)| votes(pod));
     let targets = voters.filter_map(|(index, pod)| {

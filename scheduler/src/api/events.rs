@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::IntoResponse;
 use axum::response::sse::{self, KeepAlive, Sse};
 use etcd_api::events::{Event, EventList, Missed};
+use etcd_api::requests::service::ListEvents;
+use etcd_api::requests::web_ui::PageNews;
 use etcd_launch::SlotName;
 use futures_util::{Stream, StreamExt, stream};
-use serde::Deserialize;
 
 use super::refusal::{Answer, Refusal};
-use super::{ApiState, answer};
+use super::{ApiState, Authorized, answer};
 use crate::told::events::{EVENTS_KEPT, Follower, Page};
 
 /// Often enough for proxies, which give up on silent connections after a minute
@@ -30,22 +30,11 @@ const NO_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// The name of the server-sent event for missed events.
 const MISSED: &str = "missed";
 
-#[derive(Debug, Deserialize)]
-pub(crate) struct Wanted {
-    /// Events after this sequence.
-    since: Option<u64>,
-    /// Events of this pod alone.
-    pod: Option<String>,
-    /// Any value but `false`: go on.
-    follow: Option<String>,
-}
-
 pub(crate) async fn events(
+    Authorized(wanted): Authorized<ListEvents>,
     State(state): State<ApiState>,
     headers: HeaderMap,
-    wanted: Result<Query<Wanted>, QueryRejection>,
 ) -> Answer {
-    let Query(wanted) = wanted.map_err(|_| Refusal::BadSince)?;
     let pod = wanted.pod.as_deref().map(str::parse::<SlotName>);
     let pod = pod.transpose();
     let pod = pod.map_err(|error| Refusal::BadRequest(error.to_string()))?;
@@ -60,20 +49,20 @@ pub(crate) async fn events(
 }
 
 /// Tells a page that something has changed.
-pub(crate) async fn news(State(state): State<ApiState>) -> Answer {
+pub(crate) async fn news(
+    _: Authorized<PageNews>,
+    State(state): State<ApiState>,
+) -> Answer {
     stream_to(state.events.follow_if_quiet(), None, state)
 }
 
-fn follows(wanted: &Wanted, headers: &HeaderMap) -> bool {
+fn follows(wanted: &ListEvents, headers: &HeaderMap) -> bool {
     let accepts = headers
         .get_all(header::ACCEPT)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .any(|value| value.contains("text/event-stream"));
-    match wanted.follow.as_deref() {
-        Some(value) => value != "false",
-        None => accepts,
-    }
+    wanted.follow.unwrap_or(accepts)
 }
 
 fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Refusal> {

@@ -1,20 +1,20 @@
 //! `/v1/health`, the state of the service as one number, `/v1/quorum` for simple monitors, and `/v1/livez`, which
 //! says only that the scheduler lives.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use etcd_api::Health;
 use etcd_api::health::HealthCode;
+use etcd_api::requests::service::{GetHealth, GetLiveness, GetQuorum};
 use etcd_conditions::{Code, Condition, explanation};
 use etcd_planner::model::observed::MesosLink;
 use etcd_planner::model::state::MembersPhase;
 use etcd_planner::view::plans::{PlanView, Status};
 
-use super::{ApiState, answer, conditions, status};
+use super::{ApiState, Authorized, answer, conditions, status};
 use crate::state::freshness;
 use crate::state::published::Published;
 
@@ -23,11 +23,9 @@ use crate::state::published::Published;
 const LOOP_HANGS_AFTER: Duration = Duration::from_secs(120);
 
 pub(crate) async fn health(
+    Authorized(GetHealth { verbose }): Authorized<GetHealth>,
     State(state): State<ApiState>,
-    Query(query): Query<BTreeMap<String, String>>,
 ) -> Response {
-    // `?verbose` and `?verbose=true` are both in use.
-    let verbose = query.get("verbose").is_some_and(|value| value != "false");
     let published = state.published();
     let mut faults = conditions::all(&state, &published);
     faults.retain(Condition::is_fault);
@@ -46,7 +44,10 @@ pub(crate) async fn health(
     answer::json(status, &body)
 }
 
-pub(crate) async fn quorum(State(state): State<ApiState>) -> Response {
+pub(crate) async fn quorum(
+    _: Authorized<GetQuorum>,
+    State(state): State<ApiState>,
+) -> Response {
     // On DC/OS, each update restarts the scheduler, which must not raise an alarm.
     freshness::wait_for_probes(&state.published).await;
     let status = status::whole(&state);
@@ -58,7 +59,10 @@ pub(crate) async fn quorum(State(state): State<ApiState>) -> Response {
     answer::text(code, status.first_line().text)
 }
 
-pub(crate) async fn livez(State(state): State<ApiState>) -> Response {
+pub(crate) async fn livez(
+    _: Authorized<GetLiveness>,
+    State(state): State<ApiState>,
+) -> Response {
     let silent = Instant::now().saturating_duration_since(state.published().taken);
     if silent <= LOOP_HANGS_AFTER {
         return answer::text(StatusCode::OK, "ok");

@@ -9,11 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Extension, Path, Query, State};
+use axum::extract::{Extension, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::asks::{CommandId, arg};
-use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder, restores_leased_keys};
+use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder};
+use etcd_api::requests::keys::{
+    DiffBackup, GetBackupKey, GetKeyHistory, GetUsage, ListBackupKeys,
+};
+use etcd_api::requests::restores::{GetPartialRestore, RestoreKeys, StopPartialRestore};
 use etcd_keys::Wanted;
 use etcd_keys::looks::{self, Tell};
 use futures_util::stream;
@@ -23,7 +26,7 @@ use tracing::info;
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::snapshot::NO_BUFFERING;
-use super::{ApiState, answer, arguments};
+use super::{ApiState, Authorized, answer};
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::{NoBackup, NoKeys, aside};
 use crate::state::commands::Actor;
@@ -33,26 +36,16 @@ const WAITING_EVERY: Duration = Duration::from_secs(1);
 /// Lines are sent together up to so many bytes.
 const SENT_AT_ONCE: usize = 64 << 10;
 
-type Pairs = Vec<(String, String)>;
-
 pub(crate) fn routes() -> Routes {
-    let path = |id: CommandId| id.ask().path;
-    let looks = [
-        CommandId::BackupKeys,
-        CommandId::BackupGet,
-        CommandId::BackupDiff,
-    ]
-    .into_iter();
-    let routes = looks.fold(Routes::new(), |routes, id| {
-        let handler = move |state, by, path, query| look(id, state, by, path, query);
-        routes.get(path(id), handler)
-    });
-    routes
-        .get(path(CommandId::BackupHistory), history)
-        .get(path(CommandId::Usage), usage)
-        .post(path(CommandId::RestorePrefix), restore)
-        .get(path(CommandId::PartialRestoreStatus), show)
-        .delete(path(CommandId::PartialRestoreStop), stop)
+    Routes::new()
+        .add(list_keys)
+        .add(get_key)
+        .add(diff)
+        .add(history)
+        .add(usage)
+        .add(restore)
+        .add(show)
+        .add(stop)
 }
 
 /// Where the lines of an answer go.
@@ -144,28 +137,56 @@ async fn complete(state: &ApiState, id: &str) -> Result<String, NoBackup> {
     found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))
 }
 
-async fn look(
-    command: CommandId,
+async fn list_keys(
+    Authorized(request): Authorized<ListBackupKeys>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(path): Path<Pairs>,
-    Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = arguments::from_url(command, &path, &query)?;
-    if given.ask.argument("key").is_some() {
-        given.try_required(arg::KEY)?;
-    }
-    let id = complete(&state, given.try_required(arg::ID)?).await?;
-    let other = match given.optional(arg::OTHER) {
+    let wanted = Wanted::of(&request.prefix.unwrap_or_default(), None, request.values);
+    look(state, by, &request.id, None, wanted, request.limit).await
+}
+
+async fn get_key(
+    Authorized(request): Authorized<GetBackupKey>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let wanted = Wanted::of("", Some(&request.key), false);
+    look(state, by, &request.id, None, wanted, None).await
+}
+
+async fn diff(
+    Authorized(request): Authorized<DiffBackup>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let wanted = Wanted::of(&request.prefix.unwrap_or_default(), None, request.values);
+    look(
+        state,
+        by,
+        &request.id,
+        Some(&request.other),
+        wanted,
+        request.limit,
+    )
+    .await
+}
+
+/// Lists the keys of a backup, or their differences from `other`.
+async fn look(
+    state: ApiState,
+    by: Actor,
+    id: &str,
+    other: Option<&str>,
+    wanted: Wanted,
+    limit: Option<u64>,
+) -> Answer {
+    let id = complete(&state, id).await?;
+    let other = match other {
         Some(other) if other != NOW => Some(complete(&state, other).await?),
         other => other.map(str::to_owned),
     };
-    let wanted = Wanted::of(
-        given.optional(arg::PREFIX).unwrap_or_default(),
-        given.optional(arg::KEY),
-        given.is_set(arg::VALUES),
-    );
-    let limit = given.number(arg::LIMIT).unwrap_or(u64::MAX);
+    let limit = limit.unwrap_or(u64::MAX);
     info!(%by, id, other, with_values = wanted.values, "showing keys");
     Ok(in_lines(async move |lines| {
         let (backups, job) = (&state.backups, &lines.job);
@@ -184,24 +205,19 @@ async fn look(
 }
 
 async fn history(
+    Authorized(request): Authorized<GetKeyHistory>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = arguments::from_url(CommandId::BackupHistory, &[], &query)?;
-    if !given.is_set(arg::BY_PREFIX) {
-        given.try_required(arg::KEY)?;
+    if !request.prefix && request.key.is_empty() {
+        return Err(Refused::bad_request("key must be given"));
     }
     let wanted = Wanted {
-        is_exact: !given.is_set(arg::BY_PREFIX),
-        ..Wanted::of(
-            given.optional(arg::KEY).unwrap_or_default(),
-            None,
-            given.is_set(arg::VALUES),
-        )
+        is_exact: !request.prefix,
+        ..Wanted::of(&request.key, None, request.values)
     };
-    let since_ms = given.number(arg::SINCE_MS).unwrap_or_default();
-    let mut left = given.number(arg::LIMIT).unwrap_or(u64::MAX);
+    let since_ms = request.since_ms.unwrap_or_default();
+    let mut left = request.limit;
     info!(%by, with_values = wanted.values, "showing the history of keys");
     Ok(in_lines(async move |lines| {
         let (sender, mut found) = mpsc::channel(1);
@@ -229,15 +245,17 @@ async fn history(
     }))
 }
 
-async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Answer {
-    let given = arguments::from_url(CommandId::Usage, &[], &query)?;
-    let depth = given
-        .try_required(arg::DEPTH)?
-        .parse()
+async fn usage(
+    Authorized(request): Authorized<GetUsage>,
+    State(state): State<ApiState>,
+) -> Answer {
+    let depth = request
+        .depth
+        .try_into()
         .map_err(|_| Refused::bad_request("depth is too large"))?;
     Ok(in_lines(async move |lines| {
         let usage = state.backups.usage.usage(
-            given.optional(arg::PREFIX).unwrap_or_default(),
+            request.prefix.as_deref().unwrap_or_default(),
             depth,
             &lines.job,
         );
@@ -247,50 +265,48 @@ async fn usage(State(state): State<ApiState>, Query(query): Query<Pairs>) -> Ans
 }
 
 async fn restore(
+    Authorized(request): Authorized<RestoreKeys>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(path): Path<Pairs>,
-    Query(query): Query<Pairs>,
 ) -> Answer {
-    let given = arguments::from_url(CommandId::RestorePrefix, &path, &query)?;
     // An empty variable in a script must not mean all keys.
-    let prefixes = given.repeated(arg::PREFIX);
-    if prefixes.contains(&"") || prefixes.is_empty() != given.is_set(arg::ALL_KEYS) {
+    let prefixes = &request.prefix;
+    if prefixes.iter().any(String::is_empty) || prefixes.is_empty() != request.all_keys {
         return Err(Refused::bad_request(
             "prefix must be given, or else all_keys=true",
         ));
     }
-    if given.is_set(arg::ONLY_MISSING) && given.is_set(arg::DELETE_NEW) {
+    if request.only_missing && request.delete_new {
         return Err(Refused::bad_request("only_missing excludes delete_new"));
     }
-    if given.is_set(arg::WITH_LEASED) && given.is_set(arg::SKIP_LEASED) {
+    if request.with_leased && request.skip_leased {
         return Err(Refused::bad_request("with_leased excludes skip_leased"));
     }
     // They are stored and shown, so control characters become escapes.
     let mut prefixes = prefixes
-        .into_iter()
+        .iter()
         .map(|prefix| etcd_keys::text::written(&etcd_keys::text::bytes(prefix)));
-    let revision = match given.optional(arg::REVISION).map(str::parse) {
+    let revision = match request.revision.map(i64::try_from) {
         Some(Ok(revision @ 1..)) => revision,
-        None if given.is_set(arg::DRY_RUN) => 0,
+        None if request.dry_run => 0,
         _ => return Err(Refused::bad_request("revision must be that of a dry run")),
     };
-    let cluster_id = given.optional(arg::CLUSTER_ID).map(str::to_owned);
-    let with_leased = restores_leased_keys(&given);
+    let cluster_id = request.cluster_id.clone();
+    let with_leased = request.includes_leased_keys();
     let order = PrefixOrder {
-        backup: complete(&state, given.try_required(arg::BACKUP)?).await?,
+        backup: complete(&state, &request.backup).await?,
         prefix: prefixes.next().unwrap_or_default(),
         more_prefixes: prefixes.collect(),
-        only_missing: given.is_set(arg::ONLY_MISSING),
+        only_missing: request.only_missing,
         with_leased,
-        skip_leased: given.is_set(arg::SKIP_LEASED),
-        overwrite_leased: given.is_set(arg::OVERWRITE_LEASED),
-        delete_new: given.is_set(arg::DELETE_NEW),
-        drop_ended_leases: with_leased && given.is_set(arg::DROP_ENDED_LEASES),
+        skip_leased: request.skip_leased,
+        overwrite_leased: request.overwrite_leased,
+        delete_new: request.delete_new,
+        drop_ended_leases: with_leased && request.drop_ended_leases,
         cluster_id: cluster_id.unwrap_or_else(|| state.backups.context.cluster_id()),
         revision,
     };
-    if given.is_set(arg::DRY_RUN) {
+    if request.dry_run {
         return Ok(in_lines(async move |lines| {
             let preview = state
                 .backups
@@ -310,11 +326,15 @@ async fn restore(
     Ok(answer::json(StatusCode::ACCEPTED, &begun))
 }
 
-async fn show(State(state): State<ApiState>) -> Answer {
+async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -> Answer {
     Ok(answer::ok(&state.backups.prefix_restore.partial_restore()?))
 }
 
-async fn stop(State(state): State<ApiState>, Extension(by): Extension<Actor>) -> Answer {
+async fn stop(
+    _: Authorized<StopPartialRestore>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
     let stopped = state
         .backups
         .prefix_restore

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, Query, State};
+use axum::extract::State;
 use etcd_api::logs::Log;
-use serde::Deserialize;
+use etcd_api::requests::pods::GetPodLog;
 
 use super::pods::known_pod;
-use super::refusal::{Answer, Refused};
-use super::{ApiState, answer};
+use super::refusal::Answer;
+use super::{ApiState, Authorized, answer};
 use crate::adapters::mesos::log_lines::Writer;
 use crate::adapters::mesos::logs::{NoLog, Reader, Start};
 
@@ -20,31 +19,21 @@ const LINES: usize = 100;
 const LINES_OF_PAGE: usize = 20;
 const PAGE_WITHIN: Duration = Duration::from_secs(2);
 
-#[derive(Debug, Deserialize)]
-pub(crate) struct Wanted {
-    /// So many lines before the end.
-    lines: Option<usize>,
-    /// `next` of an earlier answer.
-    after: Option<String>,
-    /// Any value but `false`: the log of the executor.
-    executor: Option<String>,
-}
-
 pub(crate) async fn show(
+    Authorized(wanted): Authorized<GetPodLog>,
     State(state): State<ApiState>,
-    Path(pod): Path<String>,
-    wanted: Result<Query<Wanted>, QueryRejection>,
 ) -> Answer {
     let published = state.published();
-    let pod = known_pod(&published, &pod)?;
-    let Ok(Query(wanted)) = wanted else {
-        return Err(Refused::bad_request("`lines` must be a whole number."));
-    };
+    let pod = known_pod(&published, &wanted.pod)?;
     let start = match wanted.after {
         Some(mark) => Start::After(mark.parse()?),
-        None => Start::Last(wanted.lines.unwrap_or(LINES)),
+        None => Start::Last(
+            wanted
+                .lines
+                .map_or(LINES, |lines| lines.try_into().unwrap_or(usize::MAX)),
+        ),
     };
-    let writer = match wanted.executor.is_some_and(|it| it != "false") {
+    let writer = match wanted.executor {
         true => Writer::Executor,
         false => Writer::Etcd,
     };

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use etcd_api::requests::pods::GetPodMetrics;
+use etcd_api::requests::service::{GetMetrics, GetPrometheusMetrics};
 use serde_json::{Map, Value, json};
 
 use super::pods::known_pod;
 use super::refusal::{Answer, Refused};
-use super::{ApiState, answer, conditions};
+use super::{ApiState, Authorized, answer, conditions};
 use crate::adapters::members::client;
 use crate::adapters::members::probing::running_members;
 use crate::told::metrics::{SchedulerGauges, is_suppressed, plan_status_number};
@@ -23,8 +25,8 @@ const MEMBER_ANSWERS_WITHIN: Duration = Duration::from_secs(8);
 /// What a member's etcd measures. Without its own users, etcd lets each certificate read and write all
 /// keys. So only this way leads to metrics and to nothing else.
 pub(crate) async fn of_member(
+    Authorized(GetPodMetrics { pod }): Authorized<GetPodMetrics>,
     State(state): State<ApiState>,
-    Path(pod): Path<String>,
 ) -> Answer {
     let published = state.published();
     let pod = known_pod(&published, &pod)?;
@@ -47,7 +49,10 @@ pub(crate) async fn of_member(
     Ok(answer::text(StatusCode::OK, page.ok_or_else(silent)?))
 }
 
-pub(crate) async fn openmetrics(State(state): State<ApiState>) -> Response {
+pub(crate) async fn openmetrics(
+    _: Authorized<GetPrometheusMetrics>,
+    State(state): State<ApiState>,
+) -> Response {
     state.metrics.set_scheduler(&SchedulerGauges {
         is_active: state.store.fence().check().is_ok(),
         is_standby_enabled: state.options.scheduler.standby,
@@ -72,7 +77,10 @@ pub(crate) async fn openmetrics(State(state): State<ApiState>) -> Response {
     }
 }
 
-pub(crate) async fn codahale(State(state): State<ApiState>) -> Response {
+pub(crate) async fn codahale(
+    _: Authorized<GetMetrics>,
+    State(state): State<ApiState>,
+) -> Response {
     let published = state.published();
     let mut gauges = Map::new();
     gauges.insert(

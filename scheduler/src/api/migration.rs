@@ -2,21 +2,42 @@
 
 use axum::extract::State;
 use etcd_api::Message;
+use etcd_api::requests::restores::{
+    BeginMigration, DismissMigration, EndMigrationHeartbeat, SendMigrationHeartbeat,
+};
 use etcd_conditions::{Code, Condition, Remedy};
 
 use super::refusal::Answer;
 use super::routes::Routes;
-use super::{ApiState, answer};
+use super::{ApiState, Authorized, answer};
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .post("/v1/migration", |state| record(state, true))
-        .delete("/v1/migration", dismiss)
-        .post("/v1/migration/heartbeat", |state| heartbeat(state, true))
-        .delete("/v1/migration/heartbeat", |state| heartbeat(state, false))
+        .add(begin)
+        .add(dismiss)
+        .add(send_heartbeat)
+        .add(end_heartbeat)
 }
 
-async fn heartbeat(State(state): State<ApiState>, is_running: bool) -> Answer {
+async fn begin(_: Authorized<BeginMigration>, State(state): State<ApiState>) -> Answer {
+    record(&state, true).await
+}
+
+async fn send_heartbeat(
+    _: Authorized<SendMigrationHeartbeat>,
+    State(state): State<ApiState>,
+) -> Answer {
+    heartbeat(&state, true)
+}
+
+async fn end_heartbeat(
+    _: Authorized<EndMigrationHeartbeat>,
+    State(state): State<ApiState>,
+) -> Answer {
+    heartbeat(&state, false)
+}
+
+fn heartbeat(state: &ApiState, is_running: bool) -> Answer {
     state
         .backups
         .restore
@@ -27,15 +48,15 @@ async fn heartbeat(State(state): State<ApiState>, is_running: bool) -> Answer {
     }))
 }
 
-async fn dismiss(state: State<ApiState>) -> Answer {
+async fn dismiss(_: Authorized<DismissMigration>, state: State<ApiState>) -> Answer {
     if state.backups.restore.users.is_migration_running() {
         let why = "`migrate` is still running. If it was killed, try again in 15 s.";
         return Err(super::refusal::Refusal::NotNow(why.to_owned()).into());
     }
-    record(state, false).await
+    record(&state, false).await
 }
 
-async fn record(State(state): State<ApiState>, is_incomplete: bool) -> Answer {
+async fn record(state: &ApiState, is_incomplete: bool) -> Answer {
     state
         .backups
         .context

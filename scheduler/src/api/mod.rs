@@ -6,12 +6,12 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | who may do what? | the table in `api/src/asks/table.rs`; `access.rs` and `admin_router.rs` find out who asks |
+//! | who may do what? | the scope of each request in `etcd_api::requests`; `access.rs` and `admin_router.rs` find out who asks |
 //! | how are answers written? | `answer.rs` |
 //! | how does the API refuse, and in which words? | `refusal.rs` |
-//! | which command does a request become? | `commands.rs`, `plan_commands.rs` |
+//! | which command does a request become? | `commands.rs`, `plan_commands.rs`, `plan_starts.rs` |
 //! | how does the event loop learn of a command? | `asking.rs` |
-//! | which routes are there? | `routes()` below, and `api/src/asks/table.rs` in words |
+//! | which routes are there? | `routes()` below. A handler's first parameter names its request |
 //! | how does a snapshot get out? | `snapshot.rs` |
 //! | how are keys told, line by line? | `keys.rs` |
 //! | plans, pods, configurations, debug, endpoints, events, state, health, status, metrics | one file each |
@@ -21,9 +21,9 @@ pub(crate) mod admin_router;
 pub(crate) mod agents;
 mod alarms;
 pub(crate) mod answer;
-mod arguments;
 mod artifacts;
 pub(crate) mod asking;
+mod authorized;
 pub(crate) mod backups;
 mod certificates;
 pub(crate) mod commands;
@@ -45,6 +45,7 @@ pub(crate) mod metrics;
 mod migration;
 mod openapi;
 mod plan_commands;
+pub(crate) mod plan_starts;
 mod plans;
 mod pods;
 mod progress;
@@ -63,15 +64,14 @@ mod volumes;
 use std::sync::{Arc, OnceLock};
 
 use access::Access;
-use axum::routing::put;
-use etcd_api::routes::Method;
+pub(crate) use authorized::Authorized;
 use etcd_config::Options;
 use mesos_v1::OperatorClient;
 use refusal::Refusal;
 use routes::Routes;
 use tokio::sync::mpsc;
 
-use crate::adapters::artifacts::{ARTIFACT_PATH, Artifacts};
+use crate::adapters::artifacts::Artifacts;
 use crate::adapters::mesos::agents::ListAge;
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::api_tls::Tls;
@@ -166,46 +166,40 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .merge(state_copies::routes())
         .merge(keys::routes())
         .merge(web_ui)
-        .get("/v1/endpoints", endpoints::list)
-        .get("/v1/metrics/targets", endpoints::scraped)
-        .get("/v1/endpoints/{name}", endpoints::show)
-        .get("/v1/state/frameworkId", state::framework_id)
-        .get("/v1/state/properties", state::properties)
-        .get("/v1/state/properties/{key}", state::property)
-        .on(Method::Put, "/v1/state/refresh", put(state::refresh))
-        .get("/v1/doctor", doctor::show)
-        .get("/v1/health", health::health)
-        .get("/v1/quorum", health::quorum)
-        .get("/v1/livez", health::livez)
-        .get("/v1/dcos-status", dcos_status::show)
-        .get("/v1/status", status::status)
-        .get("/v1/diagnostic", diagnostic::show)
-        .get("/v1/pod/{pod}/logs", logs::show)
-        .post(
-            "/v1/pod/{pod}/retained-volumes/save",
-            retained_volumes::save,
-        )
-        .get("/v1/pod/{pod}/retained-volumes", retained_volumes::list)
-        .get("/v1/volumes", volumes::list)
-        .get("/v1/tls", certificates::status)
-        .get("/v1/tls/authority", certificates::authority)
-        .get("/v1/tls/authorities", certificates::sealed)
-        .post("/v1/tls/certificate", certificates::issue)
-        .get("/v1/events", events::events)
-        .get("/v1/openapi.json", openapi::document)
-        .get("/v1/snapshot", snapshot::take)
-        .get("/v1/pod/{pod}/metrics", metrics::of_member)
-        .get("/v1/metrics", metrics::codahale)
-        .get("/v1/metrics/prometheus", metrics::openmetrics)
+        .add(endpoints::list)
+        .add(endpoints::scraped)
+        .add(endpoints::show)
+        .add(state::framework_id)
+        .add(state::properties)
+        .add(state::property)
+        .add(state::refresh)
+        .add(doctor::show)
+        .add(health::health)
+        .add(health::quorum)
+        .add(health::livez)
+        .add(dcos_status::show)
+        .add(status::status)
+        .add(diagnostic::show)
+        .add(logs::show)
+        .add(retained_volumes::save)
+        .add(retained_volumes::list)
+        .add(volumes::list)
+        .add(certificates::status)
+        .add(certificates::authority)
+        .add(certificates::sealed)
+        .add(certificates::issue)
+        .add(events::events)
+        .add(openapi::document)
+        .add(snapshot::take)
+        .add(metrics::of_member)
+        .add(metrics::codahale)
+        .add(metrics::openmetrics)
 }
 
 /// Only what agents fetch and send. Mesos' fetcher cannot check the certificate of the API, so
 /// programs are offered without TLS. Their paths are secret, and agents check the checksums.
 pub(crate) fn programs() -> Routes {
-    let artifact = format!("{ARTIFACT_PATH}{{path}}/{{file}}");
-    Routes::new()
-        .get(&artifact, artifacts::fetch)
-        .post(&artifact, artifacts::receive)
+    Routes::new().add(artifacts::fetch).add(artifacts::receive)
 }
 
 /// Reads the store beside the event loop, off the threads that serve others.

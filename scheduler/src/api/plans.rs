@@ -1,15 +1,16 @@
 //! `/v1/plans` and its old alias `/v1/plan`: how plans are shown.
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use etcd_api::requests::plans::{GetDeployPlan, GetPlan, ListPlans};
 
 use etcd_api::{PhaseInfo, PlanInfo, StepInfo};
 use etcd_planner::view::plans::{PhaseView, PlanView, Status, StepView};
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, deploy_plan, plan_commands};
+use super::{ApiState, Authorized, answer, deploy_plan, plan_commands};
 use crate::adapters::store::stable_uuid;
 
 /// The plan that the SDK's deprecated `/v1/plan` means.
@@ -17,26 +18,38 @@ pub(crate) const DEPLOY: &str = "deploy";
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/plans", list)
-        .get("/v1/plans/{plan}", show)
-        .post("/v1/plans/{plan}/{command}", plan_commands::command)
-        .get("/v1/plan", |state: State<ApiState>| {
-            show(state, Path(DEPLOY.to_owned()))
-        })
-        .post("/v1/plan/{command}", plan_commands::command)
+        .add(list)
+        .add(show)
+        .add(plan_commands::control_plan)
+        .add(show_deploy)
+        .add(plan_commands::control_deploy_plan)
 }
 
-async fn list(State(state): State<ApiState>) -> Response {
+async fn list(_: Authorized<ListPlans>, State(state): State<ApiState>) -> Response {
     let published = state.published();
     let mut names: Vec<&str> = published.plans.iter().map(|plan| plan.name).collect();
     names.sort_unstable();
     answer::ok(&names)
 }
 
-async fn show(State(state): State<ApiState>, Path(name): Path<String>) -> Answer {
+async fn show(
+    Authorized(request): Authorized<GetPlan>,
+    State(state): State<ApiState>,
+) -> Answer {
+    answer_with(&state, &request.plan)
+}
+
+async fn show_deploy(
+    _: Authorized<GetDeployPlan>,
+    State(state): State<ApiState>,
+) -> Answer {
+    answer_with(&state, DEPLOY)
+}
+
+fn answer_with(state: &ApiState, name: &str) -> Answer {
     let published = state.published();
-    let plan = deploy_plan::shown(&published, &name);
-    let plan = plan.ok_or_else(|| no_such_plan(&name))?;
+    let plan = deploy_plan::shown(&published, name);
+    let plan = plan.ok_or_else(|| no_such_plan(name))?;
     let status = if !plan.errors.is_empty() || plan.status == Status::Error {
         StatusCode::EXPECTATION_FAILED
     } else if plan.status == Status::Complete {

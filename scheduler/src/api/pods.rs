@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use etcd_api::pods::{
     Command, ContainerStatus, Label, Labels, Resource, ResourceValue, TaskInfo,
     TaskStatus, Wrapped,
 };
+use etcd_api::requests::pods::{GetPodInfo, GetPodStatus, ListPodStatuses, ListPods};
 use etcd_api::{PodInstance, PodTask, PodType, ServicePods, TaskRecord};
 use etcd_launch::SlotName;
 use etcd_planner::model::state::{Launch, Placement};
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer};
+use super::{ApiState, Authorized, answer};
 use crate::state::published::Published;
 
 /// The one kind of pod that we have.
@@ -23,19 +24,22 @@ const POD_TYPE: &str = "etcd";
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/pod", list)
-        .get("/v1/pod/status", all_status)
-        .get("/v1/pod/{pod}/status", one_status)
-        .get("/v1/pod/{pod}/info", info)
+        .add(list)
+        .add(all_status)
+        .add(one_status)
+        .add(info)
 }
 
-async fn list(State(state): State<ApiState>) -> Response {
+async fn list(_: Authorized<ListPods>, State(state): State<ApiState>) -> Response {
     let pods = state.published().pods();
     let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     answer::ok(&names)
 }
 
-async fn all_status(State(state): State<ApiState>) -> Response {
+async fn all_status(
+    _: Authorized<ListPodStatuses>,
+    State(state): State<ApiState>,
+) -> Response {
     let published = state.published();
     answer::ok(&ServicePods {
         service: published.target.service.clone(),
@@ -50,13 +54,19 @@ async fn all_status(State(state): State<ApiState>) -> Response {
     })
 }
 
-async fn one_status(State(state): State<ApiState>, Path(pod): Path<String>) -> Answer {
+async fn one_status(
+    Authorized(GetPodStatus { pod }): Authorized<GetPodStatus>,
+    State(state): State<ApiState>,
+) -> Answer {
     let published = state.published();
     let pod = known_pod(&published, &pod)?;
     Ok(answer::ok(&instance(&published, pod)))
 }
 
-async fn info(State(state): State<ApiState>, Path(pod): Path<String>) -> Answer {
+async fn info(
+    Authorized(GetPodInfo { pod }): Authorized<GetPodInfo>,
+    State(state): State<ApiState>,
+) -> Answer {
     let published = state.published();
     let pod = known_pod(&published, &pod)?;
     Ok(answer::ok(&task_records(&published, pod)))

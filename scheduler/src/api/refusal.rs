@@ -112,8 +112,6 @@ pub(crate) enum Refusal {
     #[error("`{0}` is not a plan command. Use one of: {1}.")]
     NoSuchPlanCommand(String, String),
 
-    #[error("`since` must be the sequence number of an event.")]
-    BadSince,
     #[error("The header Last-Event-ID must be the sequence number of an event.")]
     BadLastEventId,
     #[error("{0}")]
@@ -169,8 +167,6 @@ pub(crate) enum Refusal {
     Backup(#[from] NoBackup),
     #[error("{0}.")]
     Keys(#[from] NoKeys),
-    #[error("`format` must be `tar.gz`, `db` or `db.zst`.")]
-    BadFormat,
     #[error("The range starts after the end of the archive, which has {0} bytes.")]
     RangeBeyondEnd(u64),
 
@@ -229,10 +225,9 @@ impl Refusal {
             | Self::NoSuchProgram => (StatusCode::NOT_FOUND, "not_found"),
             Self::NoMaster(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_master"),
             Self::NoSuchMethod => (StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed"),
-            Self::BadSince
-            | Self::BadLastEventId
-            | Self::BadRequest(_)
-            | Self::BadBody(_) => (StatusCode::BAD_REQUEST, "bad_query"),
+            Self::BadLastEventId | Self::BadRequest(_) | Self::BadBody(_) => {
+                (StatusCode::BAD_REQUEST, "bad_query")
+            }
             Self::LargeBody(_) => (StatusCode::PAYLOAD_TOO_LARGE, "body_too_large"),
             Self::SlowBody(_) | Self::StalledBody => {
                 (StatusCode::REQUEST_TIMEOUT, "body_timeout")
@@ -264,9 +259,7 @@ impl Refusal {
                 (StatusCode::SERVICE_UNAVAILABLE, "no_source")
             }
             Self::RangeBeyondEnd(_) => (StatusCode::RANGE_NOT_SATISFIABLE, "bad_range"),
-            Self::BadFormat | Self::Log(NoLog::BadMark) => {
-                (StatusCode::BAD_REQUEST, "bad_query")
-            }
+            Self::Log(NoLog::BadMark) => (StatusCode::BAD_REQUEST, "bad_query"),
             Self::Log(NoLog::NotLaunched(_)) => (StatusCode::CONFLICT, "not_now"),
             Self::Log(NoLog::Deleted(..)) => (StatusCode::NOT_FOUND, "not_found"),
             Self::Log(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_agent"),

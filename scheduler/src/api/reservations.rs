@@ -1,36 +1,19 @@
 //! `/v1/debug/reservations/...`: reservations that no service uses, and those that a service may need.
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Extension, Path, Query, State};
+use axum::extract::{Extension, State};
 use etcd_api::debug::UnusedReservation;
+use etcd_api::requests::debug::{FreeReservation, ListUnusedReservations};
 use mesos_v1::{OperatorClient, OperatorError};
-use serde::Deserialize;
 
-use super::refusal::{Answer, Refusal, Refused};
+use super::refusal::{Answer, Refusal};
 use super::routes::Routes;
-use super::{ApiState, answer, asking};
+use super::{ApiState, Authorized, answer, asking};
 use crate::adapters::mesos::translate::unused::Idle;
 use crate::adapters::mesos::unused;
 use crate::state::commands::{Actor, Command};
 
 pub(crate) fn routes() -> Routes {
-    Routes::new()
-        .get("/v1/debug/reservations/unused", list)
-        .delete("/v1/debug/reservations/{id}", free)
-}
-
-/// Programs that do not know of doubt neither see nor free what may be needed.
-#[derive(Debug, Deserialize)]
-struct Wanted {
-    #[serde(default)]
-    in_doubt: bool,
-}
-
-fn is_doubt_wanted(
-    wanted: Result<Query<Wanted>, QueryRejection>,
-) -> Result<bool, Refused> {
-    let wanted = wanted.map(|Query(wanted)| wanted.in_doubt);
-    wanted.map_err(|_| Refused::bad_request("`in_doubt` must be true or false."))
+    Routes::new().add(list).add(free)
 }
 
 fn shown(idle: &Idle) -> UnusedReservation {
@@ -59,27 +42,22 @@ async fn find(state: &ApiState) -> Result<(&OperatorClient, Vec<Idle>), Refusal>
 }
 
 async fn list(
+    Authorized(ListUnusedReservations { in_doubt }): Authorized<ListUnusedReservations>,
     State(state): State<ApiState>,
-    wanted: Result<Query<Wanted>, QueryRejection>,
 ) -> Answer {
-    let is_doubt_wanted = is_doubt_wanted(wanted)?;
     let (_, found) = find(&state).await?;
-    let found = found
-        .iter()
-        .filter(|it| is_doubt_wanted || !it.is_in_doubt());
+    let found = found.iter().filter(|it| in_doubt || !it.is_in_doubt());
     Ok(answer::ok(&found.map(shown).collect::<Vec<_>>()))
 }
 
 async fn free(
+    Authorized(FreeReservation { id, in_doubt }): Authorized<FreeReservation>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(id): Path<String>,
-    wanted: Result<Query<Wanted>, QueryRejection>,
 ) -> Answer {
-    let is_doubt_wanted = is_doubt_wanted(wanted)?;
     let (master, found) = find(&state).await?;
     let left = found.into_iter().find(|it| it.id.0 == id);
-    let unused = left.and_then(|left| match is_doubt_wanted {
+    let unused = left.and_then(|left| match in_doubt {
         true => Some(left.into_named_by_operator()),
         false => left.if_removed(),
     });

@@ -1,21 +1,22 @@
 //! `backup create --retained`: the request to save a pod's retained volumes, and its result.
 
 use axum::Extension;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
+use etcd_api::requests::agents::{ListRetainedVolumes, SaveRetainedVolumes};
 use etcd_api::{Message, retained_volumes as api};
 use etcd_conditions::Pod;
 use etcd_planner::changes::volumes::save::{SaveError, VolumeState};
 use etcd_planner::view::volumes::Row;
 
 use super::refusal::{Answer, Refused};
-use super::{ApiState, answer, asking};
+use super::{ApiState, Authorized, answer, asking};
 use crate::state::commands::Actor;
 
 pub(super) async fn save(
+    Authorized(SaveRetainedVolumes { pod }): Authorized<SaveRetainedVolumes>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Path(pod): Path<String>,
 ) -> Answer {
     // The pod may have left the service, so its name need not be a known one.
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
@@ -36,8 +37,8 @@ pub(super) async fn save(
 }
 
 pub(super) async fn list(
+    Authorized(ListRetainedVolumes { pod }): Authorized<ListRetainedVolumes>,
     State(state): State<ApiState>,
-    Path(pod): Path<String>,
 ) -> Answer {
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
     let current = || state.backups.context.volumes.borrow().clone();

@@ -1,18 +1,16 @@
-//! A router that knows its routes, so that a test can compare them with what
-//! the OpenAPI document says.
+//! A router that takes each handler's method and path from the type of its request.
 
 use axum::Router;
 use axum::handler::Handler;
-use axum::routing::{MethodRouter, delete, get, post};
+use axum::routing::{MethodFilter, on};
+use etcd_api::requests::{ApiRequest, Method};
 
-use etcd_api::routes::Method;
-
-use super::ApiState;
+use super::{ApiState, Authorized};
 
 /// Routes, while they are being put together.
 pub(crate) struct Routes {
     router: Router<ApiState>,
-    known: Vec<(Method, String)>,
+    known: Vec<(Method, &'static str)>,
 }
 
 impl Routes {
@@ -23,46 +21,24 @@ impl Routes {
         }
     }
 
-    /// Answers GET, and HEAD with it.
-    pub(crate) fn get<T: 'static>(
-        self,
-        path: &str,
-        handler: impl Handler<T, ApiState>,
-    ) -> Self {
-        self.on(Method::Get, path, get(handler))
-    }
-
-    /// Answers POST.
-    pub(crate) fn post<T: 'static>(
-        self,
-        path: &str,
-        handler: impl Handler<T, ApiState>,
-    ) -> Self {
-        self.on(Method::Post, path, post(handler))
-    }
-
-    /// Answers DELETE.
-    pub(crate) fn delete<T: 'static>(
-        self,
-        path: &str,
-        handler: impl Handler<T, ApiState>,
-    ) -> Self {
-        self.on(Method::Delete, path, delete(handler))
-    }
-
-    /// Answers a method, beside what is answered there already.
-    pub(crate) fn on(
+    /// Adds a handler, whose first parameter is its [`Authorized`] request.
+    pub(crate) fn add<T: HandlerParameters>(
         mut self,
-        method: Method,
-        path: &str,
-        handler: MethodRouter<ApiState>,
+        handler: impl Handler<T, ApiState>,
     ) -> Self {
-        self.known.push((method, path.to_owned()));
-        self.router = self.router.route(path, handler);
+        let route = T::Request::ROUTE;
+        let filter = match route.method {
+            Method::Get => MethodFilter::GET,
+            Method::Post => MethodFilter::POST,
+            Method::Put => MethodFilter::PUT,
+            Method::Delete => MethodFilter::DELETE,
+        };
+        self.known.push((route.method, route.path));
+        self.router = self.router.route(route.path, on(filter, handler));
         self
     }
 
-    /// These and those.
+    /// Adds the routes of another module.
     pub(crate) fn merge(mut self, others: Routes) -> Self {
         self.known.extend(others.known);
         self.router = self.router.merge(others.router);
@@ -71,7 +47,7 @@ impl Routes {
 
     /// Every method and path.
     #[cfg(test)]
-    pub(crate) fn known(&self) -> &[(Method, String)] {
+    pub(crate) fn known(&self) -> &[(Method, &'static str)] {
         &self.known
     }
 
@@ -79,3 +55,25 @@ impl Routes {
         self.router
     }
 }
+
+/// The parameters of a handler as axum lists them: a marker, and then the extractors.
+pub(crate) trait HandlerParameters: 'static {
+    type Request: ApiRequest;
+}
+
+macro_rules! handler_parameters {
+    ($($other:ident),*) => {
+        impl<M: 'static, R: ApiRequest + 'static, $($other: 'static),*> HandlerParameters
+            for (M, Authorized<R>, $($other),*)
+        {
+            type Request = R;
+        }
+    };
+}
+
+handler_parameters!();
+handler_parameters!(A);
+handler_parameters!(A, B);
+handler_parameters!(A, B, C);
+handler_parameters!(A, B, C, D);
+handler_parameters!(A, B, C, D, E);

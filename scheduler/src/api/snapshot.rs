@@ -11,6 +11,7 @@ use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SUM_LENGTH;
+use etcd_api::requests::backups::TakeSnapshot;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
 use etcd_launch::SlotName;
 use futures_util::{Stream, TryStreamExt, stream};
@@ -18,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::refusal::{Answer, Refusal};
-use super::{ApiState, answer, download};
+use super::{ApiState, Authorized, answer, download};
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::reading::Reading;
 use crate::adapters::members::snapshots::{
@@ -59,6 +60,7 @@ impl Slots {
 }
 
 pub(crate) async fn take(
+    _: Authorized<TakeSnapshot>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {

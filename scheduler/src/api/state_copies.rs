@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Extension, Query, State};
+use axum::extract::{Extension, State};
+use etcd_api::requests::state::{ConfirmCredentialsKept, IgnoreStateCopy, RestoreState};
 use etcd_api::state_copy::StateRestore;
 use etcd_api::{Message, What};
 use etcd_config::{OptionRow, hide_url_passwords};
-use serde::Deserialize;
 
 use super::configurations::changing;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer, from_store};
+use super::{ApiState, Authorized, answer, from_store};
 use crate::controllers::options::options_in_use::{Proposal, propose_restored};
 use crate::controllers::options::{binaries, brought};
 use crate::controllers::secrets::SecretWatcher;
@@ -22,10 +22,7 @@ use crate::state::published::Published;
 use crate::told::events::NewEvent;
 
 pub(crate) fn routes() -> Routes {
-    Routes::new()
-        .post("/v1/state/restore", restore)
-        .post("/v1/state/ignore", ignore)
-        .post("/v1/state/kept", kept)
+    Routes::new().add(restore).add(ignore).add(kept)
 }
 
 impl From<StateCopyError> for Refused {
@@ -62,23 +59,16 @@ fn announce(state: &ApiState, by: Actor, request: String) {
     state.events.add(vec![event], clock::now());
 }
 
-#[derive(Deserialize)]
-struct RestoreQuery {
-    id: Option<String>,
-    #[serde(default)]
-    dry_run: bool,
-}
-
 async fn restore(
+    Authorized(request): Authorized<RestoreState>,
     State(state): State<ApiState>,
     owners: Owners,
     Extension(by): Extension<Actor>,
-    Query(query): Query<RestoreQuery>,
 ) -> Answer {
-    let is_dry_run = query.dry_run;
+    let is_dry_run = request.dry_run;
     let (copies, published) = (copies(&owners)?, state.published());
     copies.validate_waiting()?;
-    let (copy, mut warnings) = copies.find(query.id.as_deref()).await?;
+    let (copy, mut warnings) = copies.find(request.id.as_deref()).await?;
     let proposal = Box::pin(propose(
         &state,
         &published,
@@ -164,6 +154,7 @@ async fn propose(
 }
 
 async fn ignore(
+    _: Authorized<IgnoreStateCopy>,
     State(state): State<ApiState>,
     owners: Owners,
     Extension(by): Extension<Actor>,
@@ -177,6 +168,7 @@ async fn ignore(
 }
 
 async fn kept(
+    _: Authorized<ConfirmCredentialsKept>,
     State(state): State<ApiState>,
     owners: Owners,
     Extension(by): Extension<Actor>,

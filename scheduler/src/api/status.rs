@@ -3,6 +3,7 @@
 use axum::extract::State;
 use axum::response::Response;
 use etcd_api::ServiceStatus;
+use etcd_api::requests::service::GetStatus;
 use etcd_api::status::{
     ClusterState, ClusterStatus, Leader, MemberHealth, MemberState, MesosState,
     MesosStatus, PlanSummary, PodFailures, PodStatus, Role, SnapshotFile,
@@ -21,10 +22,13 @@ use etcd_planner::model::state::{
 use etcd_planner::view::plans::PlanView;
 
 use super::plans::progress;
-use super::{ApiState, alarms, answer, conditions};
+use super::{ApiState, Authorized, alarms, answer, conditions};
 use crate::state::published::{Published, PublishedMember};
 
-pub(crate) async fn status(State(state): State<ApiState>) -> Response {
+pub(crate) async fn status(
+    _: Authorized<GetStatus>,
+    State(state): State<ApiState>,
+) -> Response {
     answer::ok(&whole(&state))
 }
 

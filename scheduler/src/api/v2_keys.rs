@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use axum::body::Body;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use etcd_admin::EtcdError;
 use etcd_api::backups::V2Node;
+use etcd_api::requests::restores::CreateV2Keys;
 use etcd_keys::restoring::Write;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;
-use super::{ApiState, answer};
+use super::{ApiState, Authorized, answer};
 use crate::adapters::members::client::Connection;
 use crate::adapters::members::snapshots;
 
@@ -30,18 +30,13 @@ enum WriteError {
     Etcd(#[from] EtcdError),
 }
 
-#[derive(Deserialize)]
-struct Destination {
-    prefix: Option<String>,
-}
-
 pub(crate) fn routes() -> Routes {
-    Routes::new().post("/v1/v2-keys", create)
+    Routes::new().add(create)
 }
 
 async fn create(
+    Authorized(CreateV2Keys { prefix }): Authorized<CreateV2Keys>,
     State(state): State<ApiState>,
-    Query(destination): Query<Destination>,
     body: Body,
 ) -> Answer {
     let body = axum::body::to_bytes(body, BODY_LIMIT_BYTES).await.ok();
@@ -52,7 +47,7 @@ async fn create(
     let write = async {
         let url = &members.first().ok_or(WriteError::NoMember)?.url;
         let member = state.backups.context.members.connect(url).await?;
-        match destination.prefix {
+        match prefix {
             Some(prefix) => write_v3(&member, &prefix, nodes).await,
             None => Ok(member.create_v2_keys(&nodes).await?),
         }

@@ -1,14 +1,18 @@
 //! `volume list`.
 
 use axum::extract::State;
+use etcd_api::requests::agents::ListVolumes;
 use etcd_api::volumes::{CopyCustody, ServiceVolume, VolumeCopy, VolumeOwner};
 use etcd_planner::model::state::{Custody, Owner, Successor};
 use etcd_planner::view::volumes::{Row, ShownCopy};
 
 use super::refusal::Answer;
-use super::{ApiState, answer};
+use super::{ApiState, Authorized, answer};
 
-pub(super) async fn list(State(state): State<ApiState>) -> Answer {
+pub(super) async fn list(
+    _: Authorized<ListVolumes>,
+    State(state): State<ApiState>,
+) -> Answer {
     // Whoever reads "saved" may release the volume next.
     state.backups.monitor.confirm_saved_volumes().await;
     let volumes: Vec<ServiceVolume> = state

@@ -7,7 +7,7 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
 use futures_util::StreamExt;
 
 use super::tls::Shown;
@@ -44,7 +44,7 @@ pub(crate) async fn check(
         .clone()
         .filter(|_| shown.is_none() && access.token_file().is_some());
     let judged = match shown {
-        _ if needed != Who::Anyone && headers.contains_key(PROBE_HEADER) => {
+        _ if needed != Scope::Public && headers.contains_key(PROBE_HEADER) => {
             Err(Refusal::NoSuchPath(path.clone()))
         }
         // Admin Router adds the token of whoever has logged in, also for other sites.
@@ -58,7 +58,7 @@ pub(crate) async fn check(
     };
     let judged = judged.and_then(|(actor, mut scope)| {
         if is_page && !is_known {
-            scope = scope.min(Who::Readers);
+            scope = scope.min(Scope::Read);
         }
         if is_page {
             judge_page(scope, needed, is_change, &headers)?;
@@ -96,7 +96,7 @@ fn end_with(
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(end)))
 }
 
-async fn revoked(access: Arc<Access>, needed: Who, token: String) {
+async fn revoked(access: Arc<Access>, needed: Scope, token: String) {
     let mut changes = credential_file::Changes::subscribe();
     while access.judge(needed, "", Some(&token)).await.is_ok() {
         changes.next_or_retry().await;
@@ -120,8 +120,8 @@ fn refuse(refusal: Refusal, path: &str) -> Response {
 /// The page takes commands only from itself, and only from those who have shown who they are. Else a
 /// page of another site could send them.
 fn judge_page(
-    scope: Who,
-    needed: Who,
+    scope: Scope,
+    needed: Scope,
     is_change: bool,
     headers: &HeaderMap,
 ) -> Result<(), Refusal> {
@@ -159,10 +159,10 @@ fn is_own(headers: &HeaderMap) -> bool {
 /// Whether a web page in an operator's browser sends a command. The browser may add the
 /// operator's certificate by itself, but no token. It names the page in such requests; the CLI
 /// and curl name none.
-fn is_of_web_page(needed: Who, headers: &HeaderMap) -> bool {
+fn is_of_web_page(needed: Scope, headers: &HeaderMap) -> bool {
     headers.contains_key(header::ORIGIN)
         && !headers.contains_key(header::AUTHORIZATION)
-        && needed > Who::Readers
+        && needed > Scope::Read
 }
 
 /// RFC 9110: 401 says which kind of token is needed.
@@ -255,12 +255,12 @@ mod tests {
     #[test]
     fn web_pages_send_no_commands() {
         let mut headers = HeaderMap::new();
-        assert!(!is_of_web_page(Who::Operators, &headers));
+        assert!(!is_of_web_page(Scope::Operate, &headers));
         headers.insert(header::ORIGIN, HeaderValue::from_static("http://x.example"));
-        assert!(is_of_web_page(Who::Operators, &headers));
-        assert!(!is_of_web_page(Who::Readers, &headers));
+        assert!(is_of_web_page(Scope::Operate, &headers));
+        assert!(!is_of_web_page(Scope::Read, &headers));
         // Only a page that knows the token can send it.
         headers.insert(header::AUTHORIZATION, HeaderValue::from_static("token=x"));
-        assert!(!is_of_web_page(Who::Operators, &headers));
+        assert!(!is_of_web_page(Scope::Operate, &headers));
     }
 }

@@ -7,12 +7,14 @@ use axum::extract::Request;
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
+use etcd_api::requests::ApiRequest;
+use etcd_api::requests::backups::ImportBackup;
+use etcd_api::requests::restores::CheckRestore;
 use etcd_config::load::DOCUMENT_LIMIT_BYTES;
 use futures_util::StreamExt;
 
 use super::{ANSWER_WITHIN, BODY_LIMIT_BYTES};
 use crate::adapters::artifacts::ARTIFACT_PATH;
-use crate::api::backups;
 use crate::api::refusal::Refusal;
 
 /// Shorter than the time for the answer, so that a slow client is not reported as a slow scheduler.
@@ -21,7 +23,7 @@ const TIMEOUT: Duration = ANSWER_WITHIN.saturating_sub(Duration::from_secs(2));
 /// Whether the body is a database, which is streamed.
 pub(super) fn is_upload(request: &Request) -> bool {
     let path = request.uri().path();
-    [backups::IMPORT, backups::CHECK].contains(&path)
+    [ImportBackup::ROUTE.path, CheckRestore::ROUTE.path].contains(&path)
         || request.method() == Method::POST && path.starts_with(ARTIFACT_PATH)
 }
 

@@ -4,7 +4,6 @@ mod access_check;
 mod body_limit;
 mod drain;
 mod normalize;
-mod query_check;
 pub(crate) mod server;
 mod silence;
 pub(crate) mod standby;
@@ -58,7 +57,6 @@ fn guarded(routes: Routes, state: ApiState) -> Router {
         .into_router()
         .fallback(async |uri: Uri| Refusal::NoSuchPath(uri.path().to_owned()))
         .method_not_allowed_fallback(async || Refusal::NoSuchMethod)
-        .layer(middleware::from_fn(query_check::check))
         .layer(middleware::from_fn(normalize::bad_request_as_json))
         .layer(middleware::from_fn(body_limit::enforce))
         .layer(middleware::from_fn_with_state(

@@ -6,8 +6,8 @@ use axum::http::uri::PathAndQuery;
 use axum::http::{StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use etcd_api::asks;
-use etcd_api::routes::Content;
+use etcd_api::requests::route::Content;
+use etcd_api::requests::{Method, catalog};
 
 use crate::api::refusal::{Refusal, Refused};
 use crate::web_ui;
@@ -40,7 +40,7 @@ fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
 /// Extractors reject a request in plain text. That becomes our JSON error, except on the
 /// routes that document the SDK's plain text.
 pub(super) async fn bad_request_as_json(request: Request, next: Next) -> Response {
-    let method = request.method().clone();
+    let method = Method::of_request(request.method().as_str());
     let route = request.extensions().get::<MatchedPath>().cloned();
     let response = next.run(request).await;
     let content_type = response.headers().get(header::CONTENT_TYPE);
@@ -51,12 +51,12 @@ pub(super) async fn bad_request_as_json(request: Request, next: Next) -> Respons
     else {
         return response;
     };
-    let documents_text = asks::routes()
-        .filter(|row| row.path == route.as_str())
-        .filter(|row| row.method.as_str().eq_ignore_ascii_case(method.as_str()))
-        .flat_map(|row| row.answers)
+    let documents_text = method
+        .and_then(|method| catalog::find(method, route.as_str()))
+        .iter()
+        .flat_map(|route| route.responses)
         .any(|answer| {
-            answer.status == "400" && matches!(answer.body, [Content::Text, ..])
+            answer.status == "400" && matches!(answer.bodies, [Content::Text, ..])
         });
     if documents_text || web_ui::has(route.as_str()) {
         return response;

@@ -1,22 +1,22 @@
 //! What operators can do from here. An action is shown before it is done: whether it is accepted now,
 //! and what comes first. The event loop judges it both times, as it does for the rest of the API.
 
-use axum::extract::{Extension, Form, Query, State};
+use axum::extract::{Extension, Form, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::asks::{ASKS, Ask, CommandId, Given, Kind};
 use etcd_api::backup_id::{self, UNLEASED, UserChoice};
 use etcd_api::backups::RESTORE_IMPACT;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::{PreviewAction, SubmitAction};
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::buttons::Action;
 use super::document::Frame;
 use super::quantities::with_code;
 use crate::api::access::judge_scope;
-use crate::api::commands::parse::{self, Parser};
 use crate::api::refusal::Refusal;
-use crate::api::{ApiState, asking, commands, diagnostic};
+use crate::api::{ApiState, Authorized, asking, commands, diagnostic};
 use crate::state::commands::{Actor, Command};
 
 /// What is asked for, as forms name it.
@@ -31,18 +31,10 @@ pub(super) struct Asked {
     sure: Option<String>,
 }
 
-/// A row of the table that has a button, with what it is about.
-struct Action {
-    ask: &'static Ask,
-    title: String,
-    /// None for a backup, in which the event loop has no part.
-    command: Option<Command>,
-}
-
 /// A button that leads to the preview of an action. Those who may only read see none.
-pub(super) fn button(scope: Who, action: &str, on: &str, label: &str) -> Markup {
+pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Markup {
     html! {
-        @if scope >= Who::Operators {
+        @if scope >= Scope::Operate {
             form.action action="ask" {
                 input type="hidden" name="do" value=(action);
                 input type="hidden" name="on" value=(on);
@@ -52,63 +44,27 @@ pub(super) fn button(scope: Who, action: &str, on: &str, label: &str) -> Markup 
     }
 }
 
-fn understood(Asked { action, on, .. }: &Asked) -> Option<Action> {
-    let mut buttons = ASKS.iter().filter_map(|ask| Some((ask, ask.button?)));
-    let (ask, (_, title)) = buttons.find(|(_, (name, _))| name == action)?;
-    let given = match ask.arguments.first() {
-        Some(first) if first.kind == Kind::Switch => {
-            Given::to(ask).with(first.name, "true")
-        }
-        Some(first) if first.is_required || !on.is_empty() => {
-            Given::to(ask).with(first.name, on)
-        }
-        _ => Given::to(ask),
-    };
-    Some(Action {
-        ask,
-        title: given.fill(title),
-        command: match ask.id()? {
-            CommandId::BackupCreate => None,
-            id => Some(parser(id)?(&given).ok()?),
-        },
-    })
-}
-
-/// How the button of a row becomes a command to the event loop.
-fn parser(id: CommandId) -> Option<Parser> {
-    Some(match id {
-        CommandId::PodRestart => parse::restart_pod,
-        CommandId::PodReplace => parse::replace_pod,
-        CommandId::PodReplaceCancel => parse::cancel_replacement,
-        CommandId::PodReset => parse::reset_pod,
-        CommandId::DebugPodPause => parse::pause_pod,
-        CommandId::DebugPodResume => parse::resume_pod,
-        CommandId::AgentDrain => parse::drain_agent,
-        CommandId::PlanStart => parse::start_plan,
-        CommandId::PlanPause => parse::pause_plan,
-        CommandId::PlanResume => parse::resume_plan,
-        CommandId::Defragment | CommandId::DefragmentFreeSpace => parse::defragment,
-        CommandId::Restore => parse::restore,
-        _ => return None,
-    })
-}
-
 /// The action, if whoever asks may do it.
-fn judged(asked: &Asked, scope: Who) -> Result<Action, Refusal> {
+fn judged(asked: &Asked, scope: Scope) -> Result<Action, Refusal> {
     let unknown = || Refusal::NoSuchPath(format!("This action on {}", asked.on));
-    let action = understood(asked).ok_or_else(unknown)?;
-    judge_scope(scope, action.ask.who)?;
+    let action = Action::parse(&asked.action, &asked.on).ok_or_else(unknown)?;
+    judge_scope(scope, action.scope)?;
     Ok(action)
 }
 
 /// Shows what would come of an action.
 pub(super) async fn ask(
+    Authorized(PreviewAction { action, on }): Authorized<PreviewAction>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Extension(scope): Extension<Who>,
-    Query(asked): Query<Asked>,
+    Extension(scope): Extension<Scope>,
     headers: HeaderMap,
 ) -> Response {
+    let asked = Asked {
+        action,
+        on,
+        sure: None,
+    };
     let action = match judged(&asked, scope) {
         Ok(action) => action,
         Err(refusal) => {
@@ -120,7 +76,7 @@ pub(super) async fn ask(
         None => Ok(None),
     };
     let mut outage = None;
-    if action.ask.id() == Some(CommandId::Restore) {
+    if matches!(action.command, Some(Command::Restore { .. })) {
         let (id, _) = backup_id::split_user_choice(&asked.on);
         let backup = state
             .backups
@@ -134,7 +90,7 @@ pub(super) async fn ask(
     }
     let content = html! {
         h1 { (action.title) }
-        p { (action.ask.summary()) }
+        p { (action.description.lines().next().unwrap_or_default()) }
         @match &preview {
             Err(refusal) => {
                 p.trouble role="alert" { "Not possible now. " (refusal) }
@@ -158,7 +114,7 @@ pub(super) async fn ask(
     frame.around(&headers, &content)
 }
 
-fn restore_impact(request: &str, scope: Who) -> Markup {
+fn restore_impact(request: &str, scope: Scope) -> Markup {
     let (id, choice) = backup_id::split_user_choice(request);
     let unleased = backup_id::with_user_choice(&format!("{id}{UNLEASED}"), choice);
     html! {
@@ -172,7 +128,7 @@ fn restore_impact(request: &str, scope: Who) -> Markup {
     }
 }
 
-fn user_choice(request: &str, scope: Who) -> Markup {
+fn user_choice(request: &str, scope: Scope) -> Markup {
     let (id, choice) = backup_id::split_user_choice(request);
     let choose = |choice, label| {
         button(
@@ -200,8 +156,8 @@ fn confirmation(asked: &Asked, action: &Action) -> Markup {
         form.confirm method="post" action="do" {
             input type="hidden" name="do" value=(asked.action);
             input type="hidden" name="on" value=(asked.on);
-            @if !action.ask.risk.is_empty() {
-                label { input type="checkbox" name="sure" value="yes" required; " " (action.ask.risk) }
+            @if let Some(risk) = action.risk {
+                label { input type="checkbox" name="sure" value="yes" required; " " (risk) }
             }
             button { (action.title) }
             a.button.plain href="./" { "Back" }
@@ -211,15 +167,18 @@ fn confirmation(asked: &Asked, action: &Action) -> Markup {
 
 /// Does what was shown.
 pub(super) async fn carry_out(
+    _: Authorized<SubmitAction>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Extension(scope): Extension<Who>,
+    Extension(scope): Extension<Scope>,
     Form(asked): Form<Asked>,
 ) -> Response {
     let done = match judged(&asked, scope) {
-        Ok(Action { ask, .. }) if !ask.risk.is_empty() && asked.sure.is_none() => {
+        Ok(Action {
+            risk: Some(risk), ..
+        }) if asked.sure.is_none() => {
             let answer = StatusCode::BAD_REQUEST.into_response();
-            return super::refused(&format!("Confirm this first: {}", ask.risk), answer);
+            return super::refused(&format!("Confirm this first: {risk}"), answer);
         }
         Ok(action) => match action.command {
             Some(command) => commands::submit(&state, by, command).await.map(drop),
@@ -245,24 +204,8 @@ mod tests {
     #[test]
     fn the_choices_of_a_restore_combine_in_either_order() {
         let both = r#"value="7_unleased_users-current""#;
-        let users_first = restore_impact("7_users-current", Who::Writers);
-        let leases_first = user_choice("7_unleased", Who::Writers);
+        let users_first = restore_impact("7_users-current", Scope::Write);
+        let leases_first = user_choice("7_unleased", Scope::Write);
         assert!(users_first.0.contains(both) && leases_first.0.contains(both));
-    }
-
-    #[test]
-    fn every_button_of_the_request_table_has_a_handler() {
-        for row in ASKS {
-            let Some((name, _)) = row.button else {
-                continue;
-            };
-            let is_for_plan = row.argument("plan").is_some();
-            let asked = Asked {
-                action: name.to_owned(),
-                on: if is_for_plan { "deploy" } else { "etcd-1" }.to_owned(),
-                sure: None,
-            };
-            assert!(understood(&asked).is_some(), "{name}");
-        }
     }
 }

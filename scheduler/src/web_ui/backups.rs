@@ -1,23 +1,38 @@
 //! The backups in the store, and the way back to them.
 
 use axum::extract::{Extension, State};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Version};
 use axum::response::Response;
 use etcd_api::backups::{Backup, BackupOverview, BackupState};
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::backups::DownloadBackup;
+use etcd_api::requests::web_ui::{BackupsPage, DownloadInBrowser};
 use etcd_backup::catalog::utc;
 use maud::{Markup, html};
 
 use super::actions::button;
 use super::document::Frame;
 use super::quantities::{bytes, moment, since};
-use crate::api::ApiState;
+use crate::api::backups::archive;
+use crate::api::refusal::Answer;
+use crate::api::{ApiState, Authorized};
 use crate::state::clock;
+
+pub(super) async fn download(
+    Authorized(DownloadInBrowser { id }): Authorized<DownloadInBrowser>,
+    State(state): State<ApiState>,
+    version: Version,
+    headers: HeaderMap,
+) -> Answer {
+    let request = DownloadBackup { id, format: None };
+    archive(&state, request, version, &headers).await
+}
 
 /// Asks the store each time, so the document does not follow by itself.
 pub(super) async fn show(
+    _: Authorized<BackupsPage>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
+    Extension(scope): Extension<Scope>,
     asked: HeaderMap,
 ) -> Response {
     let now = clock::now().0;
@@ -39,7 +54,7 @@ pub(super) async fn show(
     frame.around(&asked, &content)
 }
 
-fn table(overview: &BackupOverview, scope: Who, now: u64) -> Markup {
+fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Markup {
     let list = &overview.list;
     html! {
         p {
@@ -74,7 +89,7 @@ fn table(overview: &BackupOverview, scope: Who, now: u64) -> Markup {
     }
 }
 
-fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
+fn row(backup: &Backup, scope: Scope, now: u64) -> Markup {
     let (tone, word) = match (backup.state, &backup.verified) {
         (BackupState::Running, _) => ("busy", "in progress"),
         (BackupState::Failed, _) => ("bad", "failed"),
@@ -103,7 +118,7 @@ fn row(backup: &Backup, scope: Who, now: u64) -> Markup {
                 }
                 @if let Some(why) = why { p.trouble { (why) } }
             }
-            @if backup.state == BackupState::Complete && scope >= Who::Writers {
+            @if backup.state == BackupState::Complete && scope >= Scope::Write {
                 a.button.plain href={ "download/" (backup.id) } { "Download" }
                 (button(scope, "restore", &backup.id, "Restore"))
             }

@@ -1,14 +1,15 @@
 //! What a browser gets: documents with the same frame, and the files that they need.
 
-use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::GetPageFile;
 use maud::{DOCTYPE, Markup, html};
 use sha2::{Digest, Sha256};
 
 use super::quantities::moment;
 use super::session;
+use crate::api::Authorized;
 use crate::api::refusal::Refusal;
 
 /// Only files of this page are loaded, and nothing in a document can run. Names and log lines
@@ -36,7 +37,7 @@ pub(super) struct Frame<'a> {
     /// The link of the tab that it belongs to.
     pub(super) tab: &'a str,
     /// What whoever looks may do.
-    pub(super) scope: Who,
+    pub(super) scope: Scope,
     /// When the scheduler has seen what is shown. The document follows, if this is given.
     pub(super) seen_ms: Option<u64>,
 }
@@ -59,10 +60,10 @@ impl Frame<'_> {
                 nav aria-label="Pages" {
                     (tab("./", "Overview"))
                     (tab("backups", "Backups"))
-                    @if self.scope >= Who::Operators { (tab("usage", "Usage")) }
+                    @if self.scope >= Scope::Operate { (tab("usage", "Usage")) }
                     (tab("options", "Options"))
                 }
-                @if self.scope > Who::Anyone {
+                @if self.scope > Scope::Public {
                     form method="post" action="sign-out" { button.plain { "Sign out" } }
                 }
             }
@@ -129,7 +130,10 @@ pub(crate) fn refused(words: &str, mut answer: Response) -> Response {
     answer
 }
 
-pub(super) async fn file(Path(name): Path<String>, asked: HeaderMap) -> Response {
+pub(super) async fn file(
+    Authorized(GetPageFile { file: name }): Authorized<GetPageFile>,
+    asked: HeaderMap,
+) -> Response {
     let (content_type, text) = match name.as_str() {
         "style.css" => ("text/css; charset=utf-8", STYLE),
         "script.js" => ("text/javascript; charset=utf-8", SCRIPT),

@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::{Extension, Query, State};
+use axum::extract::{Extension, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::EventsPage;
 use etcd_api::{Event, What};
 use maud::{Markup, html};
-use serde::Deserialize;
 
 use super::document::Frame;
 use super::quantities::{moment, since, with_code};
-use crate::api::ApiState;
+use crate::api::{ApiState, Authorized};
 use crate::told::events::{EVENTS_KEPT, EventLog};
 
 /// Events on one page.
 const MANY: usize = 200;
 
 /// Which events are shown.
-#[derive(Default, Deserialize)]
+#[derive(Default)]
 pub(super) struct Wanted {
     /// Lines that began before this sequence.
     before: Option<u64>,
@@ -72,11 +72,12 @@ pub(super) fn waits_since(
 
 /// The page behind the link `Older events`.
 pub(super) async fn older(
+    Authorized(EventsPage { before, pod }): Authorized<EventsPage>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
-    Query(wanted): Query<Wanted>,
+    Extension(scope): Extension<Scope>,
     asked: HeaderMap,
 ) -> Response {
+    let wanted = Wanted { before, pod };
     let published = state.published();
     let content = html! {
         h1 { "Older events" @if let Some(pod) = &wanted.pod { " of " (pod) } }

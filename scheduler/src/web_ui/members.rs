@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use etcd_api::ServiceStatus;
 use etcd_api::agents::{Agent, AgentState};
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
 use etcd_api::status::{PodStatus, Role};
 use etcd_planner::model::state::Placement;
 use maud::{Markup, html};
@@ -18,7 +18,7 @@ use crate::state::published::Published;
 /// Members answer at different moments, and clients write in between.
 const IN_SYNC_WITHIN: u64 = 1000;
 
-pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Who) -> Markup {
+pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Scope) -> Markup {
     let mut zones: BTreeMap<String, Vec<Agent>> = BTreeMap::new();
     for agent in agents(published) {
         let zone = zone_of(published, &agent);
@@ -66,7 +66,7 @@ fn on_agent(
     published: &Published,
     status: &ServiceStatus,
     agent: &Agent,
-    scope: Who,
+    scope: Scope,
 ) -> Markup {
     let state = match agent.state {
         AgentState::Reached | AgentState::Unknown => None,

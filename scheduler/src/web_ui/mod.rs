@@ -19,6 +19,7 @@
 
 mod actions;
 mod backups;
+mod buttons;
 mod clients;
 mod document;
 mod events;
@@ -38,10 +39,11 @@ mod session;
 mod timeline;
 mod usage;
 
-use crate::api::ApiState;
+use crate::api::{ApiState, Authorized};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
+use etcd_api::requests::web_ui::OpenWebUi;
 
 use crate::api::routes::Routes;
 
@@ -58,28 +60,31 @@ pub(crate) fn has(route: &str) -> bool {
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .get("/", lead)
-        .get(PATH, overview::show)
-        .get("/page/news", crate::api::events::news)
-        .get("/page/pod", pod::show)
-        .get("/page/events", events::older)
-        .get("/page/backups", backups::show)
-        .get("/page/download/{id}", crate::api::backups::archive)
-        .get("/page/usage", usage::show)
-        .get("/page/options", options::show)
-        .post("/page/options", options::change)
-        .get("/page/ask", actions::ask)
-        .post("/page/do", actions::carry_out)
-        .post("/page/sign-in", session::sign_in)
-        .post("/page/sign-out", session::sign_out)
-        .get("/page/files/{file}", document::file)
+        .add(lead)
+        .add(overview::show)
+        .add(crate::api::events::news)
+        .add(pod::show)
+        .add(events::older)
+        .add(backups::show)
+        .add(backups::download)
+        .add(usage::show)
+        .add(options::show)
+        .add(options::change)
+        .add(actions::ask)
+        .add(actions::carry_out)
+        .add(session::sign_in)
+        .add(session::sign_out)
+        .add(document::file)
 }
 
 /// Mesos and DC/OS link to the address of the scheduler without a path.
 ///
 /// Admin Router adds no last slash to a name in a folder, so a relative path would lose that name.
 /// It does put the service's prefix before an absolute path, which other proxies may not.
-async fn lead(State(state): State<ApiState>) -> impl IntoResponse {
+async fn lead(
+    _: Authorized<OpenWebUi>,
+    State(state): State<ApiState>,
+) -> impl IntoResponse {
     let is_on_dcos = state.started.marathon.app.is_some();
     let location = if is_on_dcos { "/page/" } else { "page/" };
     (StatusCode::SEE_OTHER, [(header::LOCATION, location)])

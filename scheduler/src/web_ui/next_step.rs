@@ -1,7 +1,6 @@
 //! What an operator should do first, in the words of `dcos-etcd status`.
 
-use etcd_api::asks::{CommandId, Given};
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
 use etcd_conditions::{
     Action, Candidate, Code, Condition, PlanCommand, Subject, accepted,
 };
@@ -9,6 +8,7 @@ use etcd_planner::model::overrides::PlanName;
 use maud::{Markup, html};
 
 use super::actions::button;
+use super::buttons;
 use super::remedies::Remedies;
 
 /// If these plans continue, they shut out clients or delete a volume.
@@ -24,7 +24,11 @@ pub(super) fn is_headline(condition: &Condition) -> bool {
 }
 
 /// The accepted remedies of a condition. Its cause is in the headline or in the list of conditions.
-pub(super) fn shown(condition: &Condition, advice: &mut Remedies, scope: Who) -> Markup {
+pub(super) fn shown(
+    condition: &Condition,
+    advice: &mut Remedies,
+    scope: Scope,
+) -> Markup {
     let remedies = accepted(&condition.remedies);
     let actions = remedies.iter().flat_map(|remedy| &remedy.actions);
     html! {
@@ -56,8 +60,8 @@ fn candidates(rows: &[Candidate]) -> Markup {
 
 /// A button that leads to the preview of a command, or a link to what the command shows. Commands
 /// that give up the data of a member get none: only the operator knows their precondition.
-fn way_to(action: &Action, scope: Who) -> Option<Markup> {
-    let (command, on) = match action {
+fn way_to(action: &Action, scope: Scope) -> Option<Markup> {
+    let (name, on) = match action {
         Action::ShowLogs {
             pod,
             executor: false,
@@ -66,27 +70,23 @@ fn way_to(action: &Action, scope: Who) -> Option<Markup> {
                 html! { a.button href={ "pod?name=" (pod) "#log" } { "Read the log" } },
             );
         }
-        Action::SetOptions { .. } if scope >= Who::Writers => {
+        Action::SetOptions { .. } if scope >= Scope::Write => {
             return Some(html! { a.button href="options" { "Change options" } });
         }
-        Action::ResumePod { pod } => (CommandId::DebugPodResume, pod.to_string()),
-        Action::RestartPod { pod } => (CommandId::PodRestart, pod.to_string()),
-        Action::FreeSpace => (CommandId::DefragmentFreeSpace, String::new()),
+        Action::ResumePod { pod } => ("resume", pod.to_string()),
+        Action::RestartPod { pod } => ("restart", pod.to_string()),
+        Action::FreeSpace => ("free-space", String::new()),
         Action::Plan {
             command: PlanCommand::Resume,
             plan,
             phase: None,
             step: None,
         } if !NEED_A_DECISION.contains(&PlanName::parse(plan)?) => {
-            (CommandId::PlanResume, plan.clone())
+            ("continue", plan.clone())
         }
         _ => return None,
     };
-    let ask = command.ask();
-    let (name, title) = ask.button?;
-    let title = Given::to(ask)
-        .with(ask.arguments.first()?.name, &on)
-        .fill(title);
+    let title = buttons::Action::parse(name, &on)?.title;
     Some(button(scope, name, &on, &title))
 }
 
@@ -144,11 +144,11 @@ mod tests {
                 None,
             ),
         ] {
-            let found = way_to(&action, Who::Writers).map(Markup::into_string);
+            let found = way_to(&action, Scope::Write).map(Markup::into_string);
             assert_eq!(found.is_some(), expected.is_some(), "{action}");
             let found = found.unwrap_or_default();
             assert!(found.contains(expected.unwrap_or_default()), "{found}");
-            let for_readers = way_to(&action, Who::Readers).unwrap_or_default();
+            let for_readers = way_to(&action, Scope::Read).unwrap_or_default();
             assert!(!for_readers.0.contains("<form"), "{action}");
         }
     }

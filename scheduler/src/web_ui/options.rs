@@ -7,16 +7,17 @@ use axum::response::{IntoResponse, Response};
 use etcd_api::Problem;
 use etcd_api::configurations::{ChangePreview, ChangeReason, ChangeRefused};
 use etcd_api::dcos_commands::DcosCommands;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::{OptionsPage, SubmitOptions};
 use etcd_config::{Kind, Options};
 use maud::{Markup, html};
 use serde_json::json;
 
 use super::document::Frame;
 use super::option_form::{self, Entered, changeable, written};
-use crate::api::ApiState;
 use crate::api::configurations::changing::{self, Sent, Wanted};
 use crate::api::refusal::Refused;
+use crate::api::{ApiState, Authorized};
 use crate::state::commands::Actor;
 
 /// Field names of the second form. Options have a dot in their names.
@@ -53,8 +54,9 @@ fn changed(present: &Options, fields: &[(String, String)]) -> serde_json::Value 
 }
 
 pub(super) async fn show(
+    _: Authorized<OptionsPage>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
+    Extension(scope): Extension<Scope>,
     asked: HeaderMap,
 ) -> Response {
     form(&state, scope, &asked, &Entered::default()).await
@@ -63,7 +65,7 @@ pub(super) async fn show(
 /// The form, with what was typed into it and what is wrong there.
 async fn form(
     state: &ApiState,
-    scope: Who,
+    scope: Scope,
     asked: &HeaderMap,
     entered: &Entered<'_>,
 ) -> Response {
@@ -72,7 +74,7 @@ async fn form(
         Err(refused) => return explained(refused).await,
     };
     let is_kept_elsewhere = state.started.marathon.app.is_some();
-    let may_change = scope >= Who::Writers && !is_kept_elsewhere;
+    let may_change = scope >= Scope::Write && !is_kept_elsewhere;
     let before = changing::previous_options(state, &state.published()).await;
     let can_go_back = may_change && before.is_ok();
     let content = html! {
@@ -98,7 +100,12 @@ async fn form(
     framed(state, scope, asked, &content)
 }
 
-fn framed(state: &ApiState, scope: Who, asked: &HeaderMap, content: &Markup) -> Response {
+fn framed(
+    state: &ApiState,
+    scope: Scope,
+    asked: &HeaderMap,
+    content: &Markup,
+) -> Response {
     let frame = Frame {
         tab: "options",
         service: &state.published().target.service,
@@ -111,9 +118,10 @@ fn framed(state: &ApiState, scope: Who, asked: &HeaderMap, content: &Markup) -> 
 
 /// First shows what a change means. The second form starts it.
 pub(super) async fn change(
+    _: Authorized<SubmitOptions>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Extension(scope): Extension<Who>,
+    Extension(scope): Extension<Scope>,
     asked: HeaderMap,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> Response {

@@ -8,7 +8,8 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use etcd_api::doctor::DoctorReport;
 use etcd_api::next_step::most_urgent;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::OverviewPage;
 use etcd_api::summary::{Safety, Summary, notice_text};
 use etcd_api::{Event, ServiceStatus};
 use etcd_conditions::{Code, Condition, Severity, Subject, Verdict, capitalized};
@@ -19,7 +20,7 @@ use super::document::Frame;
 use super::quantities::{moment, since, with_code};
 use super::remedies::Remedies;
 use super::{clients, events, findings, members, next_step, plans, plots};
-use crate::api::{ApiState, doctor, status};
+use crate::api::{ApiState, Authorized, doctor, status};
 use crate::controllers::workers::Backups;
 use crate::state::published::Published;
 
@@ -30,8 +31,9 @@ const LOOKS_WITHIN: Duration = Duration::from_secs(20);
 const NEWEST_EVENTS: usize = 20;
 
 pub(super) async fn show(
+    _: Authorized<OverviewPage>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
+    Extension(scope): Extension<Scope>,
     asked: HeaderMap,
 ) -> Response {
     let published = state.published();
@@ -105,7 +107,7 @@ fn safety(
     backups: &Backups,
     report: &DoctorReport,
     remedies: &mut Remedies,
-    scope: Who,
+    scope: Scope,
 ) -> Markup {
     let conditions = &status.conditions;
     let is_safe = summary.safety == Safety::Safe

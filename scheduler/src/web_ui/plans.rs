@@ -1,6 +1,6 @@
 //! Plans with their phases and steps.
 
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
 use etcd_conditions::{Code, Subject};
 use etcd_planner::WaitingReason;
 use etcd_planner::model::overrides::PlanName;
@@ -13,7 +13,7 @@ use super::remedies::unlisted_reason;
 use crate::state::published::Published;
 
 /// Those that have something to do, and below them the others in short.
-pub(super) fn all(published: &Published, scope: Who) -> Markup {
+pub(super) fn all(published: &Published, scope: Scope) -> Markup {
     let (active, others): (Vec<_>, Vec<_>) =
         published.plans.iter().partition(|plan| plan.is_active());
     html! {
@@ -54,7 +54,7 @@ fn unlisted(
     )
 }
 
-fn one(published: &Published, plan: &PlanView, scope: Who) -> Markup {
+fn one(published: &Published, plan: &PlanView, scope: Scope) -> Markup {
     let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
     let subject = Subject::Plan(plan.name.to_owned());
     let is_failure_listed = plan.name == PlanName::Update.as_str()

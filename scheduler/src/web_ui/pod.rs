@@ -1,33 +1,28 @@
 //! One pod: what it waits for, what happened to it, and what it has.
 
-use axum::extract::{Extension, Query, State};
+use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use etcd_api::ServiceStatus;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::PodPage;
 use etcd_api::status::PodStatus;
 use maud::{Markup, html};
-use serde::Deserialize;
 
 use super::actions::button;
 use super::document::Frame;
 use super::quantities::{bytes, moment, with_code};
 use super::{events, log, members};
-use crate::api::{ApiState, logs, status};
+use crate::api::{ApiState, Authorized, logs, status};
 use crate::state::published::Published;
 
 /// Lines with events. Few enough that the facts and the log are near.
 const NEWEST: usize = 12;
 
-#[derive(Deserialize)]
-pub(super) struct Wanted {
-    name: String,
-}
-
 pub(super) async fn show(
+    Authorized(PodPage { name }): Authorized<PodPage>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
-    Query(Wanted { name }): Query<Wanted>,
+    Extension(scope): Extension<Scope>,
     asked: HeaderMap,
 ) -> Response {
     // First, since all else has to be of now.
@@ -68,7 +63,7 @@ pub(super) async fn show(
 }
 
 /// What can be done with a pod. One that leaves is left alone.
-fn actions(published: &Published, pod: &PodStatus, scope: Who) -> Markup {
+fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
     let mut pods = published.state.slots().iter();
     let recorded = pods.find(|(index, _)| index.to_string() == pod.name);
     let Some((index, recorded)) = recorded.filter(|(index, _)| !index.is_leaving())

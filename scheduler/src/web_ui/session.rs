@@ -9,12 +9,13 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::{SignIn, SignOut};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use crate::api::ApiState;
 use crate::api::refusal::Refusal;
+use crate::api::{ApiState, Authorized};
 
 /// For a long shift, in seconds.
 const VALID_FOR: u32 = 12 * 3600;
@@ -63,17 +64,18 @@ pub(crate) fn is_own(headers: &HeaderMap) -> bool {
 }
 
 #[derive(Deserialize)]
-pub(super) struct SignIn {
+pub(super) struct Credentials {
     token: String,
 }
 
 pub(super) async fn sign_in(
+    _: Authorized<SignIn>,
     State(state): State<ApiState>,
     headers: HeaderMap,
-    Form(SignIn { token }): Form<SignIn>,
+    Form(Credentials { token }): Form<Credentials>,
 ) -> Response {
     let token = token.trim();
-    let judged = state.access.judge(Who::Readers, "", Some(token)).await;
+    let judged = state.access.judge(Scope::Read, "", Some(token)).await;
     match judged {
         Ok(_) => {
             let value = BASE64_URL_SAFE_NO_PAD.encode(token);
@@ -86,7 +88,7 @@ pub(super) async fn sign_in(
     }
 }
 
-pub(super) async fn sign_out(headers: HeaderMap) -> Response {
+pub(super) async fn sign_out(_: Authorized<SignOut>, headers: HeaderMap) -> Response {
     back_with(&headers, "", 0)
 }
 

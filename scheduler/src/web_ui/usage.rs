@@ -1,32 +1,27 @@
 //! Which prefixes fill the database. The reader keeps no value for this, so none can be shown.
 
-use axum::extract::{Extension, Query, State};
+use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use etcd_api::keys::{PrefixUsage, Usage, size};
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::web_ui::UsagePage;
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 
 use super::document::Frame;
 use super::quantities::moment;
-use crate::api::ApiState;
+use crate::api::{ApiState, Authorized};
 use crate::state::clock;
-
-#[derive(Deserialize)]
-pub(super) struct Below {
-    #[serde(default)]
-    prefix: String,
-}
 
 /// Each measurement reads all data of a member, so the document follows only until it has one.
 pub(super) async fn show(
+    Authorized(UsagePage { prefix }): Authorized<UsagePage>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
-    Query(Below { prefix }): Query<Below>,
+    Extension(scope): Extension<Scope>,
     asked: HeaderMap,
 ) -> Response {
+    let prefix = prefix.unwrap_or_default();
     let measured = state.backups.usage.recent_usage(&prefix).await;
     let content = html! {
         h1 { "What fills the database" }

@@ -2,19 +2,21 @@
 
 #[path = "../system/aged/changes.rs"]
 mod aged;
+#[path = "../../../crates/cli/tests/fixtures/reference.rs"]
+mod reference;
 #[path = "../system/update_wait/rows.rs"]
 #[expect(dead_code, reason = "only the options' names are read here")]
 mod update_wait;
 
-use etcd_api::asks::ASKS;
-use etcd_api::routes::Method;
 use etcd_config::ChangeClass;
 
 use self::aged::CHANGES;
 use self::update_wait::{MEMBERSHIP, RESOURCES, SECURITY, TUNING, VERSIONS};
 
 /// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
-const NOT_REPEATED: [&str; 17] = [
+const NOT_REPEATED: [&str; 19] = [
+    "backup save",
+    "debug reservations",
     "state",
     "agent",
     "migrate",
@@ -35,19 +37,22 @@ const NOT_REPEATED: [&str; 17] = [
 ];
 
 #[test]
-fn every_change_of_the_request_table_is_classified() {
-    for ask in ASKS
-        .iter()
-        .filter(|it| it.method != Method::Get && !it.words.is_empty())
-    {
+fn every_command_that_changes_something_is_classified() {
+    let recorded =
+        include_str!("../../../crates/cli/tests/against_a_stand_in/requests.txt");
+    let is_read = |request: &str| request.starts_with("GET ");
+    for (command, _) in reference::commands() {
+        let mut runs = recorded.split("$ ").filter(|run| run.starts_with(command));
+        if runs.all(|run| run.lines().skip(1).all(is_read)) {
+            continue;
+        }
         let is_run = CHANGES
             .concat()
             .iter()
-            .any(|line| line.starts_with(ask.command().0));
+            .any(|line| line.starts_with(command));
         assert!(
-            is_run || NOT_REPEATED.iter().any(|it| ask.words.starts_with(it)),
-            "{}",
-            ask.words
+            is_run || NOT_REPEATED.iter().any(|words| command.starts_with(words)),
+            "{command}"
         );
     }
 }

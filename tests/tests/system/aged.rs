@@ -1,5 +1,5 @@
 //! One service with a history. It goes through the large operations in a seeded order, and after each of
-//! them the request table has to work. `ETCD_AGED_SEED=n` chooses another order.
+//! them every request has to work. `ETCD_AGED_SEED=n` chooses another order.
 
 mod changes;
 mod requests;

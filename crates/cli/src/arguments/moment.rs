@@ -2,17 +2,89 @@
 
 use std::ffi::OsString;
 
-use clap::Command;
-use etcd_api::asks::{CommandId, Given, arg};
+use clap::{Args, Command};
 use etcd_api::backup_id::{self, LATEST, Point, is_id};
 
+use crate::failure::Failure;
 use crate::output::utc;
 
-/// The names that commands have for their backup.
-const BACKUP: [&str; 2] = ["id", "backup"];
+/// A time as it was typed.
+#[derive(Clone, Debug)]
+pub(crate) struct Time {
+    millis: u64,
+    warning: Option<String>,
+}
+
+impl Time {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        Ok(Time {
+            millis: utc::parse(text)?,
+            warning: utc::months_warning(text),
+        })
+    }
+
+    /// Milliseconds since the Unix epoch. Prints a warning if months may have been meant as minutes.
+    pub(crate) fn resolve(&self) -> u64 {
+        if let Some(warning) = &self.warning {
+            eprintln!("warning: {warning}");
+        }
+        self.millis
+    }
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct At {
+    /// Use the continuous backup's data of this time: RFC 3339, or an age such as 10m. The backup can then be left out.
+    #[arg(id = "at", long = "at", value_name = "TIME", value_parser = Time::parse)]
+    pub(crate) time: Option<Time>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Moment {
+    #[command(flatten)]
+    at: At,
+    /// The same for a revision.
+    #[arg(long, conflicts_with = "at")]
+    revision: Option<u64>,
+}
+
+impl Moment {
+    /// Adds the moment, if there is one, to the id of a backup.
+    pub(crate) fn add_to(&self, id: &mut String) -> Result<(), Failure> {
+        add_to_id(id, self.at.time.as_ref(), self.revision)
+    }
+}
+
+/// Adds a time, or else a revision, to the id of a backup.
+///
+/// # Errors
+///
+/// If there is one, and the id is a file or has a moment already.
+pub(crate) fn add_to_id(
+    id: &mut String,
+    time: Option<&Time>,
+    revision: Option<u64>,
+) -> Result<(), Failure> {
+    let point = match (time, revision) {
+        (Some(time), _) => Point::Time(time.resolve()),
+        (None, Some(revision)) => {
+            let too_large =
+                |_| Failure::Usage(format!("--revision {revision} is no revision"));
+            Point::Revision(revision.try_into().map_err(too_large)?)
+        }
+        (None, None) => return Ok(()),
+    };
+    if !is_id(id) || !backup_id::split(id).1.is_empty() {
+        let why =
+            "--at and --revision need the id of a full backup in the store, or none";
+        return Err(Failure::Usage(why.to_owned()));
+    }
+    *id = point.id(id);
+    Ok(())
+}
 
 /// The arguments with `latest`, if they have a moment and no backup.
-pub(super) fn with_backup(
+pub(crate) fn with_backup(
     grammar: &Command,
     arguments: &[OsString],
 ) -> Option<Vec<OsString>> {
@@ -23,7 +95,7 @@ pub(super) fn with_backup(
         (last_word, typed) = below;
     }
     let value = |name: &str| typed.try_get_raw(name).ok()??.next()?.to_str();
-    ["at", "at-revision", "revision"]
+    ["at", "at_revision", "revision"]
         .into_iter()
         .find_map(value)?;
     // The only word of `restore` is its backup, which may be a file.
@@ -34,104 +106,4 @@ pub(super) fn with_backup(
     let place = arguments.iter().position(|it| it == last_word)?;
     arguments.insert(place + 1, LATEST.into());
     Some(arguments)
-}
-
-/// Moves the moment into the id. `is_implied` says that no backup was typed.
-pub(super) fn in_id(mut given: Given, is_implied: bool) -> Result<Given, String> {
-    let Some(name) = BACKUP.into_iter().find(|it| given.get(it).is_some()) else {
-        return Ok(given);
-    };
-    // There, `--revision` otherwise names a dry run.
-    let is_partial = given.is_command(CommandId::RestorePrefix);
-    let preview = given.optional(arg::UNCHANGED_SINCE).map(str::to_owned);
-    let is_explicit = given.optional(arg::AT_REVISION).is_some();
-    let point = match (
-        given.optional(arg::AT),
-        given
-            .optional(arg::AT_REVISION)
-            .or(given.optional(arg::REVISION)),
-    ) {
-        (Some(_), Some(_)) if !is_partial => {
-            return Err("--at cannot be used with --revision".to_owned());
-        }
-        (Some(at), _) => Some(Point::Time(utc::parse(at)?)),
-        (None, Some(revision)) if is_explicit || is_implied || !is_partial => {
-            let revision = (revision.parse())
-                .map_err(|_| format!("--revision {revision} is no revision"))?;
-            given.set("revision", Vec::new());
-            Some(Point::Revision(revision))
-        }
-        (None, Some(revision)) if !backup_id::is_moment(given.text(name)) => {
-            eprintln!(
-                "warning: here --revision means --unchanged-since, and the full backup is restored. For the data of revision {revision}, use --at-revision"
-            );
-            None
-        }
-        _ => None,
-    };
-    if let Some(revision) = preview {
-        given = given.with_value(arg::REVISION, revision);
-    }
-    let Some(point) = point else { return Ok(given) };
-    match given.text(name).to_owned() {
-        id if is_id(&id) && backup_id::split(&id).1.is_empty() => {
-            Ok(given.with(name, point.id(&id)))
-        }
-        _ => Err(
-            "--at and --revision need the id of a full backup in the store, or none"
-                .to_owned(),
-        ),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::arguments::tests::given;
-
-    #[test]
-    fn a_moment_is_part_of_the_id() {
-        let at = "--at 1970-01-01T01:00:07.5+01:00";
-        for (typed, id, other) in [
-            ("restore AT", "latest_t7500", None),
-            ("restore --yes --revision 9", "latest_r9", None),
-            (
-                "restore 20261218-014000 --revision 9",
-                "20261218-014000_r9",
-                None,
-            ),
-            ("restore --prefix /a --revision 9", "latest_r9", None),
-            (
-                "restore latest --prefix /a --revision 9",
-                "latest",
-                Some(("revision", "9")),
-            ),
-            (
-                "restore --prefix /a AT --revision 9",
-                "latest_t7500",
-                Some(("revision", "9")),
-            ),
-            ("backup get /a AT", "latest_t7500", Some(("key", "/a"))),
-            (
-                "backup get latest /a AT",
-                "latest_t7500",
-                Some(("key", "/a")),
-            ),
-            (
-                "backups keys --revision 9 /a",
-                "latest_r9",
-                Some(("prefix", "/a")),
-            ),
-            ("backup diff AT", "latest_t7500", Some(("other", "now"))),
-            (
-                "backup download a.db AT",
-                "latest_t7500",
-                Some(("file", "a.db")),
-            ),
-        ] {
-            let given = given(&typed.replace("AT", at));
-            assert_eq!(given.get("id").or(given.get("backup")), Some(id), "{typed}");
-            let (name, value) = other.unzip();
-            assert_eq!(given.get(name.unwrap_or("revision")), value, "{typed}");
-        }
-    }
 }

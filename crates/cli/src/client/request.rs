@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use etcd_api::asks::{Given, Kind, Sent};
-use etcd_api::routes;
+use etcd_api::requests::plan_starts::PlanStart;
+use etcd_api::requests::plans::ControlPlan;
+use etcd_api::requests::service::GetStatus;
+use etcd_api::requests::{self, ApiRequest, parameters};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, IF_MATCH, RANGE};
 use reqwest::{Method, Url};
 use serde_json::json;
@@ -30,50 +32,48 @@ pub(crate) struct Request {
 pub(crate) const DRY_RUN: &str = "dry_run";
 
 impl Request {
-    /// What a row of the table sends for these values.
-    pub(crate) fn of(given: &Given) -> Self {
-        let ask = given.ask;
-        let method = match ask.method {
-            routes::Method::Get => Method::GET,
-            routes::Method::Post => Method::POST,
-            routes::Method::Put => Method::PUT,
-            routes::Method::Delete => Method::DELETE,
+    /// The HTTP request for a request of the API.
+    pub(crate) fn of<R: ApiRequest>(request: &R) -> Self {
+        let route = R::ROUTE;
+        let method = match route.method {
+            requests::Method::Get => Method::GET,
+            requests::Method::Post => Method::POST,
+            requests::Method::Put => Method::PUT,
+            requests::Method::Delete => Method::DELETE,
         };
-        let mut request = Request::new(method, &[]);
-        let parts = ask.path.split('/').skip(1);
-        request.path.extend(parts.map(|part| given.fill(part)));
-        let mut variables = BTreeMap::new();
-        for argument in ask.arguments.iter().filter(|it| !ask.has_in_path(it)) {
-            let name = argument.name;
-            let is_off = argument.kind == Kind::Switch && !given.is(name);
-            let Some(value) = given.get(name).filter(|_| !is_off) else {
-                continue;
-            };
-            match argument.sent {
-                Sent::Never => {}
-                Sent::Url if argument.is_repeated => {
-                    let values = given.all(name).into_iter();
-                    request
-                        .query
-                        .extend(values.map(|it| (argument.sent_name(), it.to_owned())));
-                }
-                Sent::Url => request = request.with(&argument.sent_name(), Some(value)),
-                Sent::ValueOf(parameter) => request = request.with(parameter, Some(name)),
-                Sent::List => request = request.with_body(json!(given.all(name))),
-                Sent::Variable if argument.kind == Kind::Pair => {
-                    let pairs = given
-                        .all(name)
-                        .into_iter()
-                        .filter_map(|it| it.split_once('='));
-                    variables.extend(pairs.map(|(name, value)| (name.to_owned(), value)));
-                }
-                Sent::Variable => variables.extend([(argument.sent_name(), value)]),
+        let template: Vec<&str> = route.path.split('/').skip(1).collect();
+        let mut http = Request::new(method, &template);
+        for (name, value) in parameters::encode(request) {
+            match template
+                .iter()
+                .position(|part| *part == format!("{{{name}}}"))
+            {
+                Some(index) => http.path[index] = value,
+                None => http.query.push((name.to_owned(), value)),
             }
         }
-        match ask.arguments.iter().any(|it| it.sent == Sent::Variable) {
-            true => request.with_body(json!(variables)),
-            false => request,
-        }
+        http
+    }
+
+    /// The start of a plan with these parameters.
+    pub(crate) fn start<P: PlanStart>(request: &P) -> Self {
+        let variables = parameters::encode(request).into_iter();
+        Request::start_plan(
+            P::PLAN,
+            &variables
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+        )
+    }
+
+    /// The start of any plan.
+    pub(crate) fn start_plan(plan: &str, variables: &BTreeMap<String, String>) -> Self {
+        let request = ControlPlan {
+            plan: plan.to_owned(),
+            command: "start".to_owned(),
+            ..ControlPlan::default()
+        };
+        Request::of(&request).with_body(json!(variables))
     }
 
     /// Whether the command gives the cluster other data. If it came twice, writes between the
@@ -116,12 +116,12 @@ impl Request {
         }
     }
 
-    /// A question.
+    /// A read of a path that has no request type, such as one of Marathon.
     pub(crate) fn get(path: &[&str]) -> Self {
         Request::new(Method::GET, path)
     }
 
-    /// A command.
+    #[cfg(test)]
     pub(crate) fn post(path: &[&str]) -> Self {
         Request::new(Method::POST, path)
     }
@@ -134,12 +134,8 @@ impl Request {
         }
     }
 
-    /// Takes a command back.
-    pub(crate) fn delete(path: &[&str]) -> Self {
-        Request::new(Method::DELETE, path)
-    }
-
     /// With this value in the query, or with none, in place of the one so far.
+    #[cfg(test)]
     pub(crate) fn with(mut self, name: &str, value: Option<impl fmt::Display>) -> Self {
         let value = value.map(|value| (name.to_owned(), value.to_string()));
         self.query.retain(|(known, _)| known != name);
@@ -209,7 +205,7 @@ impl fmt::Display for Request {
 
 /// Most of our own commands use this answer.
 pub(crate) fn status_request() -> Request {
-    Request::get(&["v1", "status"])
+    Request::of(&GetStatus {})
 }
 
 #[cfg(test)]

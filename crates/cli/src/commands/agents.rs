@@ -2,11 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use clap::Subcommand;
 use etcd_api::agents::{Agent, AgentCommandResult, AgentState, MAY_PASS};
-use etcd_api::asks::{Given, arg};
+use etcd_api::requests::agents::{DrainAgent, ListAgents, MarkAgentGone, MayDeleteAgent};
 
+use super::accepted::{self, Hint};
+use super::{Context, pods};
+use crate::arguments::flags::{Wait, Yes};
 use crate::client::Client;
-use crate::client::request::{DRY_RUN, Request, status_request};
+use crate::client::request::{Request, status_request};
 use crate::commands::wait::{self, Look, Waiting};
 use crate::failure::{Failure, Refusal};
 use crate::output::progress::Row;
@@ -14,6 +18,65 @@ use crate::output::table::{self, Cell};
 use crate::output::terminal::confirm;
 use crate::output::{Output, Paint, Tone, one_line};
 use crate::output::{phases, utc};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AgentCommand {
+    List(ListAgents),
+    Gone {
+        #[command(flatten)]
+        request: MarkAgentGone,
+        #[command(flatten)]
+        yes: Yes,
+    },
+    Drain {
+        #[command(flatten)]
+        request: DrainAgent,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    MayDelete(MayDeleteAgent),
+}
+
+pub(super) async fn run(
+    command: AgentCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let output = context.output;
+    match command {
+        AgentCommand::List(request) => {
+            context
+                .show(&request, |agents| drawn(&agents, output.paint))
+                .await
+        }
+        AgentCommand::Gone { request, yes } => {
+            gone(&context.client()?, &request, yes, output).await
+        }
+        AgentCommand::Drain { request, wait } if wait.is_set => {
+            drain(
+                &context.client()?,
+                &request,
+                &context.waiting(pods::PLAN),
+                output,
+            )
+            .await
+        }
+        AgentCommand::Drain { request, .. } => {
+            let answer = context.client()?.ask(&Request::of(&request)).await?;
+            let (sentence, hint) = if request.dry_run {
+                (format!("{} would be drained.", request.host), Hint::DryRun)
+            } else {
+                (
+                    format!("{} is being drained.", request.host),
+                    Hint::Watch(pods::PLAN),
+                )
+            };
+            accepted::print(output, &answer, &sentence, hint)
+        }
+        AgentCommand::MayDelete(request) => {
+            context.show(&request, |result| result.message).await
+        }
+    }
+}
 
 /// The table of `agent list`.
 pub(crate) fn drawn(agents: &[Agent], paint: Paint) -> String {
@@ -53,20 +116,24 @@ fn row(agent: &Agent) -> [Cell; 5] {
 /// `agent gone`: says what it means, and asks.
 pub(crate) async fn gone(
     client: &Client,
-    given: &Given,
+    request: &MarkAgentGone,
+    yes: Yes,
     output: &Output,
 ) -> Result<(), Failure> {
-    let host = given.required(arg::HOST);
-    let request = || Request::of(given);
-    if !given.is_set(arg::YES) {
-        let tried = request().with(DRY_RUN, Some("true"));
-        let means: AgentCommandResult = client.read(&tried).await?;
+    let host = &request.host;
+    if !yes.is_set {
+        let means = client
+            .call(&MarkAgentGone {
+                dry_run: true,
+                ..request.clone()
+            })
+            .await?;
         confirm(
             &means.message,
             &format!("Is the host {host} permanently gone?"),
         )?;
     }
-    let answer = client.ask(&request()).await?;
+    let answer = client.ask(&Request::of(request)).await?;
     output.answer(&answer, |done: AgentCommandResult| done.message)
 }
 
@@ -76,12 +143,12 @@ const DRAIN_AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// `agent drain --wait`: until the host may be deleted. Hosts before it come first.
 pub(crate) async fn drain(
     client: &Client,
-    given: &Given,
+    request: &DrainAgent,
     waiting: &Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    let host = given.required(arg::HOST);
-    let question = Request::get(&["v1", "agents", host, "may-delete"]);
+    let host = &request.host;
+    let question = Request::of(&MayDeleteAgent { host: host.clone() });
     let late = format!("{host} is not empty. Do not delete it yet");
     // Whether the command was taken, or why not.
     let mut taken: Option<Result<(), Refusal>> = None;
@@ -93,7 +160,7 @@ pub(crate) async fn drain(
             return Ok(Look::Waits(vec![why.clone()]));
         }
         if taken.is_none() {
-            taken = Some(match client.ask(&Request::of(given)).await {
+            taken = Some(match client.ask(&Request::of(request)).await {
                 Ok(answer) => {
                     if let Ok(AgentCommandResult { message, .. }) = answer.parse()
                         && !output.json

@@ -2,12 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backup_id::is_moment;
 use etcd_api::backups::{Backup, BackupOverview, BackupState, RecoveryRange};
 use etcd_api::keys::size;
+use etcd_api::requests::backups::{
+    ArchiveFormat, CreateBackup, DeleteBackup, DownloadBackup, GetBackup, ImportBackup,
+    ListBackups,
+};
+use etcd_api::requests::keys::ListBackupKeys;
 use sha2::{Digest, Sha256};
 
+use crate::arguments::flags::{OutputFile, Yes};
 use crate::client::request::Request;
 use crate::client::{Client, DEPLOYED_WITHIN, TAKEOVER_WITHIN};
 use crate::commands::key_lines;
@@ -20,10 +25,11 @@ use crate::output::terminal::{can_ask, confirm, progress};
 use crate::output::utc;
 use crate::output::{Output, Paint, Tone};
 
-pub(crate) mod retained;
+mod arguments;
+mod retained;
 mod verification;
 
-use verification::{verify, verify_once};
+pub(crate) use arguments::{BackupCommand, run};
 
 /// Between two looks at a backup that is being taken. A small one takes no longer.
 const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(100);
@@ -34,64 +40,37 @@ const TRIES: u32 = 5;
 /// Two minutes.
 const START_ATTEMPTS: u32 = 240;
 
-/// `backup create`, `import` and `verify`: each waits for its end, and shows the backup.
-pub(crate) async fn run(
-    client: &Client,
-    given: &Given,
-    output: &Output,
-) -> Result<(), Failure> {
-    let backup = match given.ask.id() {
-        Some(CommandId::BackupImport) => {
-            import(
-                client,
-                given.required(arg::FROM),
-                given.is_set(arg::PLAIN_COPY),
-            )
-            .await?
-        }
-        Some(CommandId::BackupVerify) => verify(client, given).await?,
-        _ => {
-            let created = create(client, given.optional(arg::LABEL)).await?;
-            if given.is_set(arg::VERIFY) {
-                verify_once(client, &created).await?
-            } else {
-                created
-            }
-        }
-    };
-    output.data(&backup, drawn)
-}
-
 /// `backup download`, and `backup save`, which takes the backup first.
-pub(crate) async fn save(
+async fn save(
     client: &Client,
-    given: &Given,
+    id: Option<String>,
+    to: &OutputFile,
     output: &Output,
 ) -> Result<(), Failure> {
-    let id = match given.optional(arg::ID) {
-        Some(id) => id.to_owned(),
+    let id = match id {
+        Some(id) => id,
         None => {
             // Found out before anything is written.
-            drop(Part::of(given)?);
-            create(client, None).await?.id
+            drop(Part::of(to)?);
+            create(client, &CreateBackup { label: None }).await?.id
         }
     };
-    let (backup, file) = (download(client, &id, given).await?, given.path(arg::FILE));
+    let (backup, file) = (download(client, &id, to).await?, &to.file);
     output.data(&backup, |it| {
         format!("Backup {} is in {}.", it.id, file.display())
     })
 }
 
 /// Asks first if recovery points depend on the backup. Scripts only get a warning.
-pub(crate) async fn delete(
+async fn delete(
     client: &Client,
-    given: &Given,
+    request: &DeleteBackup,
+    dry_run: bool,
+    yes: Yes,
     output: &Output,
 ) -> Result<(), Failure> {
-    if given.is_set(arg::DRY_RUN) {
-        let backup: Backup = client
-            .read(&Request::get(&path(given.required(arg::ID))))
-            .await?;
+    if dry_run {
+        let backup = get(client, &request.id).await?;
         let overview = overview(client).await;
         if overview.in_use.contains(&backup.id) {
             let why = format!(
@@ -114,10 +93,8 @@ pub(crate) async fn delete(
             )
         });
     }
-    if can_ask() && !given.is_set(arg::YES) {
-        let backup: Backup = client
-            .read(&Request::get(&path(given.required(arg::ID))))
-            .await?;
+    if can_ask() && !yes.is_set {
+        let backup = get(client, &request.id).await?;
         let mut reasons = pins_of(&overview(client).await, &backup.id);
         if let Some(cost) = backup.deletion_cost {
             reasons += &format!("These will no longer be restorable: {cost}.");
@@ -126,7 +103,7 @@ pub(crate) async fn delete(
             confirm(reasons.trim_end(), &format!("Delete backup {}?", backup.id))?;
         }
     }
-    let answer = client.ask(&Request::of(given)).await?;
+    let answer = client.ask(&Request::of(request)).await?;
     output.answer(&answer, |backup: Backup| {
         if let Some(cost) = backup.deletion_cost {
             eprintln!("warning: no longer restorable: {cost}");
@@ -137,7 +114,7 @@ pub(crate) async fn delete(
 
 /// A store that cannot be listed must not prevent a deletion, which may be its repair.
 async fn overview(client: &Client) -> BackupOverview {
-    let overview = client.read(&Request::get(&["v1", "backups"])).await;
+    let overview = client.call(&ListBackups {}).await;
     overview.unwrap_or_default()
 }
 
@@ -163,7 +140,7 @@ pub(crate) fn pins(backup: &Backup) -> String {
 
 /// What an ID means. The scheduler's notes on that choice go to stderr.
 pub(crate) async fn resolve(client: &Client, id: &str) -> Result<Backup, Failure> {
-    let backup: Backup = client.read(&Request::get(&path(id))).await?;
+    let backup = get(client, id).await?;
     backup
         .notes
         .iter()
@@ -176,7 +153,7 @@ pub(crate) async fn resolve_for_restore(
     client: &Client,
     id: &str,
 ) -> Result<Backup, Failure> {
-    let backup: Backup = client.read(&Request::get(&path(id))).await?;
+    let backup = get(client, id).await?;
     if !backup.skips_recoverable_data {
         return Ok(backup);
     }
@@ -191,8 +168,17 @@ pub(crate) async fn resolve_for_restore(
     })
 }
 
-pub(crate) fn path(id: &str) -> [&str; 3] {
-    ["v1", "backups", id]
+pub(crate) async fn get(client: &Client, id: &str) -> Result<Backup, Failure> {
+    client.call(&GetBackup { id: id.to_owned() }).await
+}
+
+/// Only counts the keys of a backup.
+pub(crate) fn count_request(id: &str) -> Request {
+    Request::of(&ListBackupKeys {
+        id: id.to_owned(),
+        limit: Some(0),
+        ..ListBackupKeys::default()
+    })
 }
 
 /// Whether this names a file or a URL, and no backup in the store.
@@ -211,7 +197,7 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
     };
     let mut away_since = None;
     loop {
-        match client.read(&Request::get(&path(id))).await {
+        match get(client, id).await {
             Err(Failure::Refused(refusal))
                 if refusal.status == 404 && away_since.is_some() =>
             {
@@ -237,9 +223,8 @@ async fn poll(client: &Client, id: &str) -> Result<Backup, Failure> {
 }
 
 /// Begins a backup, and waits for its end.
-async fn create(client: &Client, label: Option<&str>) -> Result<Backup, Failure> {
-    let request = Request::post(&["v1", "backups"]).with("label", label);
-    let started = start_when_free(client, &request).await?;
+async fn create(client: &Client, request: &CreateBackup) -> Result<Backup, Failure> {
+    let started = start_when_free(client, &Request::of(request)).await?;
     follow(client, started).await
 }
 
@@ -329,9 +314,10 @@ pub(crate) async fn upload(
     length: Option<u64>,
     is_plain_copy: bool,
 ) -> Result<Backup, Failure> {
-    let request = Request::post(&["v1", "backups", "import"]);
-    let request = request.with("bytes", length);
-    let request = request.with("plain_copy", is_plain_copy.then_some("true"));
+    let request = Request::of(&ImportBackup {
+        bytes: length,
+        plain_copy: is_plain_copy,
+    });
     progress("sending the data");
     let imported = client.upload(&request, data).await;
     progress("");
@@ -355,28 +341,30 @@ async fn start_when_free(client: &Client, request: &Request) -> Result<Backup, F
 }
 
 /// Downloads an archive, or the snapshot in it if the file is to end with `.db` or `.db.zst`.
-async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failure> {
+async fn download(client: &Client, id: &str, to: &OutputFile) -> Result<Backup, Failure> {
     let mut part = Part::of(to)?;
     let mut backup = resolve(client, id).await?;
     if !is_built(&backup) {
         // That route builds it, and says meanwhile what it waits for.
-        let keys =
-            Request::get(&["v1", "backups", &backup.id, "keys"]).with("limit", Some(0));
-        key_lines::ask(client, &keys, &mut |_| Ok(())).await?;
-        backup = client.read(&Request::get(&path(&backup.id))).await?;
+        key_lines::ask(client, &count_request(&backup.id), &mut |_| Ok(())).await?;
+        backup = get(client, &backup.id).await?;
     }
     let Some(content) = &backup.content else {
         let why = "is not complete".to_owned();
         return Err(Failure::NoBackup { id: backup.id, why });
     };
-    let name = to.file("file").to_string_lossy();
+    let name = to.file.to_string_lossy();
     // Only archives have a checksum and can be resumed.
-    let format = ["db", "db.zst"].into_iter().find(|it| name.ends_with(it));
-    let request =
-        Request::get(&["v1", "backups", &backup.id, "archive"]).with("format", format);
+    let format = [ArchiveFormat::Db, ArchiveFormat::DbZst]
+        .into_iter()
+        .find(|format| name.ends_with(format.extension()));
+    let request = Request::of(&DownloadBackup {
+        id: backup.id.clone(),
+        format,
+    });
     let (mut sum, mut snapshot) = (Sha256::new(), Sums::default());
     let (mut received, mut tries) = (0, 0);
-    let total = if format == Some("db") {
+    let total = if format == Some(ArchiveFormat::Db) {
         backup.database_bytes
     } else {
         content.archive_bytes
@@ -415,11 +403,11 @@ async fn download(client: &Client, id: &str, to: &Given) -> Result<Backup, Failu
     }
     drop(display);
     let damaged = |why: String| Failure::NotUnderstood {
-        url: to.file("file").display().to_string(),
+        url: to.file.display().to_string(),
         why,
     };
     match format {
-        Some("db") => {
+        Some(ArchiveFormat::Db) => {
             snapshot.finish().map_err(damaged)?;
         }
         None if hex::encode(sum.finalize()) != content.archive_sha256 => {

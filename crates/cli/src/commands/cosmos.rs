@@ -3,8 +3,8 @@
 mod description;
 
 use etcd_api::ServiceStatus;
-use etcd_api::asks::{Given, arg};
 use etcd_api::configurations::ChangePreview;
+use etcd_api::requests::configurations::GetOptions;
 use etcd_conditions::Code;
 use etcd_config::load::Origin;
 use etcd_config::{GivenOptions, Options, PROTECTIONS, merged, option_table};
@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 use self::description::Description;
 use crate::client::Client;
 use crate::client::marathon::Deployment;
-use crate::client::request::{DRY_RUN, Request, status_request};
+use crate::client::request::{Request, status_request};
 use crate::commands::deployment::Restart;
 use crate::commands::operation::Operation;
+use crate::commands::update::UpdateArgs;
 use crate::commands::wait::Waiting;
 use crate::commands::{deployment, update};
 use crate::failure::Failure;
@@ -82,22 +83,18 @@ struct Plan {
 pub(crate) async fn update(
     client: &Client,
     service: &str,
-    given: &Given,
+    args: &UpdateArgs,
     typed: &str,
     output: &Output,
     waiting: &mut Waiting,
 ) -> Result<(), Failure> {
-    let (is_cancel, is_dry_run) =
-        (given.is_set(arg::PREVIOUS), given.is_set(arg::DRY_RUN));
-    let version = given.optional(arg::PACKAGE_VERSION);
+    let (is_cancel, is_dry_run) = (args.is_cancel, args.dry_run);
+    let version = args.package_version.as_deref();
     let mut options = match is_cancel {
         true => None,
-        false => update::options(given)?.map(|(_, options)| options),
+        false => update::options(args)?.map(|(_, options)| options),
     };
-    if options.is_none()
-        && !is_cancel
-        && (version.is_none() || given.is_set(arg::REPLACE))
-    {
+    if options.is_none() && !is_cancel && (version.is_none() || args.replace) {
         return Err(Failure::Usage(update::NOTHING_GIVEN.to_owned()));
     }
     let deployment = match is_dry_run {
@@ -110,7 +107,7 @@ pub(crate) async fn update(
     let update = Update {
         client,
         service,
-        given,
+        args,
         typed,
         output,
         deployment,
@@ -118,7 +115,7 @@ pub(crate) async fn update(
     if is_cancel {
         // The scheduler would take back the change before the one that it has not received.
         update.refuse_if_undelivered()?;
-        options = Some(update::previous(client, given).await?);
+        options = Some(update::previous(client, args).await?);
     }
     let Plan {
         mut text,
@@ -154,11 +151,11 @@ pub(crate) async fn update(
     let restarts = preview
         .as_ref()
         .is_none_or(|preview| preview.restarts_scheduler);
-    if restarts && given.is_set(arg::WAIT) {
+    if restarts && args.wait.is_set {
         waiting.restart = Restart::prepare(client, update.deployment.as_ref()).await;
     }
     let body = json!({
-        "appId": service, "options": options, "replace": given.is_set(arg::REPLACE),
+        "appId": service, "options": options, "replace": args.replace,
         "packageVersion": version,
     });
     let answer = client
@@ -185,7 +182,7 @@ pub(crate) async fn update(
 struct Update<'a> {
     client: &'a Client,
     service: &'a str,
-    given: &'a Given,
+    args: &'a UpdateArgs,
     /// How this CLI was called.
     typed: &'a str,
     output: &'a Output,
@@ -204,7 +201,7 @@ impl Update<'_> {
     }
 
     fn keeps_version(&self, present: &Description) -> bool {
-        let version = self.given.optional(arg::PACKAGE_VERSION);
+        let version = self.args.package_version.as_deref();
         version.is_none_or(|version| version == present.package.version)
     }
 
@@ -212,7 +209,7 @@ impl Update<'_> {
     async fn plan_options(&self, options: &mut Value) -> Result<Plan, Failure> {
         let present = describe(self.client, self.service).await?;
         *options = etcd_config::for_package(options);
-        let kept = match self.given.is_set(arg::REPLACE) {
+        let kept = match self.args.replace {
             true => None,
             // DC/OS may keep options that the scheduler refused. They come again with
             // this change.
@@ -229,7 +226,7 @@ impl Update<'_> {
             // Marathon would see no change, and leave the old scheduler running.
             self.refuse_if_undelivered()?;
         }
-        let started = update::started(self.given, self.typed);
+        let started = update::started(self.args, self.typed);
         let differences = present.differences(&whole);
         let mut for_scheduler = present.with_restored_defaults(&whole);
         // The running scheduler would refuse an option of the next version. Cosmos checks it against that version's schema.
@@ -241,7 +238,7 @@ impl Update<'_> {
         let mut preview = match self.preview(&for_scheduler).await {
             Ok(preview) => preview,
             // New options may be what a scheduler needs that does not start.
-            Err(failure) if failure.may_pass() && !self.given.is_set(arg::DRY_RUN) => {
+            Err(failure) if failure.may_pass() && !self.args.dry_run => {
                 let mut paragraphs = vec![UNCHECKED];
                 if differences
                     .iter()
@@ -259,9 +256,10 @@ impl Update<'_> {
             }
             Err(failure) => return Err(failure),
         };
-        if preview.replaces_unreadable && !self.given.is_set(arg::DRY_RUN) {
+        if preview.replaces_unreadable && !self.args.dry_run {
             // Until it has this request, the scheduler refuses the options of every start.
-            let request = update::request_with(self.given, for_scheduler.to_string());
+            let request =
+                update::request_with(self.args, for_scheduler.to_string(), false);
             self.client.ask(&request).await?;
         }
         let is_in_force = keeps_version
@@ -273,7 +271,7 @@ impl Update<'_> {
             && differences.is_some_and(|differences| differences.is_empty())
             && self.runs_what_dcos_keeps(&present).await;
         preview.restarts_scheduler = !is_in_force && !keeps_app;
-        preview.change.dry_run = self.given.is_set(arg::DRY_RUN);
+        preview.change.dry_run = self.args.dry_run;
         let mut text = update::told(&preview, &started, self.output.paint);
         if !not_previewed.is_empty() {
             if preview.change.changes.is_empty() {
@@ -298,7 +296,7 @@ impl Update<'_> {
     /// For `--package-version` alone. The scheduler cannot validate that, but knows what its restart costs.
     async fn plan_version(&self) -> Result<Plan, Failure> {
         let mut text = "Dry run: nothing was changed. `update package-versions` lists the versions that DC/OS allows.".to_owned();
-        if !self.given.is_set(arg::DRY_RUN) {
+        if !self.args.dry_run {
             let present = describe(self.client, self.service).await?;
             if self.keeps_version(&present) {
                 self.refuse_if_undelivered()?;
@@ -313,7 +311,7 @@ impl Update<'_> {
                     });
                 }
             }
-            text = update::started(self.given, self.typed);
+            text = update::started(self.args, self.typed);
         }
         text.push_str("\n\nDC/OS restarts the scheduler for another version, while the members keep running.\n");
         let unchanged = self
@@ -332,23 +330,23 @@ impl Update<'_> {
     }
 
     fn dry_run(&self, options: &Value) -> Request {
-        let mut request = update::request_with(self.given, options.to_string());
+        let mut request = update::request_with(self.args, options.to_string(), true);
         // The package's upgrade begins at the earlier release, and every release has this dry run.
-        request.is_for_any_release = self.given.optional(arg::PACKAGE_VERSION).is_some();
-        request.with(DRY_RUN, Some(true))
+        request.is_for_any_release = self.args.package_version.is_some();
+        request
     }
 
     /// What the scheduler says about a start with all these options.
     async fn preview(&self, whole: &Value) -> Result<ChangePreview, Failure> {
         let client = match self.deployment {
             // The wait for it is over already.
-            Some(Deployment::Down { .. }) if !self.given.is_set(arg::DRY_RUN) => {
+            Some(Deployment::Down { .. }) if !self.args.dry_run => {
                 &self.client.for_polling()
             }
             _ => self.client,
         };
-        if !self.given.is_set(arg::REPLACE) {
-            let request = Request::get(&["v1", "configurations", "target", "options"]);
+        if !self.args.replace {
+            let request = Request::of(&GetOptions {});
             match client.read::<Value>(&request).await {
                 Ok(current) => {
                     if let Some(option) = missing_protection(whole, &current["options"]) {

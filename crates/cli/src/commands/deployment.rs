@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use etcd_api::requests::plans::GetPlan;
 use etcd_api::{PlanInfo, ServiceStatus};
 
 use crate::client::marathon::{Deployment, DeploymentWatch, RELAUNCHED_WITHIN};
@@ -120,11 +121,10 @@ pub(super) async fn undelivered_update(client: &Client) -> Option<String> {
 }
 
 /// Reads a plan. A rollout is not complete while DC/OS has options that the scheduler has not received.
-pub(super) async fn read_plan(
-    client: &Client,
-    name: &str,
-    request: &Request,
-) -> Result<Answer, Failure> {
+pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Failure> {
+    let request = &Request::of(&GetPlan {
+        plan: name.to_owned(),
+    });
     let answer = client.ask(request).await?;
     let Some(service) = client.dcos_service().filter(|_| ROLLOUTS.contains(&name)) else {
         return Ok(answer);

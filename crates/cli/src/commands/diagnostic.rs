@@ -2,12 +2,13 @@
 
 use std::io::Write;
 
-use etcd_api::asks::Given;
-use etcd_api::routes::{Method, Who};
+use etcd_api::requests::configurations::GetOptions;
+use etcd_api::requests::{ApiRequest, Method, Scope, catalog};
 use serde_json::Value;
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
+use crate::arguments::flags::OutputFile;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::commands::snapshot::{Part, cannot_write};
@@ -15,15 +16,15 @@ use crate::failure::Failure;
 use crate::output::Output;
 
 /// The only answer that has more for a `write:` token than for a `read:` token.
-const OPTIONS_PATH: &str = "/v1/configurations/target/options";
+const OPTIONS_PATH: &str = GetOptions::ROUTE.path;
 
 /// Asks for everything, and saves the answers. An answer that is an error is saved, too.
 pub(crate) async fn save(
     client: &Client,
-    to: &Given,
+    to: &OutputFile,
     output: &Output,
 ) -> Result<(), Failure> {
-    let cannot = |why| cannot_write(to.file("file"), why);
+    let cannot = |why| cannot_write(&to.file, why);
     let mut part = Part::of(to)?;
     let mut archive = ZipWriter::new(&mut part.file);
     let options = SimpleFileOptions::default();
@@ -49,13 +50,16 @@ pub(crate) async fn save(
 
 /// What readers may ask for without naming anything. The page only shows the same answers.
 fn paths() -> impl Iterator<Item = &'static str> {
-    let routes = etcd_api::asks::routes().filter(|route| {
-        let is_read = route.method == Method::Get && route.who <= Who::Readers;
-        is_read
-            && route.path.starts_with("/v")
-            && !route.path.contains('{')
-            && route.path != "/v1/openapi.json"
-    });
+    let routes = catalog::all()
+        .iter()
+        .map(|request| request.route)
+        .filter(|route| {
+            let is_read = route.method == Method::Get && route.scope <= Scope::Read;
+            is_read
+                && route.path.starts_with("/v")
+                && !route.path.contains('{')
+                && route.path != "/v1/openapi.json"
+        });
     routes.map(|route| route.path)
 }
 

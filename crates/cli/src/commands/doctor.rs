@@ -1,29 +1,19 @@
 //! `doctor`: the production check.
 
-use etcd_api::asks::Given;
 use etcd_api::doctor::{DoctorReport, Severity};
+use etcd_api::requests::service::GetDoctorReport;
 
-use crate::arguments::Common;
-use crate::client::Client;
-use crate::client::request::Request;
+use super::Context;
 use crate::failure::Failure;
-use crate::output::{Output, Tone, one_line, wrap};
+use crate::output::{Tone, one_line, wrap};
 
-/// `typed` is how this CLI was called.
 pub(crate) async fn run(
-    client: &Client,
-    given: &Given,
-    typed: &str,
-    common: &Common,
-    output: &Output,
+    request: &GetDoctorReport,
+    context: &Context<'_>,
 ) -> Result<(), Failure> {
-    let mut report: DoctorReport = client.read(&Request::of(given)).await?;
-    let name = common
-        .name
-        .as_ref()
-        .map(|name| format!(" --name={name}"))
-        .unwrap_or_default();
-    let local = DoctorReport::of(report.conditions.clone(), &format!("{typed}{name}"));
+    let output = context.output;
+    let mut report = context.client()?.call(request).await?;
+    let local = DoctorReport::of(report.conditions.clone(), &context.invocation());
     for (finding, local) in report.findings.iter_mut().zip(local.findings) {
         // Only the scheduler knows the actions of a later release.
         if finding.code == local.code {

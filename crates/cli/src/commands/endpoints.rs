@@ -1,33 +1,59 @@
-//! `endpoints api --watch`: one line for each change, for scripts and templates.
+//! `endpoints`: where clients connect. `--watch` prints one line for each change, for scripts and templates.
 
 use std::time::Duration;
 
-use etcd_api::Endpoint;
-use etcd_api::asks::{Given, arg};
+use clap::Args;
+use etcd_api::requests::parse_name;
+use etcd_api::requests::service::{GetEndpoint, ListEndpoints};
 
-use crate::client::Client;
-use crate::client::request::Request;
+use super::{Context, health, status};
 use crate::failure::Failure;
-use crate::output::{Output, one_line};
+use crate::output::one_line;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOT_FOUND: u16 = 404;
 
-/// Runs until the reader goes. It never prints an empty list, which would empty a load balancer.
-pub(crate) async fn watch(
-    connect: impl Fn() -> Result<Client, Failure>,
-    given: &Given,
-    output: &Output,
+#[derive(Debug, Args)]
+pub(crate) struct EndpointsArgs {
+    #[command(flatten)]
+    request: ListEndpoints,
+    /// The endpoint: api. Without it, the names are listed.
+    #[arg(value_name = "ENDPOINT", value_parser = parse_name)]
+    name: Option<String>,
+    /// Print the addresses as one comma-separated line, and again after each change. With --json, each line is the whole
+    /// endpoint.
+    #[arg(long, requires = "name")]
+    watch: bool,
+}
+
+pub(super) async fn run(
+    args: EndpointsArgs,
+    context: &Context<'_>,
 ) -> Result<(), Failure> {
-    let mut client = connect()?;
+    let Some(name) = args.name else {
+        return context.show_as_is(&args.request).await;
+    };
+    match name.as_str() {
+        // As with etcdctl.
+        "health" => health::show(context).await,
+        "status" if args.watch => status::watch(&context.client()?, context.output).await,
+        "status" => status::show(&context.client()?, context.output).await,
+        _ if args.watch => watch(&GetEndpoint { name }, context).await,
+        _ => context.show_as_is(&GetEndpoint { name }).await,
+    }
+}
+
+/// Runs until the reader goes. It never prints an empty list, which would empty a load balancer.
+async fn watch(request: &GetEndpoint, context: &Context<'_>) -> Result<(), Failure> {
+    let (mut client, output) = (context.client()?, context.output);
     // A cluster that is being bootstrapped or restored has no endpoint.
     let is_forming = |why: &Failure| {
-        given.required(arg::NAME) == "api"
+        request.name == "api"
             && matches!(why, Failure::Refused(it) if it.status == NOT_FOUND && !it.is_wrong_address)
     };
     let (mut printed, mut is_waiting) = (String::new(), false);
     while !output.is_closed() {
-        match client.read::<Endpoint>(&Request::of(given)).await {
+        match client.call(request).await {
             Ok(mut endpoint) => {
                 is_waiting = false;
                 // The order of pods changes during a replacement.
@@ -49,7 +75,7 @@ pub(crate) async fn watch(
             }
             Err(why) if why.may_pass() || is_forming(&why) => {
                 // The CA file may have been replaced, or be half written.
-                client = connect().unwrap_or(client);
+                client = context.client().unwrap_or(client);
                 if !std::mem::replace(&mut is_waiting, true) {
                     eprintln!("Waiting: {}", one_line(&why.to_string()));
                 }

@@ -3,8 +3,9 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use etcd_api::asks::{Given, arg};
+use clap::Args;
 use etcd_api::events::{Event, EventList, What};
+use etcd_api::requests::service::ListEvents;
 use futures_util::StreamExt;
 use reqwest::Response;
 use reqwest::header::{ACCEPT, HeaderName};
@@ -29,6 +30,21 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Name of the event that says which events are no longer stored.
 const MISSED: &str = "missed";
 
+#[derive(Debug, Args)]
+pub(crate) struct EventsArgs {
+    #[command(flatten)]
+    request: ListEvents,
+    /// Show only events after this sequence number. The command line also takes a time, for example 5m.
+    #[arg(long, value_name = "SEQUENCE|TIME", value_parser = since)]
+    since: Option<Since>,
+    /// Show only the last COUNT events. With --follow, start with them.
+    #[arg(long, value_name = "COUNT")]
+    tail: Option<u64>,
+    /// Show new events as they happen.
+    #[arg(long, short)]
+    pub(super) follow: bool,
+}
+
 /// Lists events.
 ///
 /// # Errors
@@ -36,11 +52,16 @@ const MISSED: &str = "missed";
 /// If the scheduler does not answer, or the output fails.
 pub(crate) async fn list(
     client: &Client,
-    given: &Given,
+    args: &EventsArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let after = after(client, given).await?;
-    let answer = client.ask(&Request::of(given).with("since", after)).await?;
+    let after = after(client, args).await?;
+    let answer = client
+        .ask(&Request::of(&ListEvents {
+            since: after,
+            ..args.request.clone()
+        }))
+        .await?;
     if output.json {
         return output.print(&laid_out(&answer));
     }
@@ -77,24 +98,23 @@ fn place_of_gap(list: &EventList, after: u64) -> Option<usize> {
 }
 
 /// The event after which others are shown.
-async fn after(client: &Client, given: &Given) -> Result<Option<u64>, Failure> {
-    let (sequence, seconds) =
-        match given.optional(arg::SINCE).and_then(|it| since(it).ok()) {
-            Some(Since::Seconds(seconds)) => (None, Some(seconds)),
-            Some(Since::Sequence(sequence)) => (Some(sequence), None),
-            None => (None, None),
-        };
-    let tail = given.number(arg::TAIL);
+async fn after(client: &Client, args: &EventsArgs) -> Result<Option<u64>, Failure> {
+    let (sequence, seconds) = match args.since {
+        Some(Since::Seconds(seconds)) => (None, Some(seconds)),
+        Some(Since::Sequence(sequence)) => (Some(sequence), None),
+        None => (None, None),
+    };
+    let tail = args.tail;
     if seconds.is_none() && tail.is_none() {
         return Ok(sequence);
     }
-    let all: EventList = client.read(&Request::get(&["v1", "events"])).await?;
+    let all = client.call(&ListEvents::default()).await?;
     let too_old = seconds.and_then(|seconds| {
         let from = utc::now().saturating_sub(seconds.saturating_mul(1000));
         all.events.iter().rfind(|event| event.at_ms < from)
     });
     let before_tail = tail.and_then(|count| {
-        let pod = given.optional(arg::POD);
+        let pod = args.request.pod.as_deref();
         let mut wanted = all
             .events
             .iter()
@@ -112,13 +132,15 @@ async fn after(client: &Client, given: &Given) -> Result<Option<u64>, Failure> {
 /// Always, in the end.
 pub(crate) async fn follow(
     client: &Client,
-    given: &Given,
+    args: &EventsArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let request = Request::of(given)
-        .with("since", after(client, given).await?)
-        .with("follow", Some("true"))
-        .with_header(ACCEPT, "text/event-stream");
+    let request = ListEvents {
+        since: after(client, args).await?,
+        follow: Some(true),
+        ..args.request.clone()
+    };
+    let request = Request::of(&request).with_header(ACCEPT, "text/event-stream");
     let mut reader = Reader {
         last_event_id: None,
         last_at_ms: None,

@@ -1,10 +1,13 @@
 //! `health`: one line for each member, then one for the cluster.
 
 use etcd_api::ServiceStatus;
+use etcd_api::requests::service::GetStatus;
 use etcd_api::status::{PodStatus, Role};
 use etcd_conditions::{Code, Condition};
 use serde::Serialize;
 
+use super::Context;
+use crate::failure::Failure;
 use crate::output::{Paint, Tone, one_line};
 
 /// These conditions name the members that have to come back, or what keeps the scheduler out.
@@ -30,6 +33,19 @@ struct MemberHealth {
     healthy: bool,
     why: Option<String>,
     url: Option<String>,
+}
+
+pub(super) async fn show(context: &Context<'_>) -> Result<(), Failure> {
+    let (report, output) = (
+        judge(&context.client()?.call(&GetStatus {}).await?),
+        context.output,
+    );
+    output.data(&report, |report| drawn(report, output.paint))?;
+    if report.healthy {
+        Ok(())
+    } else {
+        Err(Failure::NotHealthy)
+    }
 }
 
 /// The health report of a status.

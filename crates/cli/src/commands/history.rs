@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
-use etcd_api::asks::{Given, arg};
 use etcd_api::keys::{KeyChange, KeyLine};
+use etcd_api::requests::keys::GetKeyHistory;
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -13,13 +13,11 @@ use crate::output::{Output, Paint, Tone, one_line, utc};
 
 pub(crate) async fn show(
     client: &Client,
-    given: &Given,
+    request: &GetKeyHistory,
     output: &Output,
 ) -> Result<(), Failure> {
-    let since = given.optional(arg::SINCE).map(utc::parse).transpose();
-    let request = Request::of(given).with("since_ms", since.map_err(Failure::Usage)?);
     let (mut out, mut count) = (io::stdout(), 0);
-    key_lines::ask(client, &request, &mut |line| {
+    key_lines::ask(client, &Request::of(request), &mut |line| {
         count += u64::from(matches!(line, KeyLine::History(_)));
         Ok(match line {
             line if output.json => writeln!(out, "{}", serde_json::json!(line)),
@@ -34,7 +32,7 @@ pub(crate) async fn show(
     match count {
         _ if output.json => {}
         0 => eprintln!("The continuous backup has no such change."),
-        _ if Some(count) == given.number(arg::LIMIT) => {
+        _ if count == request.limit => {
             eprintln!("These are the newest {count} changes. Raise --limit for more.");
         }
         _ => {}

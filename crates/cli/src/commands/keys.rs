@@ -4,15 +4,18 @@ use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Cursor, Read, Write};
 use std::path::Path;
 
-use etcd_api::asks::{Given, arg};
 use etcd_api::keys::{KeyLine, NOW, ShownKey, size};
+use etcd_api::requests::backups::{DownloadBackup, TakeSnapshot};
+use etcd_api::requests::keys::{DiffBackup, GetBackupKey, ListBackupKeys};
 use etcd_backup::unpacking::Unpacked;
 use etcd_keys::{Database, Scratch, Wanted, looks, text};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 
+use super::Context;
 use super::backup::resolve;
+use crate::arguments::moment::Moment;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::commands::backup::is_elsewhere;
@@ -24,25 +27,78 @@ use crate::output::{Output, Paint, Tone, one_line, pretty};
 /// Bytes that temporary files leave to others.
 const STAYS_FREE: u64 = 64 << 20;
 
-/// Looks into one backup, or compares two.
-pub(crate) async fn look(
-    client: impl Fn() -> Result<Client, Failure>,
-    given: &Given,
-    output: &Output,
-) -> Result<(), Failure> {
-    let mut given = without_other(given);
-    for name in ["id", "other"] {
-        if let Some(id) = given
-            .get(name)
-            .filter(|id| id.starts_with("latest") && !is_file(id))
-        {
-            let id = resolve(&client()?, id).await?.id;
-            given = given.with(name, id);
+/// What is wanted of a backup.
+pub(super) enum Look {
+    Keys(ListBackupKeys),
+    Value(GetBackupKey),
+    Diff(DiffBackup),
+}
+
+impl Look {
+    /// `backup diff ID /app/` names a prefix: no file ends with a slash.
+    pub(super) fn diff(mut request: DiffBackup) -> Self {
+        if request.prefix.is_none() && request.other.ends_with('/') {
+            request.prefix = Some(std::mem::replace(&mut request.other, NOW.to_owned()));
+        }
+        Look::Diff(request)
+    }
+
+    /// The backup or file, and what it is compared with.
+    fn sources(&mut self) -> Vec<&mut String> {
+        match self {
+            Look::Keys(request) => vec![&mut request.id],
+            Look::Value(request) => vec![&mut request.id],
+            Look::Diff(request) => vec![&mut request.id, &mut request.other],
         }
     }
-    let given = &given;
+
+    /// The request for the scheduler, and the keys and their limit for a file.
+    fn query(&self) -> (Request, Wanted, Option<u64>) {
+        let below = |prefix: &Option<String>, values| {
+            Wanted::of(prefix.as_deref().unwrap_or_default(), None, values)
+        };
+        match self {
+            Look::Keys(request) => (
+                Request::of(request),
+                below(&request.prefix, request.values),
+                request.limit,
+            ),
+            Look::Value(request) => (
+                Request::of(request),
+                Wanted::of("", Some(&request.key), false),
+                None,
+            ),
+            Look::Diff(request) => (
+                Request::of(request),
+                below(&request.prefix, request.values),
+                request.limit,
+            ),
+        }
+    }
+}
+
+/// Looks into one backup, or compares two.
+pub(super) async fn look(
+    mut look: Look,
+    moment: &Moment,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let (client, output) = (|| context.client(), context.output);
+    moment.add_to(look.sources()[0])?;
+    let mut names = Vec::new();
+    for name in look.sources() {
+        if name.starts_with("latest") && !is_file(name) {
+            *name = resolve(&client()?, name).await?.id;
+        }
+        names.push(name.clone());
+    }
+    let (request, wanted, limit) = look.query();
+    let wanted_key = match &look {
+        Look::Value(request) => Some(&request.key),
+        _ => None,
+    };
     let (mut out, mut is_found) = (BufWriter::new(io::stdout()), false);
-    let mut show = |line: KeyLine| match (given.optional(arg::KEY), line) {
+    let mut show = |line: KeyLine| match (wanted_key, line) {
         (Some(_), KeyLine::Key(key)) => {
             is_found = true;
             Ok(out.write_all(&value(&key, output)?)?)
@@ -51,35 +107,21 @@ pub(crate) async fn look(
         (None, line) if output.json => Ok(writeln!(out, "{}", serde_json::json!(line))?),
         (None, line) => Ok(writeln!(out, "{}", drawn(&line, output.paint))?),
     };
-    if let Some(other) = given
-        .optional(arg::OTHER)
+    if let Some(other) = names
+        .get(1)
         .filter(|it| is_file(it) && !Path::new(it).exists())
     {
-        let (id, other) = (
-            given.required(arg::ID),
-            etcd_config::hide_url_passwords(other),
-        );
+        let (id, other) = (&names[0], etcd_config::hide_url_passwords(other));
         return Err(Failure::Usage(format!(
             "there is no file {other}. To compare a key or a prefix with the cluster, run `backup diff {id} now {other}`"
         )));
     }
-    let names = || {
-        given
-            .optional(arg::ID)
-            .into_iter()
-            .chain(given.optional(arg::OTHER))
-    };
-    if names().any(is_file) {
-        let wanted = Wanted::of(
-            given.required(arg::PREFIX),
-            given.optional(arg::KEY),
-            given.is_set(arg::VALUES),
-        );
+    if names.iter().any(|name| is_file(name)) {
         let mut databases = Vec::new();
-        for name in names() {
+        for name in &names {
             databases.push(read(&client, name, &wanted).await?);
         }
-        let limit = given.number(arg::LIMIT).unwrap_or(u64::MAX);
+        let limit = limit.unwrap_or(u64::MAX);
         let tell = &mut |line| {
             show(line).map_err(|why| match why {
                 Failure::Output(why) => why,
@@ -91,12 +133,12 @@ pub(crate) async fn look(
             all => all.iter().try_for_each(|it| looks::keys(it, limit, tell))?,
         }
     } else {
-        key_lines::ask(&client()?, &Request::of(given), &mut show).await?;
+        key_lines::ask(&client()?, &request, &mut show).await?;
     }
     out.flush()?;
-    match given.optional(arg::KEY).filter(|_| !is_found) {
+    match wanted_key.filter(|_| !is_found) {
         Some(key) => Err(Failure::NoBackup {
-            id: given.required(arg::ID).to_owned(),
+            id: names[0].clone(),
             why: format!("has no key {key}"),
         }),
         None => Ok(()),
@@ -105,17 +147,6 @@ pub(crate) async fn look(
 
 fn is_file(name: &str) -> bool {
     name != NOW && is_elsewhere(name)
-}
-
-/// `backup diff ID /app/` names a prefix: no file ends with a slash.
-fn without_other(given: &Given) -> Given {
-    match (given.optional(arg::OTHER), given.optional(arg::PREFIX)) {
-        (Some(prefix), None) if prefix.ends_with('/') => given
-            .clone()
-            .with_value(arg::PREFIX, prefix)
-            .with_value(arg::OTHER, NOW),
-        _ => given.clone(),
-    }
 }
 
 /// A download, for a thread that may wait.
@@ -155,8 +186,11 @@ pub(crate) async fn read(
         Box::new(File::open(name).map_err(|why| Failure::Usage(cannot(&why)))?)
     } else {
         let request = match name {
-            NOW => Request::get(&["v1", "snapshot"]),
-            id => Request::get(&["v1", "backups", id, "archive"]),
+            NOW => Request::of(&TakeSnapshot {}),
+            id => Request::of(&DownloadBackup {
+                id: id.to_owned(),
+                format: None,
+            }),
         };
         let download = client()?.download(&request).await?;
         let pieces = futures_util::stream::try_unfold(download, async |mut download| {
@@ -242,24 +276,6 @@ fn drawn(line: &KeyLine, paint: Paint) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::arguments::tests::given;
-
-    #[test]
-    fn what_a_backup_is_compared_with() {
-        for (typed, expected) in [
-            ("latest", "other=now"),
-            ("latest /app/", "other=now&prefix=/app/"),
-            (
-                "latest now /app --values",
-                "other=now&prefix=/app&values=true",
-            ),
-            ("latest 7 /app/ --limit 0", "other=7&prefix=/app/&limit=0"),
-        ] {
-            let given = without_other(&given(&format!("backup diff {typed}")));
-            let expected = format!("GET /v1/backups/latest/diff?{expected}");
-            assert_eq!(Request::of(&given).to_string(), expected);
-        }
-    }
 
     #[test]
     fn only_a_pipe_gets_control_characters() {

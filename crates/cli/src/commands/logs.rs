@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::asks::{Given, arg};
+use clap::Args;
 use etcd_api::logs::Log;
+use etcd_api::requests::pods::GetPodLog;
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -16,6 +17,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A restart of the scheduler, or of an agent, takes less time.
 const AWAY_FOR: Duration = Duration::from_secs(300);
 
+#[derive(Debug, Args)]
+pub(crate) struct LogsArgs {
+    /// Show new lines as they come, also after a restart of the pod. Stop with Ctrl-C.
+    #[arg(long, short)]
+    follow: bool,
+    #[command(flatten)]
+    request: GetPodLog,
+}
+
 /// Shows the last lines, and with `--follow` new ones as they come.
 ///
 /// # Errors
@@ -23,16 +33,15 @@ const AWAY_FOR: Duration = Duration::from_secs(300);
 /// If the scheduler or the agent does not answer, or the output fails.
 pub(crate) async fn show(
     client: &Client,
-    given: &Given,
+    args: &LogsArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let mut log: Log = client.read(&Request::of(given)).await?;
-    let request = Request::of(given).with("lines", None::<u64>);
+    let mut log = client.call(&args.request).await?;
     let mut is_empty = true;
     loop {
         is_empty &= log.lines.is_empty();
         print(&log, output)?;
-        if !log.more && !given.is_set(arg::FOLLOW) {
+        if !log.more && !args.follow {
             break;
         }
         if !log.more {
@@ -41,16 +50,17 @@ pub(crate) async fn show(
                 return Ok(());
             }
         }
-        let next = request.clone().with("after", Some(&log.next));
-        log = match given.is_set(arg::FOLLOW) {
+        let next = Request::of(&GetPodLog {
+            lines: None,
+            after: Some(log.next.clone()),
+            ..args.request.clone()
+        });
+        log = match args.follow {
             true => read_patiently(client, &next).await?,
             false => client.read(&next).await?,
         };
     }
-    if is_empty
-        && given.number(arg::LINES) > Some(0)
-        && !given.is_set(arg::EXECUTOR)
-        && !output.json
+    if is_empty && args.request.lines > Some(0) && !args.request.executor && !output.json
     {
         let pod = &log.pod;
         eprintln!(

@@ -1,5 +1,6 @@
 //! `migrate`: an import of another cluster's snapshot, its restore, and a comparison of both clusters.
 
+mod arguments;
 mod members;
 mod preview;
 mod source;
@@ -8,10 +9,15 @@ mod v2;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT};
-use etcd_api::diagnostic::Diagnostic;
 use etcd_api::keys::NOW;
+use etcd_api::requests::backups::{CreateBackup, DeleteBackup, ListBackups};
+use etcd_api::requests::configurations::GetOptions;
+use etcd_api::requests::plan_starts::Restore;
+use etcd_api::requests::restores::{
+    BeginMigration, DismissMigration, EndMigrationHeartbeat, SendMigrationHeartbeat,
+};
+use etcd_api::requests::service::GetDiagnostic;
 use etcd_api::status::ServiceStatus;
 use etcd_conditions::Code;
 use etcd_keys::migration::{self, Comparison, Findings, MemberReport};
@@ -19,6 +25,7 @@ use etcd_keys::{Database, Wanted, looks};
 use serde::Serialize;
 use serde_json::Value;
 
+pub(crate) use self::arguments::MigrateArgs;
 use self::members::Members;
 use self::preview::{Contents, Destination};
 use super::wait::{self, Waiting};
@@ -62,11 +69,11 @@ struct Snapshot {
 
 pub(crate) async fn run(
     client: &Client,
-    given: &Given,
+    args: &MigrateArgs,
     waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    let members = Members::find(given).await?;
+    let members = Members::find(args).await?;
     let service: ServiceStatus = client.read(&status_request()).await?;
     let cluster_id = service.cluster.cluster_id.as_deref();
     if cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok())
@@ -76,35 +83,28 @@ pub(crate) async fn run(
             "--from names a member of this service".to_owned(),
         ));
     }
-    let options: Value = client
-        .read(&Request::get(&[
-            "v1",
-            "configurations",
-            "target",
-            "options",
-        ]))
-        .await?;
+    let options: Value = client.read(&Request::of(&GetOptions {})).await?;
     let destination = Destination {
         service,
         options: options["options"]["etcd"].clone(),
         contents: contents(client).await,
     };
-    if given.is_set(arg::YES) && !given.is_set(arg::DRY_RUN) {
+    if args.yes.is_set && !args.dry_run {
         eprintln!(
             "{}",
             preview::describe_replaced(destination.contents.as_ref())
         );
-    } else if !Box::pin(show_preview(&members, &destination, given, output)).await? {
+    } else if !Box::pin(show_preview(&members, &destination, args, output)).await? {
         return Ok(());
     }
-    let snapshot = import(client, &members, &destination, given).await?;
+    let snapshot = import(client, &members, &destination, args).await?;
     let migrated = tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(INTERRUPTED.to_owned())),
         never = send_heartbeats(client) => match never {},
         migrated = async {
             restore(client, &snapshot.import.id, &destination.service, waiting, output).await?;
-            Box::pin(compare(client, &members, &destination, snapshot, given)).await
+            Box::pin(compare(client, &members, &destination, snapshot, args)).await
         } => migrated,
     };
     end_heartbeats(client).await;
@@ -115,11 +115,7 @@ pub(crate) async fn run(
             "the copy differs from the source. Stop the clients of both, and repeat the command".to_owned()
         })));
     }
-    client
-        .ask(&Request::of(&Given::to(
-            CommandId::DebugDismissMigration.ask(),
-        )))
-        .await?;
+    client.ask(&Request::of(&DismissMigration {})).await?;
     Ok(())
 }
 
@@ -129,10 +125,7 @@ async fn read_service(client: &Client) -> Result<Database, Failure> {
 
 /// `None` if no member answers.
 async fn contents(client: &Client) -> Option<Contents> {
-    let diagnostic: Diagnostic = client
-        .read(&Request::get(&["v1", "diagnostic"]))
-        .await
-        .ok()?;
+    let diagnostic = client.call(&GetDiagnostic {}).await.ok()?;
     let members = diagnostic.status.into_iter().map(|member| member.status);
     let newest = members.max_by_key(|member| member.header.revision)?;
     let count =
@@ -152,12 +145,12 @@ async fn contents(client: &Client) -> Option<Contents> {
 async fn show_preview(
     members: &Members,
     destination: &Destination,
-    given: &Given,
+    args: &MigrateArgs,
     output: &Output,
 ) -> Result<bool, Failure> {
     let source = &members.reference;
-    let v2 = v2::Keys::read(source, given).await?;
-    let report = members.compare(given, None).await?;
+    let v2 = v2::Keys::read(source, args).await?;
+    let report = members.compare(args, None).await?;
     let mut preview = preview::of(
         &source.read().await?,
         members.version.clone(),
@@ -169,9 +162,9 @@ async fn show_preview(
         v2.obstacle(&source.connect().await?, destination.has_v2())
             .await?,
     );
-    if given.is_set(arg::DRY_RUN) || !preview.required.is_empty() {
+    if args.dry_run || !preview.required.is_empty() {
         let text = format!("{preview}\nNothing was changed.");
-        if given.is_set(arg::DRY_RUN) {
+        if args.dry_run {
             output.dry_run(&preview, |_| text)?;
         } else {
             output.data(&preview, |_| text)?;
@@ -198,15 +191,12 @@ async fn import(
     client: &Client,
     members: &Members,
     destination: &Destination,
-    given: &Given,
+    args: &MigrateArgs,
 ) -> Result<Snapshot, Failure> {
     let source = &members.reference;
     let equal_at = source.connect().await?.linearizable_read().await?;
-    let report = members.compare(given, None).await?;
-    let (v2, member) = (
-        v2::Keys::read(source, given).await?,
-        source.connect().await?,
-    );
+    let report = members.compare(args, None).await?;
+    let (v2, member) = (v2::Keys::read(source, args).await?, source.connect().await?);
     let v2_obstacle = v2.obstacle(&member, destination.has_v2()).await?;
     if let Some(obstacle) = preview::member_obstacle(&report).or(v2_obstacle) {
         return Err(Failure::NotDone(obstacle));
@@ -218,8 +208,9 @@ async fn import(
         preview::of(&database, members.version.clone(), &v2, report, destination)?
             .required;
     if !required.is_empty() {
-        let delete =
-            Given::to(CommandId::BackupDelete.ask()).with_value(arg::ID, &import.id);
+        let delete = DeleteBackup {
+            id: import.id.clone(),
+        };
         if let Err(error) = client.ask(&Request::of(&delete)).await {
             eprintln!(
                 "warning: the import {} stays in the store: {error}",
@@ -241,18 +232,16 @@ async fn import(
     })
 }
 
-const HEARTBEAT: &[&str] = &["v1", "migration", "heartbeat"];
-
 /// Keeps `debug dismiss-migration` from ending the warning. The migration does not depend on it.
 async fn send_heartbeats(client: &Client) -> ! {
     loop {
-        let _ = client.ask(&Request::post(HEARTBEAT)).await;
+        let _ = client.ask(&Request::of(&SendMigrationHeartbeat {})).await;
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     }
 }
 
 async fn end_heartbeats(client: &Client) {
-    let _ = client.ask(&Request::delete(HEARTBEAT)).await;
+    let _ = client.ask(&Request::of(&EndMigrationHeartbeat {})).await;
 }
 
 async fn restore(
@@ -262,9 +251,12 @@ async fn restore(
     mut waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    client.ask(&Request::post(&["v1", "migration"])).await?;
-    let command = Given::to(CommandId::Restore.ask()).with_value(arg::BACKUP, import);
-    let started = restore::start(client, &command, &mut waiting, output).await;
+    client.ask(&Request::of(&BeginMigration {})).await?;
+    let command = Restore {
+        backup: import.to_owned(),
+        ..Restore::default()
+    };
+    let started = restore::start(client, &command, false, &mut waiting, output).await;
     let was_incomplete = before
         .conditions
         .iter()
@@ -274,11 +266,7 @@ async fn restore(
     {
         // Nothing has changed.
         end_heartbeats(client).await;
-        client
-            .ask(&Request::of(&Given::to(
-                CommandId::DebugDismissMigration.ask(),
-            )))
-            .await?;
+        client.ask(&Request::of(&DismissMigration {})).await?;
     }
     started?;
     restore::print_restored_users(client).await;
@@ -291,7 +279,7 @@ async fn compare(
     members: &Members,
     destination: &Destination,
     snapshot: Snapshot,
-    given: &Given,
+    args: &MigrateArgs,
 ) -> Result<Migrated, Failure> {
     let Snapshot {
         import,
@@ -318,7 +306,7 @@ async fn compare(
         database = source.read().await?;
     }
     let mut comparison = migration::compare(&copy, &database, revision)?;
-    v2.add_changes(&v2::Keys::read(source, given).await?, &mut comparison.late);
+    v2.add_changes(&v2::Keys::read(source, args).await?, &mut comparison.late);
     let changed: BTreeSet<_> = changed_grants.into_iter().map(|(name, _)| name).collect();
     changed.iter().for_each(|name| comparison.late.add(name));
     let member = source.connect().await?;
@@ -333,16 +321,17 @@ async fn compare(
             comparison.late.add(format!("lease {id:x}"));
         }
     }
-    let report = members.compare(given, Some(equal_at)).await?;
+    let report = members.compare(args, Some(equal_at)).await?;
 
     if v2.v3_sizes().next().is_some()
-        && let Err(error) = client.ask(&Request::post(&["v1", "backups"])).await
+        && let Err(error) = client
+            .ask(&Request::of(&CreateBackup { label: None }))
+            .await
     {
         eprintln!("warning: no backup has the v2 keys yet: {error}. Run `backup create`");
     }
     let service: ServiceStatus = client.read(&status_request()).await?;
-    let list: Option<BackupList> =
-        client.read(&Request::get(&["v1", "backups"])).await.ok();
+    let list: Option<BackupList> = client.read(&Request::of(&ListBackups {})).await.ok();
     let mut backups = list.into_iter().flat_map(|list| list.backups);
     let safety_backup = backups
         .find(|backup| backup.content.is_some() && backup.by.ends_with(&import.id));

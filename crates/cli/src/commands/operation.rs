@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use etcd_api::configurations::ConfigurationDiff;
+use etcd_api::requests::configurations::DiffConfigurations;
 use etcd_api::status::{ClusterState, ServiceStatus};
 use etcd_conditions::Code;
 
 use crate::client::Client;
-use crate::client::request::Request;
 use crate::commands::wait::AWAY_FOR;
 use crate::failure::Failure;
 
@@ -139,9 +138,11 @@ impl Operation {
                 if current_target.is_none_or(|current| current == target_id) {
                     return Ok(());
                 }
-                let request =
-                    Request::get(&["v1", "configurations", target_id, "diff", "target"]);
-                let diff: ConfigurationDiff = client.read(&request).await?;
+                let request = DiffConfigurations {
+                    id: target_id.clone(),
+                    other: "target".to_owned(),
+                };
+                let diff = client.call(&request).await?;
                 match diff
                     .changes
                     .iter()

@@ -2,14 +2,18 @@
 
 use std::time::Instant;
 
-use etcd_api::asks::{CommandId, Given, arg};
+use clap::Subcommand;
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{
     KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
     PrefixPreview, Tally,
 };
+use etcd_api::requests::backups::ListBackups;
+use etcd_api::requests::restores::{GetPartialRestore, RestoreKeys, StopPartialRestore};
 
+use super::Context;
 use super::backup::resolve_for_restore;
+use crate::arguments::flags::Yes;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::commands::backup::{import, is_elsewhere};
@@ -24,43 +28,64 @@ use crate::output::{Output, one_line};
 /// A preview names so many keys for each reason, so that its counts stay on the screen.
 const NAMED_IN_PREVIEW: usize = 10;
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum PartialRestoreCommand {
+    Status(GetPartialRestore),
+    Stop(StopPartialRestore),
+}
+
+pub(super) async fn run(
+    command: PartialRestoreCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let client = context.client()?;
+    let restore = match command {
+        PartialRestoreCommand::Status(request) => client.call(&request).await?,
+        PartialRestoreCommand::Stop(request) => client.call(&request).await?,
+    };
+    context.output.data(&restore, drawn)
+}
+
 /// Shows the preview, and after a confirmation waits for the restore.
-pub(crate) async fn run(
+pub(crate) async fn restore(
     client: &Client,
-    given: &Given,
+    mut request: RestoreKeys,
+    yes: Yes,
     output: &Output,
 ) -> Result<(), Failure> {
-    if given.repeated(arg::PREFIX).contains(&"") {
+    if request.prefix.iter().any(String::is_empty) {
         let why = "a prefix cannot be empty. To restore all keys while the cluster serves, use --all-keys";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let mut given = given.clone();
-    let wanted = given.required(arg::BACKUP).to_owned();
+    let wanted = request.backup.clone();
     if is_elsewhere(&wanted) {
-        if given.is_set(arg::DRY_RUN) {
+        if request.dry_run {
             let why = "a dry run needs a backup in the store. Run `backup import` first, or compare the \
                        file with `backup diff`";
             return Err(Failure::Usage(why.to_owned()));
         }
-        given = given.with_value(arg::BACKUP, import(client, &wanted, false).await?.id);
+        request.backup = import(client, &wanted, false).await?.id;
     }
     let mut notes = Vec::new();
     if wanted.starts_with("latest") && !is_elsewhere(&wanted) {
         let backup = resolve_for_restore(client, &wanted).await?;
         notes = backup.notes;
-        given = given.with_value(arg::BACKUP, backup.id);
+        request.backup = backup.id;
     }
     let pick = |line| match line {
         KeyLine::Preview(preview) => Some(preview),
         _ => None,
     };
-    let dry_run = Request::of(&given.clone().with_value(arg::DRY_RUN, "true"));
+    let dry_run = Request::of(&RestoreKeys {
+        dry_run: true,
+        ..request.clone()
+    });
     let preview = key_lines::one(client, &dry_run, pick).await?;
     let order = &preview.order;
     let mut said = previewed(&preview);
     said.extend(notes.into_iter().map(|note| note + "\n"));
     if wanted == "latest" {
-        let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
+        let list: BackupList = client.read(&Request::of(&ListBackups {})).await?;
         let chosen = |it: &&Backup| it.id == order.backup;
         said.extend(
             list.backups
@@ -69,7 +94,7 @@ pub(crate) async fn run(
                 .map(|it| left_out(&list, it)),
         );
     }
-    if given.is_set(arg::DRY_RUN) {
+    if request.dry_run {
         let revision = order.revision;
         let backup = &order.backup;
         return output.dry_run(&preview, |_| {
@@ -86,15 +111,17 @@ pub(crate) async fn run(
             missing => Err(Failure::NotDone(format!("{missing} keys are missing"))),
         };
     }
-    if !given.is_set(arg::YES) {
+    if !yes.is_set {
         said += "The scheduler saves the current data as another backup first.";
         confirm(&said, &format!("Restore {}?", scope(order)))?;
     }
-    let confirmed = given
-        .with_value(arg::BACKUP, &order.backup)
-        .with_value(arg::REVISION, order.revision.to_string())
-        .with_value(arg::CLUSTER_ID, &order.cluster_id);
-    let begun = client.read(&Request::of(&confirmed)).await?;
+    let confirmed = RestoreKeys {
+        backup: order.backup.clone(),
+        revision: order.revision.try_into().ok(),
+        cluster_id: Some(order.cluster_id.clone()),
+        ..request
+    };
+    let begun = client.call(&confirmed).await?;
     let ended = until_ended(client, begun, output).await?;
     output.data(&ended, drawn)?;
     match ended.state {
@@ -112,11 +139,10 @@ async fn until_ended(
     mut restore: PartialRestore,
     output: &Output,
 ) -> Result<PartialRestore, Failure> {
-    let request = Request::of(&Given::to(CommandId::PartialRestoreStatus.ask()));
     let (mut heard, mut progress) = (Instant::now(), Progress::for_output(output));
     while restore.state == PartialState::Running {
         tokio::time::sleep(LOOK_AGAIN).await;
-        let row = match client.read::<PartialRestore>(&request).await {
+        let row = match client.call(&GetPartialRestore {}).await {
             Ok(now) if now.begun_at_ms != restore.begun_at_ms => {
                 let why = "another partial restore has begun since. `events` says how this one ended";
                 return Err(Failure::NotDone(why.to_owned()));

@@ -1,16 +1,26 @@
 //! `reseed`: bootstraps a new cluster from the data of one pod.
 
-use etcd_api::asks::{Given, arg};
+use clap::Args;
 use etcd_api::backups::RESTORE_IMPACT;
+use etcd_api::requests::plan_starts::Reseed;
 use etcd_api::{Message, ServiceStatus};
 use etcd_conditions::Candidate;
 use serde::Serialize;
 
+use crate::arguments::flags::Yes;
 use crate::client::Client;
 use crate::client::request::{Request, status_request};
 use crate::failure::Failure;
 use crate::output::terminal::confirm;
 use crate::output::{Output, Paint, candidates};
+
+#[derive(Debug, Args)]
+pub(crate) struct ReseedArgs {
+    #[command(flatten)]
+    request: Reseed,
+    #[command(flatten)]
+    yes: Yes,
+}
 
 /// What `--dry-run --json` prints.
 #[derive(Serialize)]
@@ -21,10 +31,10 @@ struct Preview<'a> {
 
 pub(crate) async fn run(
     client: &Client,
-    given: &Given,
+    args: &ReseedArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let pod = given.required(arg::POD);
+    let pod = &args.request.pod;
     let status: ServiceStatus = client.read(&status_request()).await?;
     let conditions = &status.conditions;
     let copies = candidates::of(conditions);
@@ -43,23 +53,23 @@ pub(crate) async fn run(
          permanently lost. If one of them can come back, bring it back instead.\n{RESTORE_IMPACT}"
     );
 
-    if given.is_set(arg::DRY_RUN) {
+    if args.request.dry_run {
         // The ranking matters most when the command is refused, so it comes first.
         let preview = Preview {
             message: consequences,
             candidates: copies,
         };
         output.dry_run(&preview, |preview| preview.message.clone())?;
-        let checked: Message = client.read(&Request::of(given)).await?;
+        let checked: Message = client.read(&Request::start(&args.request)).await?;
         eprintln!("{}", checked.message);
         return Ok(());
     }
-    if !given.is_set(arg::YES) {
+    if !args.yes.is_set {
         confirm(&consequences, &format!("Reseed from {pod}?"))?;
     } else if let Some(warning) = newer {
         eprintln!("warning: {warning}");
     }
-    let started: Message = client.read(&Request::of(given)).await?;
+    let started: Message = client.read(&Request::start(&args.request)).await?;
     output.data(&started, |_| {
         "The restore has started. See the progress with `plan watch restore`.".into()
     })

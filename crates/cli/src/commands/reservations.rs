@@ -1,7 +1,10 @@
 //! `debug reservations`: those of the service, those that no service uses, and those that one may need.
 
-use etcd_api::asks::{Given, arg};
+use clap::Args;
 use etcd_api::debug::UnusedReservation;
+use etcd_api::requests::debug::{
+    FreeReservation, ListReservations, ListUnusedReservations,
+};
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -19,21 +22,36 @@ const IN_DOUBT: &str =
 const NAME_THEM: &str = "Mesos does not list their framework as removed. If their service is permanently gone, \
      name each reservation or framework: debug reservations --release ID...";
 
+#[derive(Debug, Args)]
+pub(crate) struct ReservationsArgs {
+    #[command(flatten)]
+    request: ListReservations,
+    /// Free the reservations that no service uses. This deletes their volumes.
+    #[arg(long)]
+    release: bool,
+    /// Free only these. An ID is that of a reservation, or of the framework that made it. Needed for reservations that a
+    /// service may need.
+    #[arg(value_name = "ID", requires = "release")]
+    ids: Vec<String>,
+    /// Do not ask for confirmation.
+    #[arg(long, short, requires = "release")]
+    yes: bool,
+}
+
 /// Shows or frees reservations.
 pub(crate) async fn run(
     client: &Client,
-    given: &Given,
+    args: &ReservationsArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let idle = Request::get(&["v1", "debug", "reservations", "unused"]);
-    let idle = idle.with("in_doubt", Some(true));
-    if given.is_set(arg::RELEASE) {
-        let found = client.read(&idle).await?;
-        return release(client, found, given, output).await;
+    let idle = ListUnusedReservations { in_doubt: true };
+    if args.release {
+        let found = client.call(&idle).await?;
+        return release(client, found, args, output).await;
     }
-    output.print(&laid_out(&client.ask(&Request::of(given)).await?))?;
+    output.print(&laid_out(&client.ask(&Request::of(&args.request)).await?))?;
     // Programs read the output as it was before there was more to say.
-    match client.read::<Vec<UnusedReservation>>(&idle).await {
+    match client.call(&idle).await {
         Ok(found) => {
             let (in_doubt, unused) = parted(found);
             if !unused.is_empty() {
@@ -66,10 +84,10 @@ fn tell_doubt(in_doubt: &[UnusedReservation]) {
 async fn release(
     client: &Client,
     found: Vec<UnusedReservation>,
-    given: &Given,
+    args: &ReservationsArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let chosen = match given.repeated(arg::IDS).is_empty() {
+    let chosen = match args.ids.is_empty() {
         true => {
             let (in_doubt, unused) = parted(found);
             tell_doubt(&in_doubt);
@@ -78,14 +96,17 @@ async fn release(
             }
             unused
         }
-        false => named(found, &given.repeated(arg::IDS))?,
+        false => named(
+            found,
+            &args.ids.iter().map(String::as_str).collect::<Vec<_>>(),
+        )?,
     };
     if chosen.is_empty() {
         return output
             .print("There is nothing to free. A service uses each reservation.");
     }
     let table = drawn(&chosen, utc::now());
-    if !given.is_set(arg::YES) {
+    if !args.yes {
         let what = match chosen.iter().any(|it| it.in_doubt) {
             true => IN_DOUBT,
             false => UNUSED,
@@ -94,10 +115,11 @@ async fn release(
         confirm(&loses, "Free them?")?;
     }
     for reservation in &chosen {
-        let path = ["v1", "debug", "reservations", &reservation.id];
-        let in_doubt = reservation.in_doubt.then_some(true);
-        let request = Request::delete(&path).with("in_doubt", in_doubt);
-        client.ask(&request).await?;
+        let request = FreeReservation {
+            id: reservation.id.clone(),
+            in_doubt: reservation.in_doubt,
+        };
+        client.ask(&Request::of(&request)).await?;
     }
     output.print(&format!("{table}These reservations are free now."))
 }

@@ -1,20 +1,28 @@
 //! `restore`: bootstraps a new cluster from a backup.
 
+mod arguments;
+
 use std::time::Instant;
 
-use etcd_api::asks::{Given, arg};
 use etcd_api::backup_id::{UserChoice, is_moment};
 use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck, name_some};
 use etcd_api::diagnostic::Diagnostic;
 use etcd_api::keys::{KeyCounts, KeyLine};
-use etcd_api::{EventList, Message, PlanInfo, ServiceStatus, What};
+use etcd_api::requests::backups::ListBackups;
+use etcd_api::requests::plan_starts::Restore;
+use etcd_api::requests::plans::GetPlan;
+use etcd_api::requests::restores::{CheckRestore, DiscardKeptData};
+use etcd_api::requests::service::{GetDiagnostic, ListEvents};
+use etcd_api::{Message, ServiceStatus, What};
 use etcd_keys::rewriting::UNKNOWN_TTL_SECONDS;
 
+pub(crate) use self::arguments::{RestoreArgs, run};
 use super::backup::{open, resolve_for_restore};
+use crate::arguments::flags::Yes;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::client::request::status_request;
-use crate::commands::backup::{import, is_elsewhere, path};
+use crate::commands::backup::{count_request, get, import, is_elsewhere};
 use crate::commands::key_lines;
 use crate::commands::operation::Operation;
 use crate::commands::wait::{self, Waiting};
@@ -29,16 +37,16 @@ use crate::output::{phases, utc};
 const PLAN: &str = "restore";
 
 /// Brings the cluster back to a backup, after a confirmation.
-pub(crate) async fn restore(
+async fn restore(
     client: &Client,
-    given: &Given,
+    args: &RestoreArgs,
     mut waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    let wanted = given.required(arg::BACKUP);
+    let request = &args.request;
+    let wanted = request.backup.as_str();
     let is_elsewhere = is_elsewhere(wanted);
-    let is_shown = given.is_set(arg::DRY_RUN) || !given.is_set(arg::YES);
-    let diagnostic = Request::get(&["v1", "diagnostic"]);
+    let is_shown = args.dry_run || !args.yes.is_set;
     let outage = |left: &Diagnostic, bytes| {
         let staging = left.staging.iter();
         staging
@@ -50,8 +58,8 @@ pub(crate) async fn restore(
         let shown = etcd_config::hide_url_passwords(wanted);
         let mut notes = String::new();
         if is_shown {
-            let left: Diagnostic = client.read(&diagnostic).await?;
-            checked = check(client, given, None).await?;
+            let left = client.call(&GetDiagnostic {}).await?;
+            checked = check(client, request, None).await?;
             let counts = checked
                 .as_ref()
                 .and_then(|checked| checked.contents.as_ref());
@@ -70,34 +78,33 @@ pub(crate) async fn restore(
                 &left,
                 checked.as_ref().map(|checked| checked.database_bytes),
             );
-            notes += &leased_keys(counts, given.is_set(arg::DROP_LEASED_KEYS));
+            notes += &leased_keys(counts, request.drop_leased_keys);
         }
         (shown.clone(), shown, notes)
     } else {
         let backup = resolve_for_restore(client, wanted).await?;
-        let left: Diagnostic = client.read(&diagnostic).await?;
+        let left = client.call(&GetDiagnostic {}).await?;
         let mut notes =
             preview(&backup, &left) + &outage(&left, Some(backup.database_bytes));
         if wanted == "latest" {
-            let list: BackupList = client.read(&Request::get(&["v1", "backups"])).await?;
+            let list: BackupList = client.read(&Request::of(&ListBackups {})).await?;
             notes += &left_out(&list, &backup);
         }
         notes.extend(backup.notes.iter().map(|note| format!("{note}\n")));
         if is_shown {
             let counts = count_keys(client, &backup.id).await;
-            checked = check(client, given, Some(&backup.id)).await?;
+            checked = check(client, request, Some(&backup.id)).await?;
             notes.extend(
                 counts
                     .iter()
                     .filter(|counts| backup.is_import || counts.keys == 0)
                     .map(describe_contents),
             );
-            notes += &leased_keys(counts.as_ref(), given.is_set(arg::DROP_LEASED_KEYS));
-            if is_moment(&backup.id) && !given.is_set(arg::DROP_LEASED_KEYS) {
+            notes += &leased_keys(counts.as_ref(), request.drop_leased_keys);
+            if is_moment(&backup.id) && !request.drop_leased_keys {
                 // Reading its keys has built it.
                 notes +=
-                    &unknown_ttls(&client.read(&Request::get(&path(&backup.id))).await?)
-                        .unwrap_or_default();
+                    &unknown_ttls(&get(client, &backup.id).await?).unwrap_or_default();
             }
         } else {
             backup
@@ -112,18 +119,18 @@ pub(crate) async fn restore(
         };
         (backup.id, from, notes)
     };
-    let users = describe_users(given, checked.as_ref());
+    let users = describe_users(request, checked.as_ref());
     let loses = format!(
         "{notes}{users}All members stop, and the cluster is restored to its data from {from}.\n\
          Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
-        current_data(checked, given.is_set(arg::WITHOUT_SAVING_PRESENT_DATA))
+        current_data(checked, request.without_saving_present_data)
     );
-    if given.is_set(arg::DRY_RUN) {
+    if args.dry_run {
         return output.dry_run(&Message { message: loses }, |it| {
             format!("{}\n\nDry run: nothing was changed.", it.message)
         });
     }
-    if !given.is_set(arg::YES) {
+    if !args.yes.is_set {
         confirm(&loses, &format!("Restore {id}?"))?;
     }
     let id = match is_elsewhere {
@@ -132,13 +139,17 @@ pub(crate) async fn restore(
     };
     let told = start(
         client,
-        &given.clone().with_value(arg::BACKUP, &id),
+        &Restore {
+            backup: id.clone(),
+            ..request.clone()
+        },
+        args.yes.is_set,
         &mut waiting,
         output,
     )
     .await?;
     let begun = format!("The members are being restored from backup {id}.");
-    let waits = given.is_set(arg::WAIT);
+    let waits = args.wait.is_set;
     if waits && !output.json {
         // A pipe such as `| tail` would show stdout after the result.
         eprintln!("{begun}");
@@ -165,8 +176,8 @@ pub(crate) async fn restore(
     Ok(())
 }
 
-fn describe_users(given: &Given, checked: Option<&RestoreCheck>) -> String {
-    if given.optional(arg::USERS) == Some(UserChoice::Current.as_str()) {
+fn describe_users(request: &Restore, checked: Option<&RestoreCheck>) -> String {
+    if request.users == Some(UserChoice::Current) {
         return "The cluster keeps its current users, passwords and roles.\n".to_owned();
     }
     match checked {
@@ -180,10 +191,7 @@ fn describe_users(given: &Given, checked: Option<&RestoreCheck>) -> String {
 
 /// Names the users that the newest restore has taken from its backup. The restore does not depend on it.
 pub(crate) async fn print_restored_users(client: &Client) {
-    let Ok(list) = client
-        .read::<EventList>(&Request::get(&["v1", "events"]))
-        .await
-    else {
+    let Ok(list) = client.call(&ListEvents::default()).await else {
         return;
     };
     for event in list.events.iter().rev() {
@@ -208,21 +216,19 @@ fn current_data(checked: Option<RestoreCheck>, without_saving: bool) -> String {
     }
 }
 
-/// Starts the restore of a stored backup, and returns once the members stop for it.
+/// Starts the restore of a stored backup, and returns once the members stop for it. `warns` prints the scheduler's remarks,
+/// for an operator who has not seen them in a preview.
 pub(crate) async fn start(
     client: &Client,
-    given: &Given,
+    request: &Restore,
+    warns: bool,
     waiting: &mut Waiting,
     output: &Output,
 ) -> Result<Message, Failure> {
-    waiting.plan = given.ask.plan;
     waiting.operation = Operation::next_restore(&client.read(&status_request()).await?);
-    let answer = client.ask(&Request::of(given)).await?;
+    let answer = client.ask(&Request::start(request)).await?;
     let (told, fields): (Message, serde_json::Value) = (answer.parse()?, answer.parse()?);
-    if let Some(remarks) = fields["remarks"]
-        .as_str()
-        .filter(|_| given.is_set(arg::YES))
-    {
+    if let Some(remarks) = fields["remarks"].as_str().filter(|_| warns) {
         eprintln!("warning: {remarks}");
     }
     until_members_stop(client, waiting.operation.clone(), output).await?;
@@ -232,13 +238,17 @@ pub(crate) async fn start(
 /// Deletes the data that could not be saved after a restore, after a confirmation.
 pub(crate) async fn discard(
     client: &Client,
-    given: &Given,
+    request: &DiscardKeptData,
+    yes: Yes,
     output: &Output,
 ) -> Result<(), Failure> {
-    if !given.is_set(arg::YES) {
-        confirm(given.ask.risk, "Delete it?")?;
+    if !yes.is_set {
+        confirm(
+            "The data from before the restore is permanently lost.",
+            "Delete it?",
+        )?;
     }
-    let told: Message = client.read(&Request::of(given)).await?;
+    let told = client.call(request).await?;
     output.data(&told, |it| it.message.clone())
 }
 
@@ -261,21 +271,19 @@ fn unknown_ttls(moment: &Backup) -> Option<String> {
 /// Has the scheduler make the checks of the real run, on a stored backup or else on the given file.
 async fn check(
     client: &Client,
-    given: &Given,
+    restore: &Restore,
     id: Option<&str>,
 ) -> Result<Option<RestoreCheck>, Failure> {
-    let mut request = Request::post(&["v1", "backups", "check"]).with("backup", id);
-    for name in [
-        "delete-old-data",
-        "without-saving-present-data",
-        "users",
-        "fenced",
-    ] {
-        request = request.with(&name.replace('-', "_"), given.get(name));
-    }
+    let request = Request::of(&CheckRestore {
+        backup: id.map(str::to_owned),
+        delete_old_data: restore.delete_old_data,
+        without_saving_present_data: restore.without_saving_present_data,
+        users: restore.users,
+        fenced: restore.fenced.clone(),
+    });
     let body = match id {
         Some(_) => reqwest::Body::default(),
-        None => open(given.required(arg::BACKUP), false).await?.0,
+        None => open(&restore.backup, false).await?.0,
     };
     progress("checking the data");
     let checked = client.upload(&request, body).await;
@@ -307,7 +315,7 @@ fn describe_contents(counts: &KeyCounts) -> String {
 
 /// A backup that cannot be read is refused later, with a better reason.
 async fn count_keys(client: &Client, id: &str) -> Option<KeyCounts> {
-    let request = Request::get(&["v1", "backups", id, "keys"]).with("limit", Some(0));
+    let request = count_request(id);
     let counts = key_lines::one(client, &request, |line| match line {
         KeyLine::Contents(counts) => Some(counts),
         _ => None,
@@ -370,7 +378,11 @@ async fn until_members_stop(
         ));
     }
     // A restore that has failed leaves nothing to be done, so its plan is complete. It has errors.
-    let plan: PlanInfo = client.read(&Request::get(&["v1", "plans", PLAN])).await?;
+    let plan = client
+        .call(&GetPlan {
+            plan: PLAN.to_owned(),
+        })
+        .await?;
     if !plan.errors.is_empty() {
         return Err(Failure::NotRestored(plan.errors.join("; ")));
     }

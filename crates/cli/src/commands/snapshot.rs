@@ -5,17 +5,18 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use etcd_api::asks::Given;
+use etcd_api::requests::backups::TakeSnapshot;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use tempfile::TempPath;
 
+use super::Context;
+use crate::arguments::flags::OutputFile;
+use crate::client::Download;
 use crate::client::request::Request;
-use crate::client::{Client, Download};
 use crate::commands::output_file::{ONLY_FILES, resolve_target};
 use crate::failure::Failure;
-use crate::output::Output;
 
 /// etcd appends the database's SHA-256, so many bytes.
 const SUM_LENGTH: usize = 32;
@@ -46,15 +47,11 @@ struct Saved {
 ///
 /// If the file exists or cannot be written, or the snapshot is incomplete. Then no part of
 /// it is left.
-pub(crate) async fn save(
-    client: impl FnOnce() -> Result<Client, Failure>,
-    given: &Given,
-    output: &Output,
-) -> Result<(), Failure> {
-    let part = Part::of(given)?;
-    let request = Request::of(given);
-    let saved = receive(client()?.download(&request).await?, part).await?;
-    output.data(&saved, drawn)
+pub(crate) async fn save(to: &OutputFile, context: &Context<'_>) -> Result<(), Failure> {
+    let part = Part::of(to)?;
+    let request = Request::of(&TakeSnapshot {});
+    let saved = receive(context.client()?.download(&request).await?, part).await?;
+    context.output.data(&saved, drawn)
 }
 
 async fn receive(mut download: Download, mut part: Part<'_>) -> Result<Saved, Failure> {
@@ -123,14 +120,14 @@ pub(crate) struct Part<'a> {
 
 impl<'a> Part<'a> {
     /// Fails if the target exists, before gigabytes are sent.
-    pub(crate) fn of(to: &'a Given) -> Result<Self, Failure> {
-        let name = to.file("file");
+    pub(crate) fn of(to: &'a OutputFile) -> Result<Self, Failure> {
+        let name = to.file.as_path();
         if name == Path::new("-") {
             return Err(Failure::Usage(format!(
                 "cannot write to stdout. {ONLY_FILES}"
             )));
         }
-        Self::create(name, to.is("force"), 0o600)
+        Self::create(name, to.force, 0o600)
     }
 
     /// `mode` has the permissions on Unix. Elsewhere, a file inherits those of its directory.

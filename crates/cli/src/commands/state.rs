@@ -1,59 +1,96 @@
-//! `state restore` and `state ignore`.
+//! `state`: recovers the scheduler's CAs and options.
 
-use etcd_api::asks::{Given, arg};
+use clap::Subcommand;
+use etcd_api::requests::state::{ConfirmCredentialsKept, IgnoreStateCopy, RestoreState};
 use etcd_api::state_copy::StateRestore;
 
-use super::plain;
-use super::wait::{self, Waiting};
-use crate::client::Client;
+use super::Context;
+use super::wait::{self};
+use crate::arguments::flags::{Wait, Yes};
 use crate::client::request::Request;
 use crate::failure::Failure;
-use crate::output::{Output, terminal, utc};
+use crate::output::{terminal, utc};
 
-pub(crate) async fn restore(
-    client: &Client,
-    given: &Given,
-    waiting: &Waiting,
-    output: &Output,
+#[derive(Debug, Subcommand)]
+pub(crate) enum StateCommand {
+    Restore {
+        #[command(flatten)]
+        request: RestoreState,
+        #[command(flatten)]
+        yes: Yes,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    Ignore {
+        #[command(flatten)]
+        request: IgnoreStateCopy,
+        #[command(flatten)]
+        yes: Yes,
+    },
+    Kept(ConfirmCredentialsKept),
+}
+
+pub(super) async fn run(
+    command: StateCommand,
+    context: &Context<'_>,
 ) -> Result<(), Failure> {
-    let preview: StateRestore = client
-        .read(&Request::of(given).with("dry_run", Some(true)))
+    match command {
+        StateCommand::Restore { request, yes, wait } => {
+            restore(request, yes, wait, context).await
+        }
+        StateCommand::Ignore { request, yes } => {
+            // Without an address, nothing is asked.
+            context.client()?;
+            if !yes.is_set {
+                terminal::confirm(
+                    "New CAs lock out all clients of the earlier installation, and its options are not used.",
+                    "Start without them?",
+                )?;
+            }
+            context.show(&request, |answer| answer.message).await
+        }
+        StateCommand::Kept(request) => {
+            context.show(&request, |answer| answer.message).await
+        }
+    }
+}
+
+async fn restore(
+    request: RestoreState,
+    yes: Yes,
+    wait: Wait,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let (client, output) = (&context.client()?, context.output);
+    let preview = client
+        .call(&RestoreState {
+            dry_run: true,
+            ..request.clone()
+        })
         .await?;
-    if given.is_set(arg::DRY_RUN) {
+    if request.dry_run {
         output.dry_run(&preview, format)?;
         eprintln!("Dry run: nothing was changed.");
         return Ok(());
     }
     output.data(&preview, format)?;
-    if !given.is_set(arg::YES) {
+    if !yes.is_set {
         terminal::confirm("", "Restore this copy?")?;
     }
     client
-        .ask(&Request::of(given).with("id", Some(&preview.id)))
+        .ask(&Request::of(&RestoreState {
+            id: Some(preview.id),
+            ..request
+        }))
         .await?;
     eprintln!(
         "Restored. The scheduler adopts the members that are left, or else starts a new cluster: from \
          backup.restore_from if that is set, and otherwise an empty one."
     );
-    if given.is_set(arg::WAIT) {
-        wait::recovery::until_healthy(client, waiting).await?;
+    if wait.is_set {
+        wait::recovery::until_healthy(client, &context.waiting("deploy")).await?;
     }
     Ok(())
-}
-
-pub(crate) async fn ignore(
-    client: &Client,
-    given: &Given,
-    waiting: &Waiting,
-    output: &Output,
-) -> Result<(), Failure> {
-    if !given.is_set(arg::YES) {
-        terminal::confirm(
-            "New CAs lock out all clients of the earlier installation, and its options are not used.",
-            "Start without them?",
-        )?;
-    }
-    plain::run(client, given, waiting, output).await
 }
 
 fn format(restore: &StateRestore) -> String {

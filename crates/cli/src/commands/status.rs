@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use console::Term;
+use etcd_api::requests::plans::GetPlan;
 use etcd_api::{PlanInfo, ServiceStatus};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::client::request::{Request, status_request};
+use crate::client::request::status_request;
 use crate::commands::deployment;
 use crate::failure::Failure;
 use crate::output::{Output, one_line, overview, tree, utc, wrap};
@@ -117,8 +118,10 @@ pub(crate) async fn active_plans(
     let status: ServiceStatus = client.read(&status_request()).await?;
     let mut plans: BTreeMap<&str, PlanInfo> = BTreeMap::new();
     for plan in status.plans.iter().filter(|plan| plan.has_work()) {
-        let request = Request::get(&["v1", "plans", &plan.name]);
-        plans.insert(&plan.name, client.read(&request).await?);
+        let request = GetPlan {
+            plan: plan.name.clone(),
+        };
+        plans.insert(&plan.name, client.call(&request).await?);
     }
     output.data(&plans, |plans| {
         if plans.is_empty() {

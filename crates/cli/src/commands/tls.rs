@@ -3,14 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use etcd_api::asks::{Given, arg};
+use clap::{Args, Subcommand};
+use etcd_api::requests::parse_name;
+use etcd_api::requests::tls::{
+    ExportCas, GetCaCertificates, GetTlsStatus, IssueCertificate,
+};
 use etcd_api::sealed;
 use etcd_api::tls::{ClientCertificate, ClientRequest, LATE_DAYS, TlsStatus};
 use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
 
+use super::Context;
 use crate::client::Client;
 use crate::client::request::Request;
-use crate::commands::output_file::resolve_target;
+use crate::commands::output_file::{interruptible, resolve_target};
 use crate::commands::snapshot::{Part, cannot_write};
 use crate::failure::Failure;
 use crate::output::table::{self, Cell};
@@ -18,6 +23,66 @@ use crate::output::utc;
 use crate::output::{Output, Paint, Tone};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TlsCommand {
+    Status(GetTlsStatus),
+    Authority(GetCaCertificates),
+    Issue(IssueArgs),
+    ExportCa(ExportArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct IssueArgs {
+    #[command(flatten)]
+    request: IssueCertificate,
+    /// The name in the certificate. If authentication is enabled, the client is this user.
+    #[arg(long, value_parser = parse_name)]
+    cn: String,
+    /// The directory for `NAME.crt`, `NAME.key` and `ca.crt`.
+    #[arg(long, value_name = "DIRECTORY")]
+    out: PathBuf,
+    /// For clients of etcd's JSON gateway (`/v3/...`). If authentication is enabled, the gateway knows them only by
+    /// password, and refuses certificates with a common name.
+    #[arg(long)]
+    json_gateway: bool,
+}
+
+/// Save the CAs with their private keys.
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// The key that encrypts them in the state store. See `scheduler.ca_key_file`.
+    #[arg(long, value_name = "FILE")]
+    key_file: PathBuf,
+    /// The directory for the certificates and keys.
+    #[arg(long, value_name = "DIRECTORY")]
+    out: PathBuf,
+}
+
+pub(super) async fn run(
+    command: TlsCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let output = context.output;
+    match command {
+        TlsCommand::Status(request) => {
+            context
+                .show(&request, |status| drawn(&status, utc::now(), output.paint))
+                .await
+        }
+        TlsCommand::Authority(request) => context.show_as_is(&request).await,
+        TlsCommand::Issue(args) => {
+            interruptible(
+                "certificate",
+                Box::pin(issue(&context.client()?, &args, output)),
+            )
+            .await
+        }
+        TlsCommand::ExportCa(args) => {
+            interruptible("CA", Box::pin(export(&context.client()?, &args, output))).await
+        }
+    }
+}
 
 /// The certificates of members as a table.
 pub(crate) fn drawn(status: &TlsStatus, now_ms: u64, paint: Paint) -> String {
@@ -81,10 +146,10 @@ fn request_to_sign(key: &KeyPair) -> Result<CertificateSigningRequest, rcgen::Er
 /// machine.
 pub(crate) async fn issue(
     client: &Client,
-    given: &Given,
+    args: &IssueArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (name, directory) = (given.required(arg::CN), given.path(arg::OUT));
+    let (name, directory) = (&args.cn, &args.out);
     let stem = file_stem(name);
     let [certificate, key, authority] = [
         format!("{stem}.crt"),
@@ -102,9 +167,9 @@ pub(crate) async fn issue(
     let request = ClientRequest {
         name: name.to_owned(),
         signing_request: request.and_then(|it| it.pem()).map_err(no_key)?,
-        for_json_gateway: given.is_set(arg::JSON_GATEWAY),
+        for_json_gateway: args.json_gateway,
     };
-    let request = Request::of(given).with_body(serde_json::json!(request));
+    let request = Request::of(&args.request).with_body(serde_json::json!(request));
     let signed: ClientCertificate = client.read(&request).await?;
     write_all(
         directory,
@@ -114,7 +179,7 @@ pub(crate) async fn issue(
             (authority.clone(), signed.authority, 0o644),
         ],
     )?;
-    let (program, flag) = match given.is_set(arg::JSON_GATEWAY) {
+    let (program, flag) = match args.json_gateway {
         true => ("curl", ' '),
         false => ("etcdctl", '='),
     };
@@ -131,14 +196,14 @@ pub(crate) async fn issue(
 /// key can read them.
 pub(crate) async fn export(
     client: &Client,
-    given: &Given,
+    args: &ExportArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (file, directory) = (given.path(arg::KEY_FILE), given.path(arg::OUT));
+    let (file, directory) = (&args.key_file, &args.out);
     let wrong = |why: &str| Failure::Usage(format!("{}: {why}", file.display()));
     let key = fs::read(file).map_err(|why| wrong(&why.to_string()))?;
     let answer = client
-        .ask(&Request::of(given).with("each_key", Some(true)))
+        .ask(&Request::of(&ExportCas { each_key: true }))
         .await?;
     let kept = sealed::candidate_keys(&key)
         .into_iter()

@@ -1,15 +1,18 @@
 //! `update start` and `update cancel`: other options, and what changes with them.
 
+mod arguments;
+
 use std::fs;
 use std::path::Path;
 
-use etcd_api::asks::{Given, arg};
 use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
+use etcd_api::requests::configurations::ChangeOptions;
 use etcd_config::load::{Origin, cleared, file_remarks, read_document, read_limited};
 use serde_json::{Value, json};
 
+pub(crate) use self::arguments::{UpdateArgs, UpdateCommand, run};
 use crate::client::Client;
-use crate::client::request::{DRY_RUN, Request};
+use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::table::{self, Cell};
 use crate::output::tree;
@@ -27,30 +30,33 @@ pub(crate) const NOTHING_GIVEN: &str =
 /// # Errors
 ///
 /// When the options cannot be read.
-pub(crate) fn request(given: &Given) -> Result<Request, Failure> {
-    if given.is_set(arg::PREVIOUS) {
-        return Ok(Request::of(given));
+pub(crate) fn request(args: &UpdateArgs) -> Result<Request, Failure> {
+    if args.is_cancel {
+        return Ok(Request::of(&args.request()));
     }
-    if given.optional(arg::PACKAGE_VERSION).is_some() {
+    if args.package_version.is_some() {
         return Err(Failure::Usage(
             "--package-version works only for services that DC/OS installed. To change the \
              version, stop this scheduler and start the other version."
                 .to_owned(),
         ));
     }
-    let Some(options) = options(given)? else {
+    let Some(options) = options(args)? else {
         return Err(Failure::Usage(NOTHING_GIVEN.to_owned()));
     };
-    Ok(request_with(given, options.0))
+    Ok(request_with(args, options.0, args.dry_run))
 }
 
 /// The same with options that were read.
-pub(crate) fn request_with(given: &Given, options: String) -> Request {
+pub(crate) fn request_with(args: &UpdateArgs, options: String, dry_run: bool) -> Request {
     // Through DC/OS, `update cancel` sends the previous options themselves.
-    let request = Request::of(given)
-        .with("previous", None::<bool>)
-        .with_body(options);
-    match given.optional(arg::IF_MATCH) {
+    let request = Request::of(&ChangeOptions {
+        previous: false,
+        dry_run,
+        ..args.request()
+    })
+    .with_body(options);
+    match args.if_match.as_deref() {
         Some(id) => request.only_if(id),
         None => request,
     }
@@ -62,8 +68,14 @@ pub(crate) fn request_with(given: &Given, options: String) -> Request {
 /// # Errors
 ///
 /// When there are no previous options, or the scheduler does not show them.
-pub(crate) async fn previous(client: &Client, given: &Given) -> Result<Value, Failure> {
-    let tried = Request::of(given).with(DRY_RUN, Some(true));
+pub(crate) async fn previous(
+    client: &Client,
+    args: &UpdateArgs,
+) -> Result<Value, Failure> {
+    let tried = Request::of(&ChangeOptions {
+        dry_run: true,
+        ..args.request()
+    });
     let change: TargetChange = client.read(&tried).await?;
     as_file(&change.changes)
 }
@@ -89,20 +101,19 @@ fn as_file(changes: &[OptionChange]) -> Result<Value, Failure> {
 /// # Errors
 ///
 /// When they cannot be read.
-pub(crate) fn options(given: &Given) -> Result<Option<(String, Value)>, Failure> {
-    let file = Some(given.path(arg::OPTIONS)).filter(|it| *it != Path::new(""));
-    let (file, set) = (file.map(read).transpose()?, given.repeated(arg::SET));
+pub(crate) fn options(args: &UpdateArgs) -> Result<Option<(String, Value)>, Failure> {
+    let (file, set) = (args.options.as_deref().map(read).transpose()?, &args.set);
     if set.is_empty() {
         return Ok(file);
     }
     let mut options = file.map_or_else(|| json!({}), |(_, options)| options);
-    for (name, text) in set.iter().filter_map(|it| it.split_once('=')) {
+    for (name, text) in set {
         let Some((section, key)) = name.split_once('.') else {
             let why = format!("{name} is no option. An example is node.count=5");
             return Err(Failure::Usage(why));
         };
         // Numbers and switches are JSON. All else is a text.
-        let value = match text {
+        let value = match text.as_str() {
             "" => cleared(name),
             _ => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
         };
@@ -178,8 +189,8 @@ pub(crate) fn told(preview: &ChangePreview, started: &str, paint: Paint) -> Stri
 }
 
 /// The SDK's sentence.
-pub(crate) fn started(given: &Given, typed: &str) -> String {
-    if given.is_set(arg::WAIT) {
+pub(crate) fn started(args: &UpdateArgs, typed: &str) -> String {
+    if args.wait.is_set {
         return "Update started.".to_owned();
     }
     format!("Update started. Please use `{typed} update status` to view progress.")
@@ -251,10 +262,7 @@ mod tests {
         fn check(change: &TargetChange, expected: &[&str]) {
             let told = told(
                 &change.clone().into(),
-                &started(
-                    &Given::to(etcd_api::asks::CommandId::UpdateStart.ask()),
-                    "dcos etcd",
-                ),
+                &started(&UpdateArgs::default(), "dcos etcd"),
                 Paint::Plain,
             );
             let lines: Vec<&str> = told.lines().map(str::trim_end).collect();

@@ -1,7 +1,7 @@
 //! `usage`: which prefixes fill the database.
 
-use etcd_api::asks::Given;
 use etcd_api::keys::{KeyLine, PrefixUsage, Usage, size};
+use etcd_api::requests::keys::GetUsage;
 
 use crate::client::Client;
 use crate::client::request::Request;
@@ -15,14 +15,14 @@ const BAR: f64 = 20.0;
 
 pub(crate) async fn show(
     client: &Client,
-    given: &Given,
+    request: &GetUsage,
     output: &Output,
 ) -> Result<(), Failure> {
     let pick = |line| match line {
         KeyLine::Usage(usage) => Some(usage),
         _ => None,
     };
-    let usage = key_lines::one(client, &Request::of(given), pick).await?;
+    let usage = key_lines::one(client, &Request::of(request), pick).await?;
     output.data(&usage, |it| drawn(it, output.is_terminal))
 }
 

@@ -6,13 +6,13 @@ pub(crate) mod recovery;
 
 use std::time::{Duration, Instant};
 
+use etcd_api::requests::plans::GetPlan;
 use etcd_api::{PlanInfo, ServiceStatus};
 use etcd_conditions::{Code, Pod};
 
 use self::readiness::Readiness;
 use crate::client::Client;
 use crate::client::refusal::COMPLETE;
-use crate::client::request::Request;
 use crate::client::request::status_request;
 use crate::commands::deployment::{Restart, in_one_line};
 use crate::commands::operation::Operation;
@@ -150,8 +150,7 @@ pub(crate) async fn until_so(
             Ok(true) => complete + 1,
             Ok(false) => 0,
             Err(Failure::PlanHasErrors(summary)) => {
-                let found: PlanInfo =
-                    client.read(&Request::get(&["v1", "plans", plan])).await?;
+                let found = get_plan(client, plan).await?;
                 let errors = if found.errors.is_empty() {
                     summary
                 } else {
@@ -173,8 +172,7 @@ pub(crate) async fn until_so(
             return Ok(Look::Waits(phases::rows(&status, DECOMMISSION)));
         }
         // A plan is also complete if it has given up.
-        let request = Request::get(&["v1", "plans", plan]);
-        let found: PlanInfo = client.read(&request).await?;
+        let found = get_plan(client, plan).await?;
         if !found.errors.is_empty() {
             return Ok(Look::Failed(Failure::PlanHasErrors(found.errors)));
         }
@@ -209,6 +207,14 @@ pub(crate) async fn until_so(
     Ok(())
 }
 
+async fn get_plan(client: &Client, name: &str) -> Result<PlanInfo, Failure> {
+    client
+        .call(&GetPlan {
+            plan: name.to_owned(),
+        })
+        .await
+}
+
 /// The step of a member that has left is `WAITING` while its volume is retained.
 async fn has_members_to_remove(
     client: &Client,
@@ -218,8 +224,7 @@ async fn has_members_to_remove(
     if !plans.any(|plan| plan.name == DECOMMISSION && plan.total_steps > 0) {
         return Ok(false);
     }
-    let request = Request::get(&["v1", "plans", DECOMMISSION]);
-    let plan: PlanInfo = client.read(&request).await?;
+    let plan = get_plan(client, DECOMMISSION).await?;
     let mut steps = plan.phases.iter().flat_map(|phase| &phase.steps);
     Ok(steps.any(|step| ["PENDING", "IN_PROGRESS"].contains(&step.status.as_str())))
 }

@@ -1,14 +1,12 @@
 //! `plan watch`: shows a plan until it is complete.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use etcd_api::PlanInfo;
-use etcd_api::asks::{Given, arg};
 
-use crate::arguments::seconds;
 use crate::client::Client;
 use crate::client::refusal::COMPLETE;
-use crate::client::request::{Request, status_request};
+use crate::client::request::status_request;
 use crate::commands::deployment;
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS, is_all_done};
 use crate::failure::Failure;
@@ -24,13 +22,11 @@ use crate::output::{Output, phases, tree, utc};
 /// When the plan has errors or was not started, the time is over, or the scheduler stays away.
 pub(crate) async fn plan(
     client: &Client,
-    given: &Given,
+    name: &str,
+    at_most: Option<Duration>,
     output: &Output,
 ) -> Result<(), Failure> {
     let client = &client.for_polling();
-    let name = given.required(arg::PLAN);
-    let request = Request::of(given);
-    let at_most = given.optional(arg::FOR).and_then(|it| seconds(it).ok());
     let started = Instant::now();
     let mut screen = match (output.json, output.redraws) {
         (true, _) => Screen::Json { last: None },
@@ -45,7 +41,7 @@ pub(crate) async fn plan(
     let (mut complete, mut idle, mut has_told) = (0, 0, false);
     let mut completed: Option<PlanInfo> = None;
     loop {
-        let answer = deployment::read_plan(client, name, &request).await;
+        let answer = deployment::read_plan(client, name).await;
         let answer = answer.and_then(|answer| answer.parse::<PlanInfo>());
         let exceeded = at_most.filter(|limit| started.elapsed() >= *limit);
         match answer {

@@ -1,7 +1,6 @@
 //! What a command asked of a pod. Its plan is also complete if the pod was left as it was.
 
 use etcd_api::ServiceStatus;
-use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::status::PodStatus;
 use etcd_conditions::Code;
 
@@ -16,8 +15,8 @@ pub(crate) enum Change {
     Replaced,
     /// It keeps its member.
     Kept,
-    /// It runs another task.
-    Restarted,
+    /// It runs another task. With `--force`, the executor's word is enough.
+    Restarted { is_forced: bool },
 }
 
 /// A pod, what has to become of it, and how it was before.
@@ -27,8 +26,6 @@ pub(crate) struct Wish {
     change: Change,
     before: Option<String>,
     cluster_id: Option<String>,
-    /// `pod restart --force`: the executor's word is enough.
-    is_forced: bool,
 }
 
 impl Wish {
@@ -39,20 +36,11 @@ impl Wish {
     /// If the scheduler does not answer.
     pub(crate) async fn note(
         client: &Client,
-        given: &Given,
-    ) -> Result<Option<Self>, Failure> {
-        let change = match given.ask.id() {
-            _ if !given.is_set(arg::WAIT) => return Ok(None),
-            Some(CommandId::PodReplace | CommandId::PodReset) => Change::Replaced,
-            Some(CommandId::PodReplaceCancel) => Change::Kept,
-            Some(CommandId::PodRestart) => Change::Restarted,
-            _ => return Ok(None),
-        };
+        pod: &str,
+        change: Change,
+    ) -> Result<Self, Failure> {
         let status: ServiceStatus = client.read(&status_request()).await?;
-        Ok(Some(Wish {
-            is_forced: change == Change::Restarted && given.is_set(arg::FORCE),
-            ..Wish::of(&status, given.required(arg::POD).into(), change)
-        }))
+        Ok(Wish::of(&status, pod.to_owned(), change))
     }
 
     fn of(status: &ServiceStatus, pod: String, change: Change) -> Self {
@@ -66,7 +54,6 @@ impl Wish {
             change,
             before,
             cluster_id: status.cluster.cluster_id.clone(),
-            is_forced: false,
         }
     }
 
@@ -75,7 +62,9 @@ impl Wish {
         let Some(pod) = find(status, &self.pod) else {
             return false;
         };
-        let is_unheard = !pod.healthy && pod.serves == Some(true) && self.is_forced;
+        let is_unheard = !pod.healthy
+            && pod.serves == Some(true)
+            && self.change == Change::Restarted { is_forced: true };
         let has_other_work = status.pods.iter().any(|other| !other.healthy);
         let is_new = mark(pod, self.change) != self.before.as_deref();
         is_unheard && is_new
@@ -101,7 +90,7 @@ impl Wish {
         let what = match self.change {
             Change::Replaced => "has a new member",
             Change::Kept => "keeps its member",
-            Change::Restarted => "has been restarted",
+            Change::Restarted { .. } => "has been restarted",
         };
         format!("{} {what}.", self.pod)
     }
@@ -136,7 +125,9 @@ impl Wish {
                     ToString::to_string,
                 ))
             }
-            Change::Restarted if is_same => Err(format!("{pod} was not restarted")),
+            Change::Restarted { .. } if is_same => {
+                Err(format!("{pod} was not restarted"))
+            }
             _ => Ok(()),
         }
     }
@@ -150,7 +141,7 @@ fn find<'a>(status: &'a ServiceStatus, pod: &str) -> Option<&'a PodStatus> {
 fn mark(pod: &PodStatus, change: Change) -> Option<&str> {
     match change {
         Change::Replaced | Change::Kept => pod.member_id.as_deref(),
-        Change::Restarted => pod.task_id.as_deref(),
+        Change::Restarted { .. } => pod.task_id.as_deref(),
     }
 }
 
@@ -175,7 +166,7 @@ mod tests {
         };
         for (change, is_kept) in [
             (Change::Replaced, false),
-            (Change::Restarted, false),
+            (Change::Restarted { is_forced: false }, false),
             (Change::Kept, true),
         ] {
             assert_eq!(judge(change, &same).is_ok(), is_kept, "{change:?}");

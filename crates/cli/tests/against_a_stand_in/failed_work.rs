@@ -5,13 +5,12 @@ mod replies;
 #[path = "failed_work/rows.rs"]
 mod rows;
 
-use etcd_api::asks::{ASKS, CommandId};
-
+use crate::reference;
 use crate::stand_in::{response, run, with_handler};
 
 /// A command, what the scheduler answers, and what the error has to say.
 struct Row {
-    id: CommandId,
+    command: &'static str,
     /// What follows the command's name. `FILE` is a new file, and `SNAPSHOT` one that exists.
     arguments: String,
     cause: &'static str,
@@ -21,9 +20,9 @@ struct Row {
 }
 
 impl Row {
-    fn new(id: CommandId, arguments: &str, cause: &'static str) -> Self {
+    fn new(command: &'static str, arguments: &str, cause: &'static str) -> Self {
         Row {
-            id,
+            command,
             arguments: arguments.to_owned(),
             cause,
             is_on_dcos: false,
@@ -56,7 +55,7 @@ impl Row {
         let [file, snapshot] =
             ["new.db", "old.db"].map(|name| directory.path().join(name));
         std::fs::write(&snapshot, "data").unwrap();
-        let command = format!("{} {}", self.id.ask().command().0, self.arguments);
+        let command = format!("{} {}", self.command, self.arguments);
         let words = command
             .replace("FILE", file.to_str().unwrap())
             .replace("SNAPSHOT", snapshot.to_str().unwrap());
@@ -104,30 +103,28 @@ fn each_waiting_command_fails_with_the_cause() {
 
 /// The commands that end with the answers to their requests, or follow a stream until they are interrupted.
 const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan start, plan stop, plan pause, plan resume, \
-    plan force-restart, plan force-complete, pod list, pod status, pod status <pod>, pod info, agent list, agent gone, \
-    agent may-delete, volume list, member list, endpoints, endpoints <name>, tls status, tls authority, tls issue, tls export-ca, events, \
+    plan force-restart, plan force-complete, pod list, pod status, pod info, agent list, agent gone, \
+    agent may-delete, volume list, member list, endpoints, tls status, tls authority, tls issue, tls export-ca, events, \
     logs, backup list, backup show, backup accept, backup pin, backup unpin, backup delete, backup discard-kept-data, partial-restore status, \
     partial-restore stop, reseed, config list, config show, config target, config target_id, config diff, describe, \
     update package-versions, update status, update pause, update resume, update force-complete, update force-restart, \
-    defragment, defragment --free-space, state ignore, state kept, diagnostic, uninstall, debug pod pause, debug pod resume, \
+    defragment, state ignore, state kept, diagnostic, uninstall, debug pod pause, debug pod resume, \
     debug state framework_id, debug state properties, debug state property, debug state refresh_cache, \
     debug dismiss-migration, debug offers, debug plans, debug reservations, debug task_statuses, version, completion, manual";
 
 #[test]
 fn each_waiting_command_has_a_row() {
     let rows = rows::all();
-    for (ask, id) in ASKS.iter().filter_map(|ask| Some((ask, ask.id()?))) {
-        let mut own = rows.iter().filter(|row| row.id == id);
-        let is_covered = if ask.argument("wait").is_some() {
+    for (command, help) in reference::commands() {
+        let mut own = rows.iter().filter(|row| row.command == command);
+        let is_covered = if help.contains("| `--wait` |") {
             own.any(|row| row.arguments.contains("--wait"))
         } else {
-            own.next().is_some()
-                || NOT_WAITING.split(", ").any(|words| words == ask.words)
+            own.next().is_some() || NOT_WAITING.split(", ").any(|words| words == command)
         };
         assert!(
             is_covered,
-            "`{}` needs a row if it waits, and otherwise belongs in NOT_WAITING",
-            ask.words
+            "`{command}` needs a row if it waits, and otherwise belongs in NOT_WAITING"
         );
     }
 }

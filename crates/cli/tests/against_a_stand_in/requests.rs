@@ -4,7 +4,7 @@
 use etcd_api::backups::{Backup, BackupState};
 
 use crate::stand_in::{response, run, with_handler};
-use crate::{JSON, samples};
+use crate::{JSON, reference, samples};
 
 /// Each command line follows `$ `, and its requests follow it. `DIR` is an empty directory.
 const RECORDED: &str = include_str!("requests.txt");
@@ -50,4 +50,26 @@ fn each_command_sends_its_recorded_requests() {
         sent += &format!("$ {line}\n{}", requests_of(line));
     }
     expect_test::expect_file!["requests.txt"].assert_eq(&sent);
+}
+
+#[test]
+fn each_command_that_sends_a_request_is_recorded() {
+    // These send a new key or a file, or need Cosmos or another cluster.
+    let unrecorded = [
+        "tls issue",
+        "backup import",
+        "update package-versions",
+        "migrate",
+        "completion",
+        "manual",
+    ];
+    let recorded = RECORDED
+        .replace("$ debug config", "$ config")
+        .replace(" pods ", " pod ");
+    for (command, _) in reference::commands() {
+        assert!(
+            recorded.contains(&format!("$ {command}")) || unrecorded.contains(&command),
+            "add `{command}` to requests.txt"
+        );
+    }
 }

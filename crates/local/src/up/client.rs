@@ -6,7 +6,8 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_api::asks::CommandId;
+use etcd_api::requests::ApiRequest;
+use etcd_api::requests::tls::GetCaCertificates;
 
 use super::env::OF_OTHER_CLUSTERS;
 use super::install;
@@ -27,7 +28,7 @@ pub(super) async fn ensure_certificates(
     }
     let request = install::get(
         layout,
-        &format!("/service/{service}{}", CommandId::TlsAuthority.ask().path),
+        &format!("/service/{service}{}", GetCaCertificates::ROUTE.path),
     )?;
     let authority = request.send().await?.error_for_status()?.bytes().await?;
     // Several shells may read the file `env` at once.

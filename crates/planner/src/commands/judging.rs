@@ -151,6 +151,20 @@ pub enum Command {
 }
 
 impl Command {
+    /// The replacement of a pod's member, without `--force`.
+    #[must_use]
+    pub fn replace(pod: SlotName, place: NewPlace) -> Self {
+        let how = ReplaceOptions {
+            place,
+            force: false,
+        };
+        Command::ReplacePod {
+            pod,
+            how,
+            dry_run: false,
+        }
+    }
+
     /// The pod that it is about, if it is about one.
     pub fn pod(&self) -> Option<SlotName> {
         match self {

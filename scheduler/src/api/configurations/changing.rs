@@ -4,26 +4,26 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{Extension, Path, Query, State};
+use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use etcd_api::configurations::{
     ChangePreview, ChangeReason, ChangeRefused, ConfigurationDiff, ConfigurationOptions,
     OptionChange,
 };
 use etcd_api::dcos_commands::DcosCommands;
-use etcd_api::routes::Who;
+use etcd_api::requests::Scope;
+use etcd_api::requests::configurations::{ChangeOptions, DiffConfigurations, GetOptions};
 use etcd_config::load::{LoadError, abbreviate};
 use etcd_config::{
     Change, GivenOptions, Options, Schedule, Value, changes, redact_document,
 };
 use etcd_planner::model::state::TargetId;
 use etcd_planner::{Model, PersistedState};
-use serde::Deserialize;
 
 use super::preview;
 use crate::adapters::store::{StoredTarget, option_keys};
 use crate::api::refusal::{Answer, Refusal, Refused};
-use crate::api::{ApiState, answer, asking, conditions, from_store};
+use crate::api::{ApiState, Authorized, answer, asking, conditions, from_store};
 use crate::controllers::options::options_in_use::rollback::{self, Rollback};
 use crate::controllers::options::options_in_use::{
     self, Combination, NotProposed, Proposal, Started, state_location,
@@ -40,25 +40,6 @@ const ATTEMPTS: u32 = 3;
 
 /// The limit for a value, and for the reason against it, in a refusal.
 const MAX_REFUSAL_CHARS: usize = 1000;
-
-/// The query of a change.
-#[derive(Debug, Deserialize)]
-pub(crate) struct Manner {
-    replace: Option<String>,
-    previous: Option<String>,
-    dry_run: Option<String>,
-}
-
-/// Takes only `true` and `false`, since a guess could replace all options or skip a dry run.
-fn parse_switch(name: &str, value: Option<&str>) -> Result<bool, Refused> {
-    match value {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(other) => Err(Refused::bad_request(format!(
-            "{name} must be true or false, not {other:?}"
-        ))),
-    }
-}
 
 /// The id of a configuration, as HTTP names a version.
 pub(crate) fn etag(id: &TargetId) -> [(HeaderName, HeaderValue); 1] {
@@ -93,15 +74,16 @@ pub(crate) struct Sent<'a> {
 }
 
 pub(crate) async fn put(
+    Authorized(ChangeOptions {
+        replace,
+        previous,
+        dry_run,
+    }): Authorized<ChangeOptions>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
-    Query(manner): Query<Manner>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Answer {
-    let previous = parse_switch("previous", manner.previous.as_deref())?;
-    let replace = parse_switch("replace", manner.replace.as_deref())?;
-    let dry_run = parse_switch("dry_run", manner.dry_run.as_deref())?;
     let wanted = if previous {
         Wanted::Previous
     } else if replace {
@@ -527,8 +509,9 @@ pub(super) fn option_change(change: &Change) -> OptionChange {
 }
 
 pub(crate) async fn options(
+    _: Authorized<GetOptions>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
+    Extension(scope): Extension<Scope>,
 ) -> Answer {
     let id = state.published().target_id.clone();
     let stored = stored_target(&state, &id).await?;
@@ -537,7 +520,7 @@ pub(crate) async fn options(
         given: stored.given,
         options: options_in_use::in_full(&stored.options),
     };
-    if scope < Who::Writers {
+    if scope < Scope::Write {
         body.given.iter_mut().for_each(redact_document);
         redact_document(&mut body.options);
     }
@@ -566,9 +549,9 @@ pub(crate) async fn present_options(state: &ApiState) -> Result<Options, Refused
 }
 
 pub(crate) async fn diff(
+    Authorized(DiffConfigurations { id, other }): Authorized<DiffConfigurations>,
     State(state): State<ApiState>,
-    Extension(scope): Extension<Who>,
-    Path((id, other)): Path<(String, String)>,
+    Extension(scope): Extension<Scope>,
 ) -> Answer {
     let target_id = state.published().target_id.clone();
     let named = |word: &str| match word {
@@ -578,7 +561,7 @@ pub(crate) async fn diff(
     let (from, to) = (named(&id)?, named(&other)?);
     let old = stored_options(&state, &from).await?;
     let mut changes = changes(&old, &stored_options(&state, &to).await?);
-    if scope < Who::Writers {
+    if scope < Scope::Write {
         changes = changes.iter().map(Change::redacted).collect();
     }
     Ok(answer::ok(&ConfigurationDiff {

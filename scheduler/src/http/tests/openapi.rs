@@ -2,38 +2,39 @@
 
 use std::collections::BTreeSet;
 
-use etcd_api::asks;
-use etcd_api::routes::{Method, Who};
+use etcd_api::requests::{Method, Scope, catalog};
 
 use super::*;
 
 #[test]
 fn every_route_is_described_and_every_description_has_a_route() {
-    let described: BTreeSet<(Method, String)> = asks::routes()
-        .map(|route| (route.method, route.path.to_owned()))
+    let described: BTreeSet<(Method, &str)> = catalog::all()
+        .iter()
+        .map(|request| request.route)
+        .map(|route| (route.method, route.path))
         .collect();
     let routes = routes();
-    let known: BTreeSet<(Method, String)> = routes.known().iter().cloned().collect();
+    let known: BTreeSet<(Method, &str)> = routes.known().iter().cloned().collect();
     assert_eq!(known.len(), routes.known().len(), "a route is there twice");
     let undescribed: Vec<_> = known.difference(&described).collect();
     assert!(
         undescribed.is_empty(),
-        "not in etcd_api::asks: {undescribed:?}"
+        "not in etcd_api::requests::catalog: {undescribed:?}"
     );
     let without_route: Vec<_> = described.difference(&known).collect();
     assert!(without_route.is_empty(), "no such route: {without_route:?}");
 }
 
-/// Whom the table names gets in, and nobody else.
+/// Each route needs the scope that its request names.
 #[tokio::test]
 async fn whom_routes_answer() {
     let service = healthy();
-    for route in asks::routes() {
+    for route in catalog::all().iter().map(|request| request.route) {
         let method = route.method.as_str().to_uppercase();
         let path = route.path.replace(['{', '}'], "");
         let nobody = service.ask(&method, &path, None).await;
-        assert_eq!(nobody.status == 401, route.who != Who::Anyone, "{path}");
-        if route.who > Who::Readers {
+        assert_eq!(nobody.status == 401, route.scope != Scope::Public, "{path}");
+        if route.scope > Scope::Read {
             let reader = service.ask(&method, &path, Some(READ)).await;
             assert_eq!(reader.status, 403, "{path}");
         }

@@ -307,19 +307,20 @@ async fn buttons_and_routes_come_from_the_table() {
         ("restore", "7", r#"{"BACKUP": "7"}"#, "restore backup 7"),
     ];
     for (name, on, body, expected) in orders {
-        let mut rows = etcd_api::asks::ASKS.iter();
-        let ask = rows
-            .find(|it| it.button.is_some_and(|it| it.0 == name))
-            .unwrap();
         writer
             .post("/page/do", &format!("do={name}&on={on}&sure=yes"))
             .await;
-        let path = ask
-            .path
-            .replace(&format!("{{{}}}", ask.arguments[0].name), on);
-        let method = ask.method.as_str().to_uppercase();
+        let method = if name == "keep" { "DELETE" } else { "POST" };
+        let path = match name {
+            "keep" => format!("/v1/pod/{on}/replace"),
+            "drain" => format!("/v1/agents/{on}/drain"),
+            "start" | "interrupt" | "continue" => format!("/v1/plans/{on}/{name}"),
+            "defragment" | "free-space" => "/v1/plans/maintenance/start".to_owned(),
+            "restore" => "/v1/plans/restore/start".to_owned(),
+            _ => format!("/v1/pod/{on}/{name}"),
+        };
         service
-            .ask_with(&method, &path, Some(WRITE), body.into())
+            .ask_with(method, &path, Some(WRITE), body.into())
             .await;
         let taken = std::mem::take(&mut *notes.lock().unwrap());
         assert_eq!(taken, vec![(expected.to_owned(), false); 2]);

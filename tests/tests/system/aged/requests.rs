@@ -1,8 +1,7 @@
-//! Runs the request table against a service. A new row is either run as it is, or fails until `changes.rs` or
+//! Runs every request against a service. A new one is either run as it is, or fails until `changes.rs` or
 //! the quick tests name it.
 
-use etcd_api::asks::{self, Ask, Given, Sent};
-use etcd_api::routes::Method;
+use etcd_api::requests::{Method, Route, catalog};
 use etcd_tests::{Service, etcd};
 
 use super::changes::CHANGES;
@@ -28,18 +27,18 @@ pub(super) async fn change_and_undo(service: &mut Service) {
 }
 
 /// A value for a required argument.
-fn example(ask: &Ask, argument: &str) -> &'static str {
+fn example(route: &Route, argument: &str) -> &'static str {
     match argument {
-        "id" if !ask.path.starts_with("/v1/configurations") => "latest",
-        "id" => "target",
+        "id" if !route.path.starts_with("/v1/configurations") => "latest",
+        "id" | "other" => "target",
         "key" => "/step/0",
-        "name" if ask.path.starts_with("/page") => "etcd-0",
+        "name" if route.path.starts_with("/page") => "etcd-0",
         "name" => "api",
         "pod" | "on" => "etcd-0",
         "plan" => "deploy",
         "do" => "restart",
         "file" => "style.css",
-        other => panic!("no example for {other} of {}", ask.path),
+        other => panic!("no example for {other} of {}", route.path),
     }
 }
 
@@ -51,26 +50,23 @@ pub(super) async fn read_all(service: &Service, has_tls: bool) {
         "/v1/state/properties/",
         "/v1/agents/",
     ];
-    let reads = asks::routes().filter(|it| {
-        it.method == Method::Get && !left_out.iter().any(|path| it.path.starts_with(path))
-    });
-    for ask in reads.filter(|it| has_tls || !it.path.starts_with("/v1/tls/")) {
-        let (mut given, mut query) = (Given::to(ask), String::new());
-        for argument in ask
-            .arguments
-            .iter()
-            .filter(|it| it.sent == Sent::Url && it.default.is_none())
-        {
-            if ask.has_in_path(argument) {
-                given = given.with(argument.name, example(ask, argument.name));
-            } else if argument.is_required
-                || ["/page/pod", "/page/ask"].contains(&ask.path)
-            {
-                query +=
-                    &format!("{}={}&", argument.sent_name(), example(ask, argument.name));
+    for request in catalog::all() {
+        let route = &request.route;
+        let is_left_out = left_out.iter().any(|path| route.path.starts_with(path))
+            || !has_tls && route.path.starts_with("/v1/tls/");
+        if route.method != Method::Get || is_left_out {
+            continue;
+        }
+        let (mut path, mut query) = (route.path.to_owned(), String::new());
+        for field in &request.parameters {
+            let name = field.name;
+            if route.has_in_path(name) {
+                path = path.replace(&format!("{{{name}}}"), example(route, name));
+            } else if field.is_required || ["key", "on"].contains(&name) {
+                query += &format!("{name}={}&", example(route, name));
             }
         }
-        let path = format!("{}?{query}", given.fill(ask.path));
+        let path = format!("{path}?{query}");
         let response = service.begin_get(&path).await.unwrap();
         let (code, body) = (response.status(), response.text().await.unwrap());
         assert!(

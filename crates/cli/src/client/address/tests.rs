@@ -1,7 +1,7 @@
 //! From arguments and environment to an address.
 
 use super::*;
-use crate::arguments::{grammar, understand};
+use crate::commands::grammar::{grammar, understand};
 
 fn found(typed: &str, variables: &str) -> Result<Address, Failure> {
     let words = typed.split_whitespace().map(std::ffi::OsString::from);

@@ -1,12 +1,9 @@
 //! `backup create --retained`: saves the retained volumes of a pod, and prints the results that the scheduler reports.
 
-use etcd_api::Message;
-use etcd_api::asks::{Given, arg};
-use etcd_api::backups::Backup;
-use etcd_api::retained_volumes::{RetainedVolume, RetainedVolumes, VolumeState};
+use etcd_api::requests::agents::{ListRetainedVolumes, SaveRetainedVolumes};
+use etcd_api::retained_volumes::{RetainedVolume, VolumeState};
 
 use crate::client::Client;
-use crate::client::request::Request;
 use crate::commands::wait::{self, Look, Waiting};
 use crate::failure::Failure;
 use crate::output::progress::Row;
@@ -17,31 +14,30 @@ const STILL_SAVING: &str = "the scheduler continues to save the volume. See `sta
 pub(crate) async fn save(
     client: &Client,
     pod: &str,
-    given: &Given,
     waiting: &Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
-    if given.is_set(arg::VERIFY) {
-        let why =
-            "--verify does not go with --retained. Run `backup verify ID` afterwards";
-        return Err(Failure::Usage(why.to_owned()));
-    }
-    let list = Request::get(&["v1", "pod", pod, "retained-volumes"]);
-    let before: RetainedVolumes = client.read(&list).await?;
+    let list = ListRetainedVolumes {
+        pod: pod.to_owned(),
+    };
+    let before = client.call(&list).await?;
     let mut states = before.volumes.iter().map(|volume| volume.state);
     // The scheduler refuses a request that has nothing to do, but its earlier result still holds.
     let is_saved = states.clone().any(|state| state == VolumeState::Saved)
         && states
             .all(|state| matches!(state, VolumeState::Saved | VolumeState::Released));
     if !is_saved {
-        let save = Request::post(&["v1", "pod", pod, "retained-volumes", "save"]);
-        client.read::<Message>(&save).await?;
+        client
+            .call(&SaveRetainedVolumes {
+                pod: pod.to_owned(),
+            })
+            .await?;
     }
 
     let polling = client.for_polling();
     let mut after = Vec::new();
     wait::until(waiting, STILL_SAVING, async || {
-        let now: RetainedVolumes = polling.read(&list).await?;
+        let now = polling.call(&list).await?;
         let in_progress = now.volumes.iter().filter(|volume| {
             matches!(volume.state, VolumeState::Reading | VolumeState::Saving)
         });
@@ -58,8 +54,7 @@ pub(crate) async fn save(
     let lines = results(pod, &before.volumes, &after).map_err(Failure::NotDone)?;
     let mut backups = Vec::new();
     for backup in after.iter().flat_map(|volume| &volume.backups) {
-        let request = Request::get(&["v1", "backups", &backup.id]);
-        backups.push(client.read::<Backup>(&request).await?);
+        backups.push(super::get(client, &backup.id).await?);
     }
     output.data(&backups, |_| lines.join("\n"))
 }

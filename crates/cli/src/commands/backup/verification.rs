@@ -1,7 +1,7 @@
 //! `backup verify` and `backup create --verify`.
 
-use etcd_api::asks::{CommandId, Given, arg};
 use etcd_api::backups::Backup;
+use etcd_api::requests::backups::VerifyBackup;
 
 use super::{LOOK_EVERY, START_ATTEMPTS, poll, start_when_free};
 use crate::client::Client;
@@ -13,8 +13,11 @@ use crate::output::terminal::progress;
 const RESTARTS: u32 = 10;
 
 /// Begins a verification, and waits for its end.
-pub(super) async fn verify(client: &Client, given: &Given) -> Result<Backup, Failure> {
-    let begun = start_when_free(client, &Request::of(given)).await?;
+pub(super) async fn verify(
+    client: &Client,
+    request: &VerifyBackup,
+) -> Result<Backup, Failure> {
+    let begun = start_when_free(client, &Request::of(request)).await?;
     wait_for_verification(client, &begun).await
 }
 
@@ -40,7 +43,9 @@ fn has_result(backup: &Backup, begun: &Backup) -> bool {
 
 /// Returns the backup once no verification of it runs. If none has run, or a restart has ended it, this asks for one.
 async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure> {
-    let command = Given::to(CommandId::BackupVerify.ask()).with_value(arg::ID, &begun.id);
+    let command = VerifyBackup {
+        id: begun.id.clone(),
+    };
     let (mut starts, mut refusals) = (0..RESTARTS, 1..START_ATTEMPTS);
     loop {
         let backup = poll(client, &begun.id).await?;

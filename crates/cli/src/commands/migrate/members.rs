@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use etcd_admin::EtcdError;
 use etcd_admin::member::{KvHash, Member};
-use etcd_api::asks::{Given, arg};
 use etcd_keys::migration::{MemberReading, MemberReport};
 
+use super::MigrateArgs;
 use super::source::Source;
 use super::v2;
 use crate::failure::Failure;
@@ -41,14 +41,15 @@ fn is_named(member: &Member, name: &str) -> bool {
 
 impl Members {
     /// The reference is the first member of `--from` that answers and is not skipped.
-    pub(super) async fn find(given: &Given) -> Result<Self, Failure> {
-        let skipped = given
-            .optional(arg::SKIP_MEMBERS)
+    pub(super) async fn find(args: &MigrateArgs) -> Result<Self, Failure> {
+        let skipped = args
+            .skip_members
+            .as_deref()
             .into_iter()
             .flat_map(|names| names.split(','));
         let skipped: Vec<String> = skipped.map(|name| name.trim().to_owned()).collect();
         let (mut answered, mut errors) = (Vec::new(), Vec::new());
-        for source in Source::all(given)? {
+        for source in Source::all(args)? {
             match async { Ok::<_, Failure>(source.connect().await?.status().await?) }
                 .await
             {
@@ -111,7 +112,7 @@ impl Members {
     /// Keys are not hashed again if they were equal at `equal_at`, and the source is still at that revision.
     pub(super) async fn compare(
         &self,
-        given: &Given,
+        args: &MigrateArgs,
         equal_at: Option<i64>,
     ) -> Result<MemberReport, Failure> {
         let mut voters = self.reference.connect().await?.members().await?;
@@ -126,7 +127,7 @@ impl Members {
             } else if member.id == self.reference_id {
                 report.equal.push(label(member));
             } else {
-                let result = Box::pin(self.compare_member(member, given, equal_at)).await;
+                let result = Box::pin(self.compare_member(member, args, equal_at)).await;
                 report.add(
                     &label(member),
                     &reference,
@@ -169,16 +170,16 @@ impl Members {
     async fn compare_member(
         &self,
         member: &Member,
-        given: &Given,
+        args: &MigrateArgs,
         equal_at: Option<i64>,
     ) -> Result<Vec<String>, Failure> {
         let other = self.reach(member).await?;
         let (mut differences, mut compared) =
             (Vec::new(), equal_at.map(|revision| (revision, true)));
         for _ in 0..ATTEMPTS {
-            let before = read(&self.reference, given).await?;
-            let reading = read(&other, given).await?;
-            let after = read(&self.reference, given).await?;
+            let before = read(&self.reference, args).await?;
+            let reading = read(&other, args).await?;
+            let after = read(&self.reference, args).await?;
             differences = reading.differences(&before, &after, true);
             if differences.is_empty() {
                 let has_same_keys = match compared {
@@ -202,13 +203,13 @@ impl Members {
     }
 }
 
-async fn read(source: &Source, given: &Given) -> Result<MemberReading, Failure> {
+async fn read(source: &Source, args: &MigrateArgs) -> Result<MemberReading, Failure> {
     let member = source.connect().await?;
     let revision = member.linearizable_read().await?;
     let mut entries: BTreeMap<_, _> = member.grants().await?.into_iter().collect();
     let leases = member.lease_ids().await?.into_iter();
     entries.extend(leases.map(|id| (format!("lease {id:x}"), String::new())));
-    entries.extend(v2::Keys::read(source, given).await?.fingerprints());
+    entries.extend(v2::Keys::read(source, args).await?.fingerprints());
     Ok(MemberReading { revision, entries })
 }
 

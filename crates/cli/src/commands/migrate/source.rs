@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use etcd_admin::external::{Access, Trust};
 use etcd_admin::member::ClientIdentity;
 use etcd_admin::{EtcdError, MemberClient};
-use etcd_api::asks::{Given, arg};
 use etcd_api::backups::Backup;
 use etcd_keys::{Database, Wanted};
 use futures_util::stream::{self, BoxStream};
@@ -13,6 +12,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use reqwest::StatusCode;
 use tokio::sync::mpsc;
 
+use super::MigrateArgs;
 use crate::client::{Client, chain};
 use crate::commands::keys::{self, Downloaded};
 use crate::commands::{backup, variable};
@@ -36,17 +36,18 @@ impl From<EtcdError> for Failure {
 
 impl Source {
     /// One for each URL of `--from`.
-    pub(super) fn all(given: &Given) -> Result<Vec<Self>, Failure> {
-        let trust = match given.optional(arg::CACERT) {
+    pub(super) fn all(args: &MigrateArgs) -> Result<Vec<Self>, Failure> {
+        let trust = match args.cacert.as_deref() {
             Some(file) => Trust::File(file.into()),
-            None if given.is_set(arg::INSECURE_SKIP_TLS_VERIFY) => Trust::Any,
+            None if args.insecure_skip_tls_verify => Trust::Any,
             None => Trust::System,
         };
-        let identity = given.optional(arg::CERT).map(|file| ClientIdentity {
-            certificate: file.into(),
-            key: given.path(arg::CLIENT_KEY).into(),
-        });
-        let urls = given.required(arg::FROM);
+        let identity = args
+            .cert
+            .clone()
+            .zip(args.key.clone())
+            .map(|(certificate, key)| ClientIdentity { certificate, key });
+        let urls = &args.from;
         if urls.contains('@') {
             return Err(Failure::Usage(
                 "give the user with --user, not in the URL".to_owned(),
@@ -54,9 +55,10 @@ impl Source {
         }
         let is_plain = identity.is_none() && matches!(trust, Trust::System);
         let default_scheme = if is_plain { "http" } else { "https" };
-        let user = given.optional(arg::USER).map(|user| {
-            let typed = given
-                .optional(arg::PASSWORD)
+        let user = args.user.as_deref().map(|user| {
+            let typed = args
+                .password
+                .as_deref()
                 .map(|password| (user, password))
                 .or(user.split_once(':'));
             typed

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use etcd_admin::MemberClient;
-use etcd_api::asks::{Given, arg};
 use etcd_api::backups::V2Node;
+use etcd_api::requests::restores::CreateV2Keys;
 use etcd_keys::migration::Findings;
 use serde::Deserialize;
 
+use super::MigrateArgs;
 use super::source::Source;
 use crate::client::Client;
 use crate::client::request::Request;
@@ -50,17 +51,20 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub(super) async fn read(source: &Source, given: &Given) -> Result<Self, Failure> {
+    pub(super) async fn read(
+        source: &Source,
+        args: &MigrateArgs,
+    ) -> Result<Self, Failure> {
         let mut keys = Keys {
             destination: Destination::Skipped,
             nodes: BTreeMap::new(),
             read_at: Instant::now(),
         };
-        if given.is_set(arg::SKIP_V2) {
+        if args.skip_v2 {
             return Ok(keys);
         }
         let Some(json) = source.v2_tree().await? else {
-            if given.optional(arg::V2_PREFIX).is_some() {
+            if args.v2_prefix.is_some() {
                 return Err(Failure::NotDone(format!(
                     "--v2-prefix is given, but {} serves no v2 API. Restart the source with --enable-v2, or leave out the flag",
                     source.url()
@@ -74,11 +78,9 @@ impl Keys {
         let tree: Tree = serde_json::from_slice(&json).map_err(|error| {
             Failure::NotDone(format!("cannot parse the source's v2 keys: {error}"))
         })?;
-        keys.destination = given
-            .optional(arg::V2_PREFIX)
-            .map_or(Destination::V2, |prefix| {
-                Destination::V3Prefix(format!("{}/", prefix.trim_end_matches('/')))
-            });
+        keys.destination = args.v2_prefix.as_deref().map_or(Destination::V2, |prefix| {
+            Destination::V3Prefix(format!("{}/", prefix.trim_end_matches('/')))
+        });
         keys.insert(tree.node.nodes, None);
         Ok(keys)
     }
@@ -172,9 +174,10 @@ impl Keys {
             }
             client
                 .ask(
-                    &Request::post(&["v1", "v2-keys"])
-                        .with("prefix", prefix)
-                        .with_body(serde_json::json!(batch)),
+                    &Request::of(&CreateV2Keys {
+                        prefix: prefix.map(ToString::to_string),
+                    })
+                    .with_body(serde_json::json!(batch)),
                 )
                 .await?;
         }

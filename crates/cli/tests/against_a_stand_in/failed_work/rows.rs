@@ -2,7 +2,6 @@
 
 use etcd_api::PodCommandResult;
 use etcd_api::agents::{AgentCommandResult, MAY_PASS};
-use etcd_api::asks::CommandId as Id;
 use etcd_api::backups::BackupState::{Complete, Failed, Running};
 use etcd_api::backups::{Backup, BackupContent, BackupVerified};
 use etcd_api::diagnostic::Diagnostic;
@@ -49,9 +48,13 @@ fn options_refused() -> Condition {
 }
 
 fn pods() -> Vec<Row> {
-    let row = |id: Id, arguments, cause, after: &String| {
-        let method = id.ask().method.as_str().to_uppercase();
-        let route = format!("{method} {}", id.ask().path.replace("{pod}", "etcd-0"));
+    let row = |id: &'static str, arguments: &str, cause, after: &String| {
+        let method = if arguments.contains("--cancel") {
+            "DELETE"
+        } else {
+            "POST"
+        };
+        let route = format!("{method} /v1/pod/etcd-0/{}", id.trim_start_matches("pod "));
         let result = PodCommandResult {
             pod: "etcd-0".to_owned(),
             tasks: Vec::new(),
@@ -82,19 +85,19 @@ fn pods() -> Vec<Row> {
     };
     let wait = "etcd-0 --wait";
     vec![
-        row(Id::PodRestart, wait, "etcd-0 was not restarted", &unchanged),
-        row(Id::PodReplace, wait, "no agent has capacity", &given_up),
-        row(Id::PodReplace, wait, "was cancelled by alice", &cancelled),
-        row(Id::PodReplace, wait, "etcd-0 was not replaced", &unchanged),
-        row(Id::PodReplace, wait, "the cluster was restored", &restored),
-        row(Id::PodReset, wait, "was cancelled by alice", &cancelled),
+        row("pod restart", wait, "etcd-0 was not restarted", &unchanged),
+        row("pod replace", wait, "no agent has capacity", &given_up),
+        row("pod replace", wait, "was cancelled by alice", &cancelled),
+        row("pod replace", wait, "etcd-0 was not replaced", &unchanged),
+        row("pod replace", wait, "the cluster was restored", &restored),
+        row("pod reset", wait, "was cancelled by alice", &cancelled),
         row(
-            Id::PodReplaceCancel,
+            "pod replace",
             "etcd-0 --cancel --wait",
             "has another member already",
             &replaced,
         ),
-        Row::new(Id::AgentDrain, "h --wait", "etcd-0 is paused there")
+        Row::new("agent drain", "h --wait", "etcd-0 is paused there")
             .on("POST /v1/agents/h/drain", [ok(&draining)])
             .on(STATUS, [unchanged])
             .on(
@@ -110,7 +113,7 @@ fn pods() -> Vec<Row> {
 /// `defragment`, `reseed` and `uninstall` are followed in this way too.
 fn plans() -> Vec<Row> {
     let row = |name: &str, cause, end: String| {
-        Row::new(Id::PlanWatch, name, cause).on(
+        Row::new("plan watch", name, cause).on(
             &format!("GET /v1/plans/{name}"),
             [plan("IN_PROGRESS", &[], &[]), end],
         )
@@ -141,14 +144,14 @@ fn updates() -> Vec<Row> {
     );
     vec![
         row(
-            Id::UpdateStart,
+            "update start",
             start,
             failed,
             "ERROR",
             plan("ERROR", &[failed], &[]),
         ),
         row(
-            Id::UpdateStart,
+            "update start",
             start,
             forced,
             "COMPLETE",
@@ -156,14 +159,14 @@ fn updates() -> Vec<Row> {
         ),
         // All steps are complete, but the scheduler does not call the plan so.
         row(
-            Id::UpdateStart,
+            "update start",
             &format!("{start} --timeout 5"),
             "plan update is not complete",
             "IN_PROGRESS",
             plan("IN_PROGRESS", &[], &[]),
         ),
         row(
-            Id::UpdateCancel,
+            "update cancel",
             "--wait",
             failed,
             "ERROR",
@@ -205,20 +208,20 @@ fn updates_on_dcos() -> Vec<Row> {
     let refusal = "node.count is too low";
     vec![
         row(
-            Id::UpdateStart,
+            "update start",
             "--set node.count=5 --wait",
             refusal,
             vec![options_refused()],
         ),
         row(
-            Id::UpdateStart,
+            "update start",
             "--package-version 2 --wait",
             refusal,
             vec![options_refused()],
         ),
-        row(Id::UpdateCancel, "--wait", refusal, vec![options_refused()]),
+        row("update cancel", "--wait", refusal, vec![options_refused()]),
         row(
-            Id::UpdateStart,
+            "update start",
             "--set node.count=5 --wait --timeout 5",
             "still runs with the previous options",
             Vec::new(),
@@ -234,12 +237,12 @@ fn backups() -> Vec<Row> {
     };
     let complete = backup(Complete, None);
     let verify = |cause, end: &Backup| {
-        Row::new(Id::BackupVerify, "b1", cause)
+        Row::new("backup verify", "b1", cause)
             .on("POST /v1/backups/b1/verify", [ok(&complete)])
             .on("GET /v1/backups/b1", [ok(end)])
     };
     let import = |cause, end: &Backup| {
-        Row::new(Id::BackupImport, "SNAPSHOT --plain-copy", cause)
+        Row::new("backup import", "SNAPSHOT --plain-copy", cause)
             .on("POST /v1/backups/import", [ok(end)])
     };
     let failed = backup(Failed, Some(STORE_IS_FULL));
@@ -252,15 +255,15 @@ fn backups() -> Vec<Row> {
         ..complete.clone()
     };
     vec![
-        create(Id::BackupCreate, "", STORE_IS_FULL, &failed),
+        create("backup create", "", STORE_IS_FULL, &failed),
         create(
-            Id::BackupCreate,
+            "backup create",
             "",
             "its state is failed",
             &backup(Failed, None),
         ),
-        create(Id::BackupCreate, "--verify", differs, &damaged),
-        create(Id::BackupSave, "FILE", STORE_IS_FULL, &failed),
+        create("backup create", "--verify", differs, &damaged),
+        create("backup save", "FILE", STORE_IS_FULL, &failed),
         verify(differs, &damaged),
         verify("was not verified", &complete),
         import(STORE_IS_FULL, &failed),
@@ -271,7 +274,7 @@ fn backups() -> Vec<Row> {
 fn retained_volumes() -> Vec<Row> {
     const VOLUMES: &str = "GET /v1/pod/etcd-0/retained-volumes";
     let save = |cause| {
-        Row::new(Id::BackupCreate, "--retained etcd-0", cause)
+        Row::new("backup create", "--retained etcd-0", cause)
             .on("POST /v1/pod/etcd-0/retained-volumes/save", [accepted()])
     };
     vec![save(STORE_IS_FULL).on(
@@ -298,16 +301,16 @@ fn reads() -> Vec<Row> {
     let without_checksum =
         response("200 OK", "application/octet-stream", &"x".repeat(512 + 32));
     vec![
-        row(Id::BackupKeys, "b1", "/v1/backups/b1/keys"),
-        row(Id::BackupGet, "b1 key", "/v1/backups/b1/key"),
-        row(Id::BackupDiff, "b1", "/v1/backups/b1/diff"),
-        row(Id::BackupHistory, "key", "/v1/backups/history"),
-        row(Id::BackupDownload, "b1 FILE", "/v1/backups/b1/keys")
+        row("backup keys", "b1", "/v1/backups/b1/keys"),
+        row("backup get", "b1 key", "/v1/backups/b1/key"),
+        row("backup diff", "b1", "/v1/backups/b1/diff"),
+        row("backup history", "key", "/v1/backups/history"),
+        row("backup download", "b1 FILE", "/v1/backups/b1/keys")
             .on("GET /v1/backups/b1", [ok(&not_built)]),
-        row(Id::Usage, "", "/v1/usage"),
-        Row::new(Id::Usage, "", "it is truncated")
+        row("usage", "", "/v1/usage"),
+        Row::new("usage", "", "it is truncated")
             .on("GET /v1/usage", [key_lines(&[building])]),
-        Row::new(Id::SnapshotSave, "FILE", "wrong checksum")
+        Row::new("snapshot save", "FILE", "wrong checksum")
             .on("GET /v1/snapshot", [without_checksum]),
     ]
 }
@@ -315,7 +318,7 @@ fn reads() -> Vec<Row> {
 fn restores() -> Vec<Row> {
     let row = |arguments, cause, after: &[String], plans: &[String]| {
         let before = status_with_plan(summary("restore", "COMPLETE", "1"));
-        Row::new(Id::Restore, arguments, cause)
+        Row::new("restore", arguments, cause)
             .on("GET /v1/backups/b1", [ok(&backup(Complete, None))])
             .on("GET /v1/diagnostic", [ok(&Diagnostic::default())])
             .on("POST /v1/plans/restore/start", [accepted()])
@@ -393,24 +396,20 @@ fn recoveries() -> Vec<Row> {
         ..PartialRestore::default()
     };
     let state_restore = |arguments, cause, after: String| {
-        Row::new(Id::StateRestore, arguments, cause)
+        Row::new("state restore", arguments, cause)
             .on("POST /v1/state/restore", [ok(&StateRestore::default())])
             .on(STATUS, [after])
     };
     vec![
-        Row::new(
-            Id::RestorePrefix,
-            "b1 --prefix /app --yes --wait",
-            STORE_IS_FULL,
-        )
-        .on(
-            "POST /v1/backups/b1/restore",
-            [
-                key_lines(&[preview, KeyLine::End {}]),
-                ok(&PartialRestore::default()),
-            ],
-        )
-        .on("GET /v1/partial-restore", [ok(&failed)]),
+        Row::new("restore", "b1 --prefix /app --yes --wait", STORE_IS_FULL)
+            .on(
+                "POST /v1/backups/b1/restore",
+                [
+                    key_lines(&[preview, KeyLine::End {}]),
+                    ok(&PartialRestore::default()),
+                ],
+            )
+            .on("GET /v1/partial-restore", [ok(&failed)]),
         state_restore(
             "--yes --wait",
             "node.count is too low",
@@ -426,7 +425,7 @@ fn recoveries() -> Vec<Row> {
         ),
         // Its later steps need a real source, which the system tests have. Its restore is that of the rows above.
         Row::new(
-            Id::Migrate,
+            "migrate",
             "--from http://127.0.0.1:1 --yes",
             "cannot read the source",
         ),

@@ -47,12 +47,15 @@ async fn no_route_shows_a_reader_the_value() {
     let events = read_as(&service, WRITE, "/v1/events").await;
     assert!(events.contains(HIDDEN) && !events.contains(SIGNATURE));
 
-    let routes = etcd_api::asks::routes().filter(|route| {
-        let is_endless = route.path == "/page/news";
-        route.method == etcd_api::routes::Method::Get
-            && !route.path.contains('{')
-            && !is_endless
-    });
+    let routes = etcd_api::requests::catalog::all()
+        .iter()
+        .map(|request| request.route)
+        .filter(|route| {
+            let is_endless = route.path == "/page/news";
+            route.method == etcd_api::requests::Method::Get
+                && !route.path.contains('{')
+                && !is_endless
+        });
     let paths = routes.map(|route| route.path.to_owned());
     for path in paths.chain(with_values) {
         let body = read_as(&service, READ, &path).await;

@@ -51,7 +51,20 @@ const MAIN_EXAMPLES: [&str; 3] = [
 /// The start of an example's line.
 pub(crate) const EXAMPLE_PREFIX: &str = "\n  dcos-etcd ";
 
-pub(super) fn examples(words: &str) -> Option<String> {
+/// Adds the examples to the help of each command below `group`, which is typed as `words`.
+pub(super) fn with_examples(group: Command, words: &str) -> Command {
+    group.mut_subcommands(|command| {
+        let words = format!("{words} {}", command.get_name());
+        let words = words.trim_start();
+        let command = with_examples(command, words);
+        match examples(words) {
+            Some(examples) => command.after_help(examples),
+            None => command,
+        }
+    })
+}
+
+fn examples(words: &str) -> Option<String> {
     let matching = EXAMPLES
         .iter()
         .filter(|example| format!("{example} ").starts_with(&format!("{words} ")));
@@ -90,8 +103,8 @@ pub(super) fn with_groups(program: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::arguments::{grammar, understand};
     use crate::called_as::Call;
+    use crate::commands::grammar::{grammar, understand};
 
     #[test]
     fn every_command_is_in_one_group() {

@@ -1,8 +1,8 @@
 //! Names the real command for a word or flag that exists, but elsewhere.
 
 use clap::error::{ContextKind, ErrorKind};
-use etcd_api::asks::{ASKS, Ask};
 
+use super::grammar;
 use crate::foreign;
 
 /// A better message than clap's, which suggests only by spelling. `words` are the arguments as typed.
@@ -22,33 +22,52 @@ pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<
     Some(format!("unrecognized subcommand '{word}'. {advice}"))
 }
 
-/// The plan that the typed command starts, if that is always the same one.
+/// The commands without `--wait` that always start the same plan.
+const PLANS: [(&str, &str); 4] = [
+    ("defragment", "maintenance"),
+    ("reseed", "restore"),
+    ("uninstall", "deploy"),
+    ("debug pod resume", "recovery"),
+];
+
 fn plan_of(words: &[impl AsRef<str>]) -> Option<&'static str> {
-    let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
-    let commands = ASKS.iter().filter(|ask| ask.id().is_some());
-    // An argument can be the name of another command, as in `plan stop restore`.
-    let typed = (0..words.len()).find_map(|start| {
-        commands.clone().find(|ask| {
-            let command: Vec<&str> = ask.command().0.split(' ').collect();
-            words[start..].starts_with(&command)
-        })
-    })?;
-    let is_fixed = !typed.plan.is_empty() && !typed.plan.contains('{');
-    is_fixed.then_some(typed.plan)
+    let lenient = grammar().no_binary_name(true).ignore_errors(true);
+    let matches = lenient
+        .try_get_matches_from(words.iter().map(AsRef::as_ref))
+        .ok()?;
+    let names: Vec<&str> =
+        std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand())
+            .map(|(name, _)| name)
+            .collect();
+    let typed = names.join(" ");
+    PLANS
+        .iter()
+        .find(|(command, _)| *command == typed)
+        .map(|(_, plan)| *plan)
+}
+
+/// The words of each command and group below `group`, which is typed as `words`.
+fn commands_below(group: &clap::Command, words: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    for command in group.get_subcommands() {
+        let words = format!("{words} {}", command.get_name())
+            .trim_start()
+            .to_owned();
+        all.push(words.clone());
+        // It only repeats `config`.
+        if words != "debug config" {
+            all.extend(commands_below(command, &words));
+        }
+    }
+    all
 }
 
 /// After a group, the commands of other groups would mislead: `pod delete` is not `backup delete`.
 fn commands_named(word: &str, is_first: bool) -> Option<String> {
-    let is_named = |ask: &&Ask| {
-        ask.words == word
-            || is_first
-                && ask.command().1.is_none()
-                && ask.words.ends_with(&format!(" {word}"))
-    };
-    let commands: Vec<String> = ASKS
-        .iter()
-        .filter(is_named)
-        .map(|ask| format!("`{}`", ask.words))
+    let commands: Vec<String> = commands_below(&grammar(), "")
+        .into_iter()
+        .filter(|words| words == word || is_first && words.ends_with(&format!(" {word}")))
+        .map(|words| format!("`{words}`"))
         .collect();
     let position = if is_first { "" } else { ", as the first word" };
     (!commands.is_empty() && !word.is_empty())
@@ -61,7 +80,7 @@ mod tests {
 
     fn advice(line: &str) -> Option<String> {
         let words: Vec<&str> = line.split(' ').collect();
-        let grammar = crate::arguments::grammar().no_binary_name(true);
+        let grammar = grammar().no_binary_name(true);
         explain(&grammar.try_get_matches_from(&words).unwrap_err(), &words)
     }
 

@@ -1,0 +1,207 @@
+//! The commands of `backup`, and the dispatch to them.
+
+use clap::Subcommand;
+use etcd_api::requests::backups::{
+    AcceptBackup, CreateBackup, DeleteBackup, DownloadBackup, GetBackup, ImportBackup,
+    ListBackups, PinBackup, UnpinBackup, VerifyBackup,
+};
+use etcd_api::requests::keys::{DiffBackup, GetBackupKey, GetKeyHistory, ListBackupKeys};
+use etcd_api::requests::parse_name;
+use etcd_api::requests::restores::DiscardKeptData;
+
+use super::verification::{verify, verify_once};
+use super::{create, delete, drawn, import, listed, pins, retained, save};
+use crate::arguments::flags::{OutputFile, Yes};
+use crate::arguments::moment::{Moment, Time};
+use crate::commands::keys::{self, Look};
+use crate::commands::output_file::interruptible;
+use crate::commands::{Context, history, restore};
+use crate::failure::Failure;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    Create {
+        /// Then verify it by a test restore, and wait for the result.
+        #[arg(long)]
+        verify: bool,
+        #[command(flatten)]
+        request: CreateBackup,
+        /// Save the retained volumes of this pod instead of the running cluster. No member is started on them.
+        #[arg(long, value_name = "POD", value_parser = parse_name)]
+        retained: Option<String>,
+    },
+    List(ListBackups),
+    Show {
+        #[command(flatten)]
+        request: GetBackup,
+        #[command(flatten)]
+        moment: Moment,
+    },
+    Keys {
+        #[command(flatten)]
+        request: ListBackupKeys,
+        #[command(flatten)]
+        moment: Moment,
+    },
+    Get {
+        #[command(flatten)]
+        request: GetBackupKey,
+        #[command(flatten)]
+        moment: Moment,
+    },
+    Diff {
+        #[command(flatten)]
+        request: DiffBackup,
+        #[command(flatten)]
+        moment: Moment,
+    },
+    History {
+        #[command(flatten)]
+        request: GetKeyHistory,
+        /// Only changes since this time: RFC 3339, or an age such as 2h.
+        #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+        since: Option<Time>,
+    },
+    Download {
+        #[command(flatten)]
+        request: DownloadBackup,
+        #[command(flatten)]
+        to: OutputFile,
+        #[command(flatten)]
+        moment: Moment,
+    },
+    /// Take a backup, and download it.
+    Save(OutputFile),
+    Import {
+        /// A file or a URL.
+        #[arg(value_name = "FILE")]
+        from: String,
+        #[command(flatten)]
+        request: ImportBackup,
+    },
+    Verify(VerifyBackup),
+    Accept(AcceptBackup),
+    Pin(PinBackup),
+    Unpin(UnpinBackup),
+    Delete {
+        #[command(flatten)]
+        request: DeleteBackup,
+        /// Show what would be done, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        yes: Yes,
+    },
+    // clap names a group after the variant, and another one after the request.
+    #[group(skip)]
+    DiscardKeptData {
+        #[command(flatten)]
+        request: DiscardKeptData,
+        #[command(flatten)]
+        yes: Yes,
+    },
+}
+
+pub(crate) async fn run(
+    command: BackupCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let output = context.output;
+    match command {
+        BackupCommand::Create {
+            retained: Some(_),
+            verify: true,
+            ..
+        } => {
+            let why =
+                "--verify does not go with --retained. Run `backup verify ID` afterwards";
+            Err(Failure::Usage(why.to_owned()))
+        }
+        BackupCommand::Create {
+            retained: Some(pod),
+            ..
+        } => retained::save(&context.client()?, &pod, &context.waiting(""), output).await,
+        BackupCommand::Create {
+            request, verify, ..
+        } => {
+            let client = context.client()?;
+            let mut backup = create(&client, &request).await?;
+            if verify {
+                backup = verify_once(&client, &backup).await?;
+            }
+            output.data(&backup, drawn)
+        }
+        BackupCommand::List(request) => {
+            context
+                .show(&request, |list| listed(&list, output.paint))
+                .await
+        }
+        BackupCommand::Show {
+            mut request,
+            moment,
+        } => {
+            moment.add_to(&mut request.id)?;
+            context.show(&request, |backup| drawn(&backup)).await
+        }
+        BackupCommand::Keys { request, moment } => {
+            keys::look(Look::Keys(request), &moment, context).await
+        }
+        BackupCommand::Get { request, moment } => {
+            keys::look(Look::Value(request), &moment, context).await
+        }
+        BackupCommand::Diff { request, moment } => {
+            keys::look(Look::diff(request), &moment, context).await
+        }
+        BackupCommand::History { mut request, since } => {
+            request.since_ms = since.as_ref().map(Time::resolve);
+            history::show(&context.client()?, &request, output).await
+        }
+        BackupCommand::Download {
+            mut request,
+            to,
+            moment,
+        } => {
+            moment.add_to(&mut request.id)?;
+            interruptible(
+                "file",
+                Box::pin(save(&context.client()?, Some(request.id), &to, output)),
+            )
+            .await
+        }
+        BackupCommand::Save(to) => {
+            interruptible(
+                "file",
+                Box::pin(save(&context.client()?, None, &to, output)),
+            )
+            .await
+        }
+        BackupCommand::Import { from, request } => output.data(
+            &import(&context.client()?, &from, request.plain_copy).await?,
+            drawn,
+        ),
+        BackupCommand::Verify(request) => {
+            output.data(&verify(&context.client()?, &request).await?, drawn)
+        }
+        BackupCommand::Accept(request) => {
+            context
+                .show(&request, |backup| {
+                    format!("Backup {} is accepted.", backup.id)
+                })
+                .await
+        }
+        BackupCommand::Pin(request) => {
+            context.show(&request, |backup| pins(&backup)).await
+        }
+        BackupCommand::Unpin(request) => {
+            context.show(&request, |backup| pins(&backup)).await
+        }
+        BackupCommand::Delete {
+            request,
+            dry_run,
+            yes,
+        } => delete(&context.client()?, &request, dry_run, yes, output).await,
+        BackupCommand::DiscardKeptData { request, yes } => {
+            restore::discard(&context.client()?, &request, yes, output).await
+        }
+    }
+}

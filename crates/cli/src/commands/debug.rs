@@ -1,0 +1,127 @@
+//! `debug`: pauses pods, and shows what the scheduler stores and decides.
+
+use clap::{Args, Subcommand};
+use etcd_api::requests::ApiRequest;
+use etcd_api::requests::debug::{GetDebugPlans, GetOffers, GetTaskStatuses};
+use etcd_api::requests::pods::{PausePod, ResumePod};
+use etcd_api::requests::restores::DismissMigration;
+use etcd_api::requests::state::{GetFrameworkId, GetProperty, ListProperties};
+use serde_json::json;
+
+use super::accepted::{self, Hint};
+use super::{Context, config, pods, reservations};
+use crate::client::request::Request;
+use crate::failure::Failure;
+use crate::output::pretty;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DebugCommand {
+    /// Pause and resume pods.
+    #[command(subcommand, alias = "pods")]
+    Pod(PodCommand),
+    /// The same as `config`.
+    #[command(subcommand, alias = "configs")]
+    Config(config::ConfigCommand),
+    /// Show what the scheduler stores.
+    #[command(subcommand)]
+    State(StateCommand),
+    DismissMigration(DismissMigration),
+    Offers(GetOffers),
+    Plans(GetDebugPlans),
+    Reservations(reservations::ReservationsArgs),
+    #[command(name = "task_statuses", alias = "task-statuses")]
+    TaskStatuses(GetTaskStatuses),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PodCommand {
+    Pause {
+        #[command(flatten)]
+        request: PausePod,
+        #[command(flatten)]
+        tasks: Tasks,
+    },
+    Resume {
+        #[command(flatten)]
+        request: ResumePod,
+        #[command(flatten)]
+        tasks: Tasks,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Tasks {
+    /// A task of the pod. Repeat the option for several tasks. Without it, all tasks.
+    #[arg(long, short, value_name = "TASK")]
+    tasks: Vec<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StateCommand {
+    #[command(name = "framework_id", alias = "framework-id")]
+    FrameworkId(GetFrameworkId),
+    Properties(ListProperties),
+    Property(GetProperty),
+    /// Refresh the cache of a DC/OS SDK scheduler. This scheduler has no such cache.
+    #[command(name = "refresh_cache", alias = "refresh-cache")]
+    RefreshCache,
+}
+
+pub(super) async fn run(
+    command: DebugCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    match command {
+        DebugCommand::Pod(PodCommand::Pause { request, tasks }) => {
+            let sentence = format!(
+                "{0} is being paused: its etcd stops, and its container stays.\n\
+                 `pod status {0}` says PAUSED when etcd has stopped.",
+                request.pod
+            );
+            submit(&request, tasks, &sentence, Hint::None, context).await
+        }
+        DebugCommand::Pod(PodCommand::Resume { request, tasks }) => {
+            let sentence = format!("{} starts again.", request.pod);
+            submit(&request, tasks, &sentence, Hint::Watch(pods::PLAN), context).await
+        }
+        DebugCommand::Config(command) => config::run(command, context).await,
+        DebugCommand::State(StateCommand::FrameworkId(request)) => {
+            context.show_as_is(&request).await
+        }
+        DebugCommand::State(StateCommand::Properties(request)) => {
+            context.show_as_is(&request).await
+        }
+        DebugCommand::State(StateCommand::Property(request)) => {
+            context.show_as_is(&request).await
+        }
+        DebugCommand::State(StateCommand::RefreshCache) => {
+            let message =
+                "This scheduler has no cache: it reads its state from its store.";
+            context.output.print(&pretty(&json!({"message": message}))?)
+        }
+        DebugCommand::DismissMigration(request) => {
+            context.show(&request, |answer| answer.message).await
+        }
+        DebugCommand::Offers(request) => context.show_as_is(&request).await,
+        DebugCommand::Plans(request) => context.show_as_is(&request).await,
+        DebugCommand::Reservations(args) => {
+            reservations::run(&context.client()?, &args, context.output).await
+        }
+        DebugCommand::TaskStatuses(request) => context.show_as_is(&request).await,
+    }
+}
+
+async fn submit(
+    request: &impl ApiRequest,
+    Tasks { tasks }: Tasks,
+    sentence: &str,
+    hint: Hint<'_>,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let mut request = Request::of(request);
+    if !tasks.is_empty() {
+        request = request.with_body(json!(tasks));
+    }
+    let answer = context.client()?.ask(&request).await?;
+    accepted::print(context.output, &answer, sentence, hint)
+}

@@ -1,0 +1,55 @@
+//! `describe`: the options of the service.
+
+use clap::Args;
+use etcd_api::requests::configurations::GetOptions;
+
+use super::cosmos;
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::output::{Output, pretty};
+
+#[derive(Debug, Args)]
+pub(crate) struct DescribeArgs {
+    #[command(flatten)]
+    request: GetOptions,
+    /// Show all options, also those with default values.
+    #[arg(long)]
+    all: bool,
+}
+
+pub(super) async fn run(
+    client: &Client,
+    args: &DescribeArgs,
+    output: &Output,
+) -> Result<(), Failure> {
+    let (request, all) = (&args.request, args.all);
+    if let Some(service) = client.dcos_service()
+        && let Ok(known) = cosmos::describe(client, service).await
+        && let Some(set) = known.user_provided_options
+    {
+        let mut shown = known.resolved_options.filter(|_| all).unwrap_or(set);
+        // The package has no defaults for these.
+        if all && let Ok(current) = client.call(request).await {
+            for (section, key) in etcd_config::option_table()
+                .filter(|row| !row.has_package_default())
+                .filter_map(|row| row.name.split_once('.'))
+            {
+                let value = &current.options[section][key];
+                let file = serde_json::json!({section: {key: value}});
+                shown = etcd_config::merged(etcd_config::for_package(&file), &shown);
+            }
+            // DC/OS does not know the role that the scheduler has taken from its group.
+            if let Some(role) = current.options["service"]["role"].as_str() {
+                shown = etcd_config::merged(
+                    shown,
+                    &serde_json::json!({"service": {"role": role}}),
+                );
+            }
+        }
+        cosmos::hide_passwords(&mut shown);
+        return output.print(&pretty(&shown)?);
+    }
+    let options = client.call(request).await?;
+    let shown = options.given.filter(|_| !all).unwrap_or(options.options);
+    output.print(&pretty(&shown)?)
+}

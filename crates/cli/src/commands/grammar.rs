@@ -1,0 +1,75 @@
+//! The whole command line: parses it, and makes the shells' completions from it.
+
+pub(crate) mod guesses;
+pub(crate) mod help;
+
+use clap::{Args, FromArgMatches, Subcommand};
+use clap_complete::Shell;
+
+use super::Command;
+use crate::arguments::{Common, moment};
+use crate::called_as::Call;
+
+const WHERE_TO_FIND_IT: &str = "\
+Environment: ETCDFW_URL, ETCDFW_TOKEN, ETCDFW_CA_FILE and ETCDFW_CERT_FILE, or SCHEDULER_URL and SCHEDULER_TOKEN. The dcos \
+command line sets its own variables.
+Exit codes: 0 done, 1 refused or not healthy, 64 wrong arguments, 69 scheduler not reached, \
+74 output or file not written, 75 timed out, 76 answer not understood, 77 not permitted. \
+Through the dcos command line, every error exits with 1.";
+
+/// The whole grammar.
+pub(crate) fn grammar() -> clap::Command {
+    let program =
+        clap::Command::new("dcos-etcd").next_help_heading("Options of all commands");
+    let program = Command::augment_subcommands(Common::augment_args(program))
+        .subcommand_required(true)
+        .arg_required_else_help(true);
+    help::with_groups(help::with_examples(program, ""))
+        .about("Operates an etcd service on Mesos: plans, pods, members, events")
+        .version(env!("CARGO_PKG_VERSION"))
+        .after_help(WHERE_TO_FIND_IT)
+}
+
+/// The script with which a shell completes commands.
+pub(crate) fn completion(shell: Shell) -> String {
+    // With a hyphen in the name, the script for bash finds nothing after the first word.
+    let name = match shell {
+        Shell::Bash => "dcos_etcd",
+        _ => "dcos-etcd",
+    };
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut grammar(), name, &mut script);
+    let script = String::from_utf8_lossy(&script);
+    let script = script.replace("-o default dcos_etcd", "-o default dcos-etcd");
+    script.replacen("_dcos_etcd() {\n", BASH_FUNCTION_START, 1)
+}
+
+/// The Go client's completion calls this function for `dcos etcd`, without the arguments that bash gives.
+const BASH_FUNCTION_START: &str = r#"_dcos_etcd() {
+    if (( $# == 0 )); then
+        local COMP_WORDS=("${COMP_WORDS[@]:1}") COMP_CWORD=$((COMP_CWORD - 1))
+        set -- "${COMP_WORDS[0]}" "${COMP_WORDS[COMP_CWORD]}" "${COMP_WORDS[COMP_CWORD - 1]}"
+    fi
+"#;
+
+/// What was typed.
+///
+/// # Errors
+///
+/// What is wrong with it. The help comes this way, too.
+pub(crate) fn understand(call: &Call) -> Result<(Common, Command), clap::Error> {
+    let grammar = grammar().no_binary_name(true).bin_name(call.typed());
+    let implied = moment::with_backup(&grammar, &call.arguments);
+    let all =
+        grammar.try_get_matches_from(implied.as_ref().unwrap_or(&call.arguments))?;
+    let mut command = Command::from_arg_matches(&all)?;
+    if let Command::Restore(args) = &mut command {
+        args.is_backup_implied = implied.is_some();
+    }
+    Ok((Common::from_arg_matches(&all)?, command))
+}
+
+#[cfg(test)]
+mod manual_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,201 @@
+//! What the grammar accepts and refuses. `tests/against_a_stand_in/requests.rs` has the requests of each command.
+
+use super::*;
+use crate::arguments::{Since, since};
+use crate::commands::update::{self, UpdateCommand};
+
+fn understood<'a>(words: impl Iterator<Item = &'a str>) -> Result<Command, clap::Error> {
+    let words = std::iter::once("dcos-etcd").chain(words);
+    Ok(understand(&Call::new(words.map(Into::into)))?.1)
+}
+
+fn options_of(typed: &str) -> Result<String, String> {
+    let Ok(Command::Update(UpdateCommand::Start(args))) =
+        understood(typed.split_whitespace())
+    else {
+        panic!("{typed}");
+    };
+    let options = update::options(&args).map_err(|why| why.to_string())?;
+    Ok(options.unwrap().0)
+}
+
+#[test]
+fn what_cannot_be_meant_is_refused() {
+    #[track_caller]
+    fn check(typed: &[&str], expected: &str) {
+        let error = understood(typed.iter().copied()).unwrap_err().to_string();
+        assert!(error.contains(expected), "{typed:?}: {error}");
+    }
+    check(&["plna", "list"], "unrecognized subcommand 'plna'");
+    check(&["plan", "watch"], "<PLAN>");
+    check(
+        &["pod", "replace", "x", "--wait", "--dry-run"],
+        "cannot be used",
+    );
+    check(
+        &["agent", "drain", "x", "--wait", "--dry-run"],
+        "cannot be used",
+    );
+    check(
+        &["pod", "replace", "x", "--cancel", "--dry-run"],
+        "cannot be used",
+    );
+    check(
+        &["restore", "7", "--all-keys", "--fenced", "etcd-1"],
+        "cannot be used",
+    );
+    check(&["restore", "7", "--delete-new"], "--prefix");
+    check(&["events", "--since", "5ч"], "such as 5m");
+    check(&["plan", "show", ".."], "cannot be used as a name");
+    check(&["pod", "info", ""], "cannot be empty");
+    check(
+        &["plan", "start", "x", "-p", "NAME"],
+        "Must have one variable name and one variable value per definition",
+    );
+    check(
+        &["plan", "start", "x", "-p", "A="],
+        "Must have one variable name",
+    );
+    check(&["health", "--timeout", "0"], "more than 0");
+    check(&["health", "--timeout", "nan"], "more than 0");
+    check(
+        &["plan", "watch", "x", "--for", "1e9"],
+        "at most 86400 seconds",
+    );
+    check(
+        &["status", "--token", "a", "--token-file", "b"],
+        "cannot be used",
+    );
+    check(&["events", "--since", "x"], "such as 5m, 2h or 1d");
+    check(&["update", "start", "--set", "count"], "one variable value");
+}
+
+#[test]
+fn times_and_options_are_understood() {
+    assert_eq!(since("2h"), Ok(Since::Seconds(7200)));
+
+    let typed =
+        "update start --set node.count=5 --set service.role=a-role --set service.user=";
+    let text = options_of(typed).unwrap();
+    let expected = r#"{"node":{"count":5},"service":{"role":"a-role","user":"root"}}"#;
+    assert_eq!(text, expected);
+
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    std::io::Write::write_all(&mut file, br#"{"node": 3}"#).unwrap();
+    let typed = format!("{typed} --options={}", file.path().display());
+    let why = options_of(&typed).unwrap_err();
+    assert!(why.contains("node is no section"), "{why}");
+}
+
+#[test]
+fn the_grammar_is_sound() {
+    grammar().debug_assert();
+    // An argument with the id of a common option would take its place.
+    let (grammar, mut commands) = (grammar(), Vec::new());
+    commands.extend(grammar.get_subcommands());
+    while let Some(command) = commands.pop() {
+        for own in command.get_arguments() {
+            assert!(
+                grammar
+                    .get_arguments()
+                    .all(|common| common.get_id() != own.get_id()),
+                "{own:?}"
+            );
+        }
+        assert!(command.get_about().is_some(), "{command}");
+        commands.extend(command.get_subcommands());
+    }
+}
+
+#[test]
+fn every_action_is_the_command_that_it_names() {
+    use etcd_conditions::{Action, PlanCommand, Pod, Report};
+    let pod = Pod::try_from("etcd-1".to_owned()).unwrap();
+    let show = |report| Action::Show { report };
+    let of_step = Action::Plan {
+        command: PlanCommand::Resume,
+        plan: "update".into(),
+        phase: Some("agents".into()),
+        step: Some(pod),
+    };
+    for (action, words) in [
+        (Action::RestartPod { pod }, "pod restart"),
+        (
+            Action::ReplacePod {
+                pod,
+                elsewhere: true,
+            },
+            "pod replace",
+        ),
+        (Action::ResetPod { pod }, "pod reset"),
+        (Action::ResumePod { pod }, "debug pod resume"),
+        (
+            Action::ShowLogs {
+                pod,
+                executor: true,
+            },
+            "logs",
+        ),
+        (show(Report::Status), "status"),
+        (show(Report::Offers), "debug offers"),
+        (show(Report::Certificates), "tls status"),
+        (show(Report::Authority), "tls authority"),
+        (show(Report::Usage), "usage"),
+        (Action::AgentGone { host: "a".into() }, "agent gone"),
+        (Action::Reseed { pod }, "reseed"),
+        (
+            Action::Restore {
+                backup: "latest".into(),
+                without_saving: true,
+            },
+            "restore",
+        ),
+        (Action::CreateBackup, "backup create"),
+        (Action::SaveVolume { pod }, "backup create"),
+        (Action::DiscardVolumes { pod }, "plan resume"),
+        (Action::VerifyBackup, "backup verify"),
+        (Action::DiscardKeptData, "backup discard-kept-data"),
+        (Action::FreeSpace, "defragment"),
+        (Action::plan(PlanCommand::Start, "rotate-ca"), "plan start"),
+        (
+            Action::plan(PlanCommand::ForceRestart, "update"),
+            "plan force-restart",
+        ),
+        (Action::plan(PlanCommand::Stop, "restore"), "plan stop"),
+        (of_step, "plan resume"),
+        (
+            Action::set(&[("node.mem", "512"), ("node.cpus", "2")]),
+            "update start",
+        ),
+        (Action::CancelUpdate, "update cancel"),
+        (Action::ReleaseReservations, "debug reservations"),
+    ] {
+        let line = action.command_line("").unwrap();
+        assert!(line.trim_start().starts_with(words), "{line}");
+        understood(line.split_whitespace()).unwrap();
+    }
+}
+
+#[test]
+fn bash_completes_the_subcommand_of_the_go_client_too() {
+    for call in [
+        "COMP_WORDS=(dcos-etcd pod rep); COMP_CWORD=2; _dcos_etcd dcos-etcd rep pod",
+        "COMP_WORDS=(dcos etcd pod rep); COMP_CWORD=3; _dcos_etcd",
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let script = format!(
+            "{}\n{call}; echo ${{COMPREPLY[@]}}",
+            completion(Shell::Bash)
+        );
+        std::fs::write(file.path(), script).unwrap();
+        let output = std::process::Command::new("bash")
+            .arg(file.path())
+            .output()
+            .unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&output.stdout),
+            "replace\n",
+            "{call}"
+        );
+    }
+}

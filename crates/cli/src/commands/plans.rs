@@ -1,0 +1,245 @@
+//! `plan`: shows and controls plans, with the sentences of the DC/OS SDK's CLI.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use etcd_api::requests::parse_name;
+use etcd_api::requests::plans::{ControlPlan, GetPlan, ListPlans};
+
+use super::accepted::{self, Hint};
+use super::{Context, deployment, status, wait, watch};
+use crate::arguments::{parse_variable, seconds};
+use crate::client::request::Request;
+use crate::client::{Answer, Client, NOTHING_TO_DO, refusal};
+use crate::failure::Failure;
+use crate::output::tree;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PlanCommand {
+    List(ListPlans),
+    /// Show a plan with its phases and steps, and what they wait for.
+    #[command(visible_alias = "show")]
+    Status {
+        /// A plan, for example deploy. Without it, the command line shows all plans that have work.
+        #[arg(value_parser = parse_name)]
+        plan: Option<String>,
+    },
+    /// Show the progress of a plan until it is complete.
+    Watch {
+        #[command(flatten)]
+        plan: Plan,
+        /// Stop watching after this many seconds (exit code 75). Without it, watch until the plan is complete.
+        #[arg(long = "for", value_name = "SECONDS", value_parser = seconds)]
+        limit: Option<Duration>,
+    },
+    /// Start a plan. A complete plan starts again.
+    Start {
+        #[command(flatten)]
+        plan: Plan,
+        /// A parameter of the plan. Repeat the option for several parameters.
+        #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_variable)]
+        params: Vec<(String, String)>,
+    },
+    /// Stop a plan. `plan start` begins it again from its first step.
+    Stop(Plan),
+    /// Pause a plan, a phase or a step. Steps that have begun are finished.
+    #[command(visible_alias = "interrupt")]
+    Pause(PlanPart),
+    /// Resume after a pause, or approve the next stage of a canary.
+    #[command(visible_alias = "continue")]
+    Resume {
+        #[command(flatten)]
+        target: PlanPart,
+        /// With the plan decommission and a pod as its phase: delete the pod's retained volumes without a backup, even
+        /// if they have the only copy of a write.
+        #[arg(long, requires = "phase")]
+        discard_unsaved: bool,
+    },
+    /// Repeat a plan, a phase or a step. Running members are restarted one at a time, and the cluster keeps its quorum.
+    #[command(visible_alias = "restart")]
+    ForceRestart(PlanPart),
+    /// Mark a plan, a phase or a step as complete. Members are not changed.
+    #[command(visible_alias = "force")]
+    ForceComplete(PlanPart),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Plan {
+    /// A plan, for example deploy.
+    #[arg(id = "plan", value_name = "PLAN", value_parser = parse_name)]
+    name: String,
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct Part {
+    /// A phase or its id, for example agents.
+    #[arg(value_parser = parse_name)]
+    phase: Option<String>,
+    /// A step of that phase or its id, for example etcd-0:[node].
+    #[arg(value_parser = parse_name)]
+    step: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PlanPart {
+    #[command(flatten)]
+    plan: Plan,
+    #[command(flatten)]
+    part: Part,
+}
+
+/// What can be told to a plan, a phase or a step.
+#[derive(Clone, Copy)]
+pub(super) enum Verb {
+    Pause,
+    Resume { discard_unsaved: bool },
+    Restart,
+    Complete,
+}
+
+pub(super) async fn run(
+    command: PlanCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let output = context.output;
+    let (target, verb) = match command {
+        PlanCommand::List(request) => return context.show_as_is(&request).await,
+        PlanCommand::Status { plan: None } => {
+            return status::active_plans(&context.client()?, output).await;
+        }
+        PlanCommand::Status { plan: Some(plan) } => return show(&plan, context).await,
+        PlanCommand::Watch { plan, limit } => {
+            if context.common.timeout.is_some() && limit.is_none() && !output.json {
+                eprintln!(
+                    "note: --timeout limits only each request. To limit the watch, use --for"
+                );
+            }
+            return watch::plan(&context.client()?, &plan.name, limit, output).await;
+        }
+        PlanCommand::Start { plan, params } => {
+            let request = Request::start_plan(&plan.name, &BTreeMap::from_iter(params));
+            let answer = send(&context.client()?, &plan.name, &request).await?;
+            let sentence = format!("\"{}\" plan has been started.", plan.name);
+            return accepted::print_for_plan(
+                output,
+                &answer,
+                &sentence,
+                Hint::Watch(&plan.name),
+            );
+        }
+        PlanCommand::Stop(Plan { name }) => {
+            let request = ControlPlan {
+                plan: name.clone(),
+                command: "stop".to_owned(),
+                ..ControlPlan::default()
+            };
+            let answer = send(&context.client()?, &name, &Request::of(&request)).await?;
+            let sentence = format!("\"{name}\" plan has been stopped.");
+            return accepted::print_for_plan(output, &answer, &sentence, Hint::None);
+        }
+        PlanCommand::Pause(target) => (target, Verb::Pause),
+        PlanCommand::Resume {
+            target,
+            discard_unsaved,
+        } => (target, Verb::Resume { discard_unsaved }),
+        PlanCommand::ForceRestart(target) => (target, Verb::Restart),
+        PlanCommand::ForceComplete(target) => (target, Verb::Complete),
+    };
+    control(&target.plan.name, target.part, verb, context).await
+}
+
+/// `plan status PLAN` and `update status`.
+pub(super) async fn show(plan: &str, context: &Context<'_>) -> Result<(), Failure> {
+    let answer = deployment::read_plan(&context.client()?, plan).await?;
+    let output = context.output;
+    output.answer(&answer, |info| tree::plan(plan, &info, output.paint))
+}
+
+pub(super) async fn control(
+    plan: &str,
+    part: Part,
+    verb: Verb,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let (command, done) = match verb {
+        Verb::Pause => ("interrupt", "paused"),
+        Verb::Resume { .. } => ("continue", "resumed"),
+        Verb::Restart => ("restart", "restarted"),
+        Verb::Complete => ("forceComplete", "forced to complete"),
+    };
+    let sentence = format!("{} has been {done}.", part.describe(plan));
+    let request = ControlPlan {
+        plan: plan.to_owned(),
+        command: command.to_owned(),
+        phase: part.phase,
+        step: part.step,
+        discard_unsaved: matches!(
+            verb,
+            Verb::Resume {
+                discard_unsaved: true
+            }
+        ),
+    };
+    let answer = send(&context.client()?, plan, &Request::of(&request)).await?;
+    accepted::print_sentence(context.output, &answer, &sentence)
+}
+
+/// Sends a command to a plan. If it changes nothing, the error says why.
+pub(super) async fn send(
+    client: &Client,
+    plan: &str,
+    request: &Request,
+) -> Result<Answer, Failure> {
+    let mut refusal = match client.ask(request).await {
+        Err(Failure::Refused(refusal)) if refusal.status == NOTHING_TO_DO => refusal,
+        answered => return answered,
+    };
+    if let Ok(info) = client
+        .call(&GetPlan {
+            plan: plan.to_owned(),
+        })
+        .await
+    {
+        let is_idle = wait::was_not_started(client, plan).await;
+        refusal.text = refusal::nothing_to_do(request, &info, is_idle);
+    }
+    Err(Failure::Refused(refusal))
+}
+
+impl Part {
+    fn describe(&self, plan: &str) -> String {
+        match (&self.phase, &self.step) {
+            (None, _) => format!(r#""{plan}" plan"#),
+            (Some(phase), None) => format!(r#""{plan}" plan: phase "{phase}""#),
+            (Some(phase), Some(step)) => {
+                format!(r#""{plan}" plan: step "{step}" in phase "{phase}""#)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_named_as_by_the_sdk() {
+        let describe = |phase: Option<&str>, step: Option<&str>| {
+            let part = Part {
+                phase: phase.map(Into::into),
+                step: step.map(Into::into),
+            };
+            part.describe("deploy")
+        };
+        assert_eq!(describe(None, None), r#""deploy" plan"#);
+        assert_eq!(
+            describe(Some("agents"), None),
+            r#""deploy" plan: phase "agents""#
+        );
+        assert_eq!(
+            describe(Some("agents"), Some("etcd-0:[node]")),
+            r#""deploy" plan: step "etcd-0:[node]" in phase "agents""#
+        );
+    }
+}

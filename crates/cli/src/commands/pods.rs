@@ -1,0 +1,170 @@
+//! `pod`: shows, restarts and replaces pods.
+
+use clap::{Args, Subcommand};
+use etcd_api::requests::parse_name;
+use etcd_api::requests::pods::{
+    CancelReplacement, GetPodInfo, GetPodStatus, ListPodStatuses, ListPods, Place,
+    ReplacePod, ResetPod, RestartPod,
+};
+
+use super::accepted::{self, Hint};
+use super::wish::{Change, Wish};
+use super::{Context, wait};
+use crate::arguments::flags::Wait;
+use crate::client::request::Request;
+use crate::failure::Failure;
+use crate::output::tree;
+
+/// The plan that shows the work on single pods.
+pub(super) const PLAN: &str = "recovery";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PodCommand {
+    List(ListPods),
+    Status {
+        #[command(flatten)]
+        request: ListPodStatuses,
+        /// A pod, for example etcd-0.
+        #[arg(value_parser = parse_name)]
+        pod: Option<String>,
+    },
+    Info(GetPodInfo),
+    Restart {
+        #[command(flatten)]
+        request: RestartPod,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    Replace(ReplaceArgs),
+    Reset {
+        #[command(flatten)]
+        request: ResetPod,
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceArgs {
+    /// Keep the agent and the volume.
+    #[arg(long, conflicts_with = "elsewhere")]
+    in_place: bool,
+    /// Use another agent. If none has capacity, a healthy member stays.
+    #[arg(long)]
+    elsewhere: bool,
+    #[command(flatten)]
+    request: ReplacePod,
+    #[command(flatten)]
+    wait: Wait,
+    /// Keep the old member. Possible until it is being removed.
+    #[arg(long, conflicts_with_all = ["in_place", "elsewhere", "force", "dry_run"])]
+    cancel: bool,
+}
+
+pub(super) async fn run(
+    command: PodCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let paint = context.output.paint;
+    match command {
+        PodCommand::List(request) => context.show_as_is(&request).await,
+        PodCommand::Status { request, pod: None } => {
+            context
+                .show(&request, |pods| tree::pods(&pods, paint))
+                .await
+        }
+        PodCommand::Status { pod: Some(pod), .. } => {
+            context
+                .show(&GetPodStatus { pod }, |pod| tree::pod(&pod, paint))
+                .await
+        }
+        PodCommand::Info(request) => context.show_as_is(&request).await,
+        PodCommand::Restart { request, wait } => {
+            let change = Change::Restarted {
+                is_forced: request.force,
+            };
+            let sentence = format!("{} is being restarted.", request.pod);
+            submit(
+                &Request::of(&request),
+                &request.pod,
+                change,
+                &sentence,
+                wait,
+                context,
+            )
+            .await
+        }
+        PodCommand::Replace(args) => replace(args, context).await,
+        PodCommand::Reset { request, wait } => {
+            let sentence = format!("{} is being reset.", request.pod);
+            submit(
+                &Request::of(&request),
+                &request.pod,
+                Change::Replaced,
+                &sentence,
+                wait,
+                context,
+            )
+            .await
+        }
+    }
+}
+
+async fn replace(args: ReplaceArgs, context: &Context<'_>) -> Result<(), Failure> {
+    let ReplaceArgs {
+        mut request, wait, ..
+    } = args;
+    let pod = request.pod.clone();
+    if args.cancel {
+        let request = Request::of(&CancelReplacement { pod: pod.clone() });
+        let sentence = format!("{pod} keeps its old member.");
+        return submit(&request, &pod, Change::Kept, &sentence, wait, context).await;
+    }
+    if args.in_place {
+        request.place = Some(Place::InPlace);
+    } else if args.elsewhere {
+        request.place = Some(Place::Elsewhere);
+    }
+    if request.dry_run {
+        let answer = context.client()?.ask(&Request::of(&request)).await?;
+        let sentence = format!("{pod} would be replaced.");
+        return accepted::print(context.output, &answer, &sentence, Hint::DryRun);
+    }
+    let sentence = format!("{pod} is being replaced.");
+    submit(
+        &Request::of(&request),
+        &pod,
+        Change::Replaced,
+        &sentence,
+        wait,
+        context,
+    )
+    .await
+}
+
+/// Sends a command, confirms it with `sentence`, and with `--wait` stays until the pod has changed.
+async fn submit(
+    request: &Request,
+    pod: &str,
+    change: Change,
+    sentence: &str,
+    wait: Wait,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let client = context.client()?;
+    let mut wish = None;
+    if wait.is_set {
+        wish = Some(Wish::note(&client, pod, change).await?);
+    }
+    let answer = client.ask(request).await?;
+    accepted::print(
+        context.output,
+        &answer,
+        sentence,
+        Hint::watch_unless(wait.is_set, PLAN),
+    )?;
+    if wait.is_set {
+        wait::until_so(&client, &context.waiting(PLAN), wish.as_ref()).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,38 @@
+//! `uninstall`: removes the service, after a confirmation.
+
+use clap::Args;
+use etcd_api::requests::service::Uninstall;
+
+use super::{Context, accepted};
+use crate::client::request::Request;
+use crate::failure::Failure;
+use crate::output::terminal;
+
+#[derive(Debug, Args)]
+pub(crate) struct UninstallArgs {
+    #[command(flatten)]
+    request: Uninstall,
+    /// Do not ask for confirmation. Without a terminal, nothing is asked.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(super) async fn run(
+    args: &UninstallArgs,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let service = &args.request.service;
+    if !args.yes && terminal::can_ask() {
+        let loses = format!(
+            "All members of {service} stop, and their data is deleted. This cannot be cancelled.\n\
+             To keep the data, run `backup save FILE` first."
+        );
+        terminal::confirm(&loses, &format!("Uninstall {service}?"))?;
+    }
+    let answer = context.client()?.ask(&Request::of(&args.request)).await?;
+    accepted::print_sentence(
+        context.output,
+        &answer,
+        &format!("Uninstalling {service} has been started."),
+    )
+}

@@ -1,0 +1,168 @@
+//! The commands of `update`, and the dispatch to them.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use etcd_api::configurations::TargetChange;
+use etcd_api::requests::configurations::ChangeOptions;
+use etcd_api::requests::parse_name;
+
+use crate::arguments::flags::Wait;
+use crate::arguments::parse_setting;
+use crate::commands::operation::Operation;
+use crate::commands::plans::{self, Part, Verb};
+use crate::commands::{Context, cosmos, wait};
+use crate::failure::Failure;
+
+const PLAN: &str = "update";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum UpdateCommand {
+    /// Change options of the service.
+    Start(UpdateArgs),
+    /// Roll back to the options before the last change.
+    ///
+    /// After a failed update, roll back to the last options that all members ran. Members that already have the new
+    /// options restart once more.
+    Cancel {
+        /// Show what would be done, and change nothing.
+        #[arg(long, conflicts_with = "wait")]
+        dry_run: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Show to which versions DC/OS can change the package.
+    PackageVersions,
+    /// Show the progress of the update.
+    #[command(visible_alias = "show")]
+    Status {
+        /// Show another plan.
+        #[arg(long, default_value = PLAN, value_parser = parse_name)]
+        plan: String,
+    },
+    /// Pause the update. No further member is changed until you resume it.
+    #[command(visible_alias = "interrupt")]
+    Pause(Part),
+    /// Resume the update after a pause, or approve what follows a canary.
+    #[command(visible_alias = "continue")]
+    Resume(Part),
+    /// Mark a step, a phase or the whole update as complete.
+    #[command(visible_alias = "force")]
+    ForceComplete(Part),
+    /// Repeat a step, a phase or the whole update.
+    #[command(visible_alias = "restart")]
+    ForceRestart(Part),
+}
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct UpdateArgs {
+    /// JSON file with the options to change. Use `stdin` or `-` for the standard input.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) options: Option<PathBuf>,
+    /// An option to change. Repeat it for several options. `OPTION=` clears it.
+    #[arg(long, value_name = "OPTION=VALUE", value_parser = parse_setting)]
+    pub(crate) set: Vec<(String, String)>,
+    /// Replace all options that were set before. Without it, new options are merged into them. On plain Mesos, the etcd
+    /// version and the backup options of the scheduler's file stay.
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Change options only if the target still has this id.
+    #[arg(long, value_name = "ID")]
+    pub(crate) if_match: Option<String>,
+    /// Another version of the DC/OS package. Only for services that DC/OS installed.
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) package_version: Option<String>,
+    /// Show what would be done, and change nothing.
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+    /// Whether the command is `update cancel`.
+    #[arg(skip)]
+    pub(crate) is_cancel: bool,
+}
+
+impl UpdateArgs {
+    pub(crate) fn request(&self) -> ChangeOptions {
+        ChangeOptions {
+            replace: self.replace,
+            previous: self.is_cancel,
+            dry_run: self.dry_run,
+        }
+    }
+}
+
+pub(crate) async fn run(
+    command: UpdateCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let (part, verb) = match command {
+        UpdateCommand::Start(args) => return change_options(&args, context).await,
+        UpdateCommand::Cancel { dry_run, wait } => {
+            let args = UpdateArgs {
+                dry_run,
+                wait,
+                is_cancel: true,
+                ..UpdateArgs::default()
+            };
+            return change_options(&args, context).await;
+        }
+        UpdateCommand::PackageVersions => return package_versions(context).await,
+        UpdateCommand::Status { plan } => return plans::show(&plan, context).await,
+        UpdateCommand::Pause(part) => (part, Verb::Pause),
+        UpdateCommand::Resume(part) => (
+            part,
+            Verb::Resume {
+                discard_unsaved: false,
+            },
+        ),
+        UpdateCommand::ForceComplete(part) => (part, Verb::Complete),
+        UpdateCommand::ForceRestart(part) => (part, Verb::Restart),
+    };
+    plans::control(PLAN, part, verb, context).await
+}
+
+async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), Failure> {
+    let (client, output) = (&context.client()?, context.output);
+    let mut waiting = context.waiting(PLAN);
+    if let Some(service) = client.dcos_service() {
+        cosmos::update(
+            client,
+            service,
+            args,
+            &context.invocation(),
+            output,
+            &mut waiting,
+        )
+        .await?;
+    } else {
+        let answer = client.ask(&super::request(args)?).await?;
+        waiting.operation =
+            answer
+                .parse()
+                .ok()
+                .map(|change: TargetChange| Operation::Update {
+                    options: super::changed_options(&change),
+                    target_id: change.target_id,
+                });
+        let started = super::started(args, &context.call.typed());
+        output.answer(&answer, |change| {
+            super::told(&change, &started, output.paint)
+        })?;
+    }
+    if args.wait.is_set {
+        wait::until_complete(client, &waiting).await?;
+    }
+    Ok(())
+}
+
+async fn package_versions(context: &Context<'_>) -> Result<(), Failure> {
+    let client = context.client()?;
+    let Some(service) = client.dcos_service() else {
+        let why = "Only services that DC/OS installed have package versions.";
+        return Err(Failure::Usage(why.to_owned()));
+    };
+    context.output.print(&cosmos::versions(
+        &cosmos::describe(&client, service).await?,
+    ))
+}

@@ -1,0 +1,171 @@
+//! What each button of the web UI does, and how it is explained.
+
+use etcd_api::requests::agents::DrainAgent;
+use etcd_api::requests::backups::CreateBackup;
+use etcd_api::requests::plan_starts::{Defragment, PlanStart, Restore};
+use etcd_api::requests::plans::ControlPlan;
+use etcd_api::requests::pods::{
+    CancelReplacement, PausePod, ReplacePod, ResetPod, RestartPod, ResumePod,
+};
+use etcd_api::requests::{ApiRequest, Scope, parameters};
+use etcd_conditions::Pod;
+use etcd_planner::model::offer::Hostname;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::state::NewPlace;
+
+use crate::api::plan_starts;
+use crate::state::commands::Command;
+
+const DELETES_OLD_MEMBER: &str =
+    "The data of the old member is deleted once the new member votes.";
+
+/// The action of a button.
+pub(super) struct Action {
+    pub(super) title: String,
+    /// The first paragraph says what the action is for.
+    pub(super) description: String,
+    /// The scope of the API request that does the same.
+    pub(super) scope: Scope,
+    /// What becomes of data. The operator has to confirm it.
+    pub(super) risk: Option<&'static str>,
+    /// `None` for a backup, in which the event loop has no part.
+    pub(super) command: Option<Command>,
+}
+
+impl Action {
+    /// `name` is the button's, and `on` a pod, an agent, a plan or a backup. `None` if either is invalid.
+    pub(super) fn parse(name: &str, on: &str) -> Option<Self> {
+        let pod = || Pod::try_from(on.to_owned()).ok().map(|pod| pod.0);
+        let target = (!on.is_empty()).then(|| on.to_owned());
+        Some(match name {
+            "restart" => Self::like::<RestartPod>(
+                format!("Restart {on}"),
+                Command::RestartPod { pod: pod()? },
+            ),
+            "replace" => Self::like::<ReplacePod>(
+                format!("Replace {on}"),
+                Command::replace(pod()?, NewPlace::Any),
+            )
+            .with_risk(DELETES_OLD_MEMBER),
+            "reset" => Self::like::<ResetPod>(
+                format!("Reset {on}"),
+                Command::replace(pod()?, NewPlace::InPlace),
+            )
+            .with_risk(DELETES_OLD_MEMBER),
+            "keep" => Self::like::<CancelReplacement>(
+                format!("Keep the old member of {on}"),
+                Command::CancelReplace { pod: pod()? },
+            ),
+            "pause" => Self::like::<PausePod>(
+                format!("Pause {on}"),
+                Command::PausePod { pod: pod()? },
+            ),
+            "resume" => Self::like::<ResumePod>(
+                format!("Resume {on}"),
+                Command::ResumePod { pod: pod()? },
+            ),
+            "drain" => {
+                let command = Command::DrainAgent {
+                    host: Hostname(target?),
+                    dry_run: false,
+                };
+                Self::like::<DrainAgent>(format!("Drain agent {on}"), command)
+                    .with_risk(DELETES_OLD_MEMBER)
+            }
+            "start" => Self::of_plan(
+                "Start",
+                PlanVerb::Start,
+                on,
+                "Start a plan. A complete plan starts again.",
+            )?,
+            "interrupt" => Self::of_plan(
+                "Pause",
+                PlanVerb::Interrupt,
+                on,
+                "Pause a plan, a phase or a step. Steps that have begun are finished.",
+            )?,
+            "continue" => Self::of_plan(
+                "Continue",
+                PlanVerb::Continue,
+                on,
+                "Resume after a pause, or approve the next stage of a canary.",
+            )?,
+            "defragment" => {
+                let title =
+                    format!("Defragment {}", target.as_deref().unwrap_or("all members"));
+                let request = Defragment {
+                    pod: target,
+                    ..Defragment::default()
+                };
+                Self::like_start::<Defragment>(
+                    title,
+                    plan_starts::defragment(&request).ok()?,
+                )
+            }
+            "free-space" => {
+                let request = Defragment {
+                    free_space: true,
+                    ..Defragment::default()
+                };
+                let command = plan_starts::defragment(&request).ok()?;
+                Action {
+                    description: "Delete old revisions, defragment all members, and clear the alarm NOSPACE.".to_owned(),
+                    risk: Some("Old revisions are deleted. Watches that need one of them fail."),
+                    ..Self::like_start::<Defragment>("Free space".to_owned(), command)
+                }
+            }
+            "restore" => {
+                let request = Restore {
+                    backup: target?,
+                    ..Restore::default()
+                };
+                Self::like_start::<Restore>(format!("Restore backup {on}"), plan_starts::restore(&request).ok()?)
+                    .with_risk("All current data is replaced by that of the backup. Later writes are lost.")
+            }
+            "back-up" => Self::like::<CreateBackup>("Back up".to_owned(), None),
+            _ => return None,
+        })
+    }
+
+    fn like<R: ApiRequest>(title: String, command: impl Into<Option<Command>>) -> Self {
+        Action {
+            title,
+            description: parameters::description::<R>(),
+            scope: R::ROUTE.scope,
+            risk: None,
+            command: command.into(),
+        }
+    }
+
+    fn like_start<P: PlanStart>(title: String, command: Command) -> Self {
+        Action {
+            description: parameters::description::<P>(),
+            scope: P::SCOPE,
+            ..Self::like::<ControlPlan>(title, command)
+        }
+    }
+
+    fn of_plan(
+        label: &str,
+        verb: PlanVerb,
+        plan: &str,
+        description: &str,
+    ) -> Option<Self> {
+        let part = PlanPart::plan(PlanName::parse(plan)?);
+        Some(Action {
+            description: description.to_owned(),
+            ..Self::like::<ControlPlan>(
+                format!("{label} plan {plan}"),
+                Command::TellPlan { verb, part },
+            )
+        })
+    }
+
+    fn with_risk(self, risk: &'static str) -> Self {
+        Action {
+            risk: Some(risk),
+            ..self
+        }
+    }
+}
