@@ -1,31 +1,24 @@
 //! Changes the model for one event.
 
-use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 
-use crate::changes::lifecycle::{adoption, comparison, rebuild, reseed, switching};
+use crate::changes::lifecycle::{adoption, comparison, rebuild, switching};
 use crate::changes::update::trial;
-use crate::changes::volumes::{export, readers, release, save};
-use crate::changes::{
-    agents, defragment, pause, replacement, restart, restore, uninstall, verification,
-};
-use crate::commands::{client_impact, plan_commands};
+use crate::changes::volumes::{export, readers, save};
+use crate::changes::{defragment, replacement, restore, uninstall, verification};
+use crate::commands::client_impact;
 use crate::health::history;
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
 use crate::model::event::{Event, OperationStatus, OperationVerdict};
 use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
-use crate::model::retries::Call;
-use crate::model::state::{
-    Initiator, PreviousTargets, ReplaceCause, Resize, ResizeStage, RestartRequest,
-    RestoreRequest, Slot, TargetId,
-};
-use crate::model::target::Target;
+use crate::model::state::{Resize, ResizeStage};
 use crate::model::time::Timestamp;
 use crate::places::{amounts, giving_back};
 use crate::turn::decision::Decision;
 
+mod commands;
 mod deadlines;
 mod observations;
 mod retries;
@@ -144,58 +137,7 @@ impl Model {
             }
             Event::Tick => {}
 
-            // What operators ask for.
-            Event::RestartAsked { pod } => {
-                restart::request(self, pod, RestartRequest::Normal)
-            }
-            Event::ForcedRestartAsked { pod } => {
-                restart::request(self, pod, RestartRequest::Forced)
-            }
-            Event::ReplaceAsked { pod, how } => self.change_slot(pod, |slot| {
-                replacement::request(slot, how, ReplaceCause::Operator, now);
-            }),
-            Event::ReplaceCanceled { pod } => replacement::cancel(&mut self.state, pod),
-            Event::AgentGone { host } => agents::note_gone(&mut self.state, &host),
-            Event::AgentDrained { host, by } => agents::drain(self, &host, &by, now),
-            Event::PauseAsked { pod, by } => {
-                self.change_slot(pod, |slot| slot.pause(Initiator::Operator(by), now))
-            }
-            Event::ResumeAsked { pod } => self.change_slot(pod, pause::resume),
-            Event::PlanCommand(command) => plan_commands::carry_out(self, &command, now),
-            Event::MaintenanceAsked(request) => {
-                defragment::ask(&mut self.state, &request, now);
-            }
-            Event::UninstallAsked {
-                by,
-                skip_lost_agents,
-            } => uninstall::ask(&mut self.state, by, skip_lost_agents, now),
-            Event::RestoreAsked {
-                backup,
-                deletes_old,
-                without_saving,
-                fenced,
-                by,
-            } => {
-                let request = RestoreRequest {
-                    deletes_old,
-                    without_saving,
-                    ..self.restore_request(by, &fenced, now)
-                };
-                switching::request_restore(&mut self.state, backup, request);
-            }
-            Event::ReseedAsked { pod, fenced, by } => {
-                let request = self.restore_request(by, &fenced, now);
-                reseed::request(self, pod, request);
-            }
-            Event::VolumesDiscarded { pod } => {
-                release::discard(self, pod);
-            }
-            Event::KeptDataDiscarded => self.state.discard_replaced(),
-            Event::TargetChanged {
-                id,
-                target,
-                previous,
-            } => self.change_target(id, *target, previous),
+            Event::Command { command, by } => self.apply_command(command, by, now),
         }
         self.update_derived_state(now);
     }
@@ -214,27 +156,6 @@ impl Model {
         if self.started.is_none() {
             self.started = Some(now);
             self.state.clamp_times(now);
-        }
-    }
-
-    fn restore_request(
-        &self,
-        by: String,
-        fenced: &[SlotName],
-        now: Timestamp,
-    ) -> RestoreRequest {
-        let slots = fenced
-            .iter()
-            .filter_map(|name| self.state.slots().get(*name));
-        RestoreRequest {
-            fenced: slots.map(Slot::id).collect(),
-            ..RestoreRequest::new(Initiator::Operator(by), now)
-        }
-    }
-
-    fn change_slot(&mut self, pod: SlotName, change: impl FnOnce(&mut Slot)) {
-        if let Some(pod) = self.state.slots_mut().get_mut(pod) {
-            change(pod);
         }
     }
 
@@ -282,23 +203,6 @@ impl Model {
         let now = self.clock;
         crate::health::links::note_losses(self, pod, &report);
         self.see(pod, |seen| seen.health = Some((now, report)));
-    }
-
-    /// Switches to another target. Errors of a refused target are dropped.
-    fn change_target(&mut self, id: TargetId, target: Target, previous: PreviousTargets) {
-        self.observed.target_since = self.clock;
-        let switches_tls = self.target.tls != target.tls;
-        self.state.change_target(id.clone(), previous, switches_tls);
-        self.target_id = id;
-        self.target = target;
-        self.observed.target_errors.clear();
-        self.observed.set_since.clear();
-        for call in [Call::Snapshot, Call::Downgrade, Call::SwitchAuthentication] {
-            self.retries.calls.remove(&call);
-        }
-        self.observed.snapshot_failed = None;
-        self.observed.downgrade_refused = None;
-        self.observed.authentication.refused = None;
     }
 
     /// Records what the agents of places have free, since offers are held only for a

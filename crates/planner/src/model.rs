@@ -35,6 +35,7 @@ pub mod adoption;
 pub mod alarm;
 pub(crate) mod assessment;
 mod calendar;
+pub mod command;
 pub mod effect;
 pub mod event;
 pub mod evidence;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use etcd_config::{Options, Signer};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::inventory::StoredBackups;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::programs::Programs;
@@ -274,11 +275,11 @@ fn certificates(
 /// Asks for the removal of the service, as DC/OS does by restarting its scheduler. Without a
 /// framework there is nothing to remove.
 fn remove_service(model: &mut Model) {
-    let asked = Event::UninstallAsked {
-        by: "DC/OS".to_owned(),
+    let asked = Command::Uninstall {
+        service: model.target.service.clone(),
         skip_lost_agents: false,
     };
-    model.apply(asked, clock::monotonic());
+    model.apply(asked.by("DC/OS"), clock::monotonic());
     if model.state.framework_id().is_none() {
         model.apply(Event::FrameworkRemoved, clock::monotonic());
     }

@@ -1,7 +1,6 @@
 //! What operators ask for through the API, and whether they may have it now.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use etcd_launch::SlotName;
 
@@ -17,189 +16,16 @@ use crate::commands::plan_commands::{self, PlanRefusal};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
+pub use crate::model::command::Command;
 use crate::model::event::Event;
 use crate::model::offer::{Hostname, ReservationId};
-use crate::model::overrides::PlanPart;
-use crate::model::plan_command::{PlanCommand, PlanVerb};
+use crate::model::plan_command::PlanCommand;
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, PreviousTargets, ReplaceCause, ReplaceOptions, TargetId,
+    MaintenanceRequest, NewPlace, ReplaceCause, ReplaceOptions, TargetId,
 };
-use crate::model::target::Target;
 use crate::words::WouldLoseQuorum;
 
-/// Something that an operator asks for through the API.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// Restart a pod in place: same agent, same volume, same member.
-    RestartPod {
-        /// Which.
-        pod: SlotName,
-    },
-    /// Replace a pod's member by a new one.
-    ReplacePod {
-        /// Which.
-        pod: SlotName,
-        /// In which way.
-        how: ReplaceOptions,
-        /// Only say what would be done.
-        dry_run: bool,
-    },
-    /// Keep a member that is being replaced.
-    CancelReplace {
-        /// Which pod's.
-        pod: SlotName,
-    },
-    /// A host is gone for good.
-    AgentGone {
-        /// Its host name or address.
-        host: Hostname,
-        /// Only say what would be done.
-        dry_run: bool,
-    },
-    /// Empty an agent.
-    DrainAgent {
-        /// Its host name or address.
-        host: Hostname,
-        /// Only say what would be done.
-        dry_run: bool,
-    },
-    /// Say whether a host may be deleted. Nothing is changed.
-    MayDeleteHost {
-        /// Its host name or address.
-        host: Hostname,
-    },
-    /// Keep a pod's container and volume, without etcd.
-    PausePod {
-        /// Which.
-        pod: SlotName,
-    },
-    /// Let a paused pod go on.
-    ResumePod {
-        /// Which.
-        pod: SlotName,
-    },
-    /// Tell a plan, a phase or a step something.
-    TellPlan {
-        /// What.
-        verb: PlanVerb,
-        /// To which part.
-        part: PlanPart,
-    },
-    /// Defragment databases.
-    Maintain {
-        /// Of this pod alone; of all members if none is named.
-        pod: Option<SlotName>,
-        /// Also free space, and keep this many of the newest revisions.
-        keep_revisions: Option<u64>,
-    },
-    /// Bring the data of a backup back.
-    Restore {
-        /// Its id, or `latest`.
-        backup: String,
-        /// Whether the present data may be deleted where a volume cannot hold both.
-        deletes_old: bool,
-        /// Whether the restore goes on if the present data cannot be saved.
-        without_saving: bool,
-        /// Pods whose hosts never come back.
-        fenced: Vec<SlotName>,
-    },
-    /// Begin anew with the data of a member, after the others were lost.
-    Reseed {
-        /// The pod.
-        pod: SlotName,
-        /// Pods whose hosts never come back.
-        fenced: Vec<SlotName>,
-    },
-    /// Give up the data that restores have replaced, and that is in no backup.
-    DiscardKeptData,
-    /// Delete a pod's retained volumes, also those that may have the only copy of a write.
-    DiscardVolumes {
-        /// The pod, which may have left the service.
-        pod: SlotName,
-    },
-    /// Free a reservation that no service uses. The event loop only says whether it does.
-    FreeReservation {
-        /// Its id.
-        id: ReservationId,
-        /// Its agent.
-        host: Hostname,
-    },
-    /// Remove the whole service.
-    Uninstall {
-        /// The name of the service, so that nobody removes another one by mistake.
-        service: String,
-        /// Whether lost agents are not waited for.
-        skip_lost_agents: bool,
-    },
-    /// Go on under another target, which is judged and stored.
-    ChangeTarget {
-        /// The target that the change was checked against. If it is not the current one
-        /// any more, the change is refused.
-        from: TargetId,
-        /// The id under which the new one is stored.
-        id: TargetId,
-        /// What is wanted from now on.
-        target: Box<Target>,
-        /// What `update cancel` returns to from then on.
-        previous: PreviousTargets,
-    },
-    /// Restart a pod, even if only executors see the quorum.
-    ForceRestartPod {
-        /// Which.
-        pod: SlotName,
-    },
-}
-
 impl Command {
-    /// The replacement of a pod's member, without `--force`.
-    #[must_use]
-    pub fn replace(pod: SlotName, place: NewPlace) -> Self {
-        let how = ReplaceOptions {
-            place,
-            force: false,
-        };
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-    }
-
-    /// The pod that it is about, if it is about one.
-    pub fn pod(&self) -> Option<SlotName> {
-        match self {
-            Command::RestartPod { pod }
-            | Command::ForceRestartPod { pod }
-            | Command::ReplacePod { pod, .. }
-            | Command::CancelReplace { pod }
-            | Command::PausePod { pod }
-            | Command::Reseed { pod, .. }
-            | Command::ResumePod { pod } => Some(*pod),
-            Command::TellPlan { part, .. } => part.step,
-            Command::Maintain { pod, .. } => *pod,
-            Command::Restore { .. }
-            | Command::DiscardKeptData
-            | Command::DiscardVolumes { .. }
-            | Command::AgentGone { .. }
-            | Command::DrainAgent { .. }
-            | Command::MayDeleteHost { .. }
-            | Command::FreeReservation { .. }
-            | Command::Uninstall { .. }
-            | Command::ChangeTarget { .. } => None,
-        }
-    }
-
-    /// Whether the operator only wants to know what would be done.
-    pub fn is_dry_run(&self) -> bool {
-        matches!(
-            self,
-            Command::ReplacePod { dry_run: true, .. }
-                | Command::AgentGone { dry_run: true, .. }
-                | Command::DrainAgent { dry_run: true, .. }
-                | Command::MayDeleteHost { .. }
-        )
-    }
-
     /// Judges the command. Returns the event that carries it out, and what the operator should
     /// know.
     ///
@@ -237,72 +63,15 @@ impl Command {
                 agents::judge_deletion(model, host)?;
                 return Ok((Event::Tick, Some(may_be_deleted(host))));
             }
-            Command::ChangeTarget { from, .. } if *from != model.target_id => {
+            Command::ChangeTarget {
+                from: Some(from), ..
+            } if *from != model.target_id => {
                 return Err(CommandRefusal::OtherTarget(model.target_id.clone()));
             }
             _ => {}
         }
-        let event = self.into_event(by);
-        let said = judge(model, &event)?;
-        Ok((event, said))
-    }
-
-    fn into_event(self, by: String) -> Event {
-        match self {
-            Command::RestartPod { pod } => Event::RestartAsked { pod },
-            Command::ForceRestartPod { pod } => Event::ForcedRestartAsked { pod },
-            Command::ReplacePod { pod, how, .. } => Event::ReplaceAsked { pod, how },
-            Command::CancelReplace { pod } => Event::ReplaceCanceled { pod },
-            Command::AgentGone { host, .. } => Event::AgentGone { host },
-            Command::DrainAgent { host, .. } => Event::AgentDrained { host, by },
-            Command::PausePod { pod } => Event::PauseAsked { pod, by },
-            Command::ResumePod { pod } => Event::ResumeAsked { pod },
-            Command::TellPlan { verb, part } => {
-                Event::PlanCommand(PlanCommand { verb, part, by })
-            }
-            Command::Maintain {
-                pod,
-                keep_revisions,
-            } => Event::MaintenanceAsked(MaintenanceRequest {
-                pod,
-                keep_revisions,
-                by,
-            }),
-            Command::Restore {
-                backup,
-                deletes_old,
-                without_saving,
-                fenced,
-            } => Event::RestoreAsked {
-                backup,
-                deletes_old,
-                without_saving,
-                fenced,
-                by,
-            },
-            Command::Reseed { pod, fenced } => Event::ReseedAsked { pod, fenced, by },
-            Command::DiscardKeptData => Event::KeptDataDiscarded,
-            Command::DiscardVolumes { pod } => Event::VolumesDiscarded { pod },
-            Command::FreeReservation { .. } | Command::MayDeleteHost { .. } => {
-                Event::Tick
-            }
-            Command::Uninstall {
-                skip_lost_agents, ..
-            } => Event::UninstallAsked {
-                by,
-                skip_lost_agents,
-            },
-            Command::ChangeTarget {
-                id,
-                target,
-                previous,
-                ..
-            } => Event::TargetChanged {
-                id,
-                target,
-                previous,
-            },
-        }
+        let said = judge(model, &self, &by)?;
+        Ok((self.by(by), said))
     }
 }
 
@@ -330,21 +99,22 @@ pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> 
         .collect()
 }
 
-/// Judges the event that would carry out a command. Returns what the operator should know.
+/// Asks the procedure that would carry out a command. Returns what the operator should know.
 fn judge(
     model: &Assessment<'_>,
-    asked: &Event,
+    asked: &Command,
+    by: &str,
 ) -> Result<Option<String>, CommandRefusal> {
     use CommandRefusal as R;
     match asked {
-        Event::RestartAsked { pod } | Event::ForcedRestartAsked { pod } => {
-            let is_forced = matches!(asked, Event::ForcedRestartAsked { .. });
+        Command::RestartPod { pod } | Command::ForceRestartPod { pod } => {
+            let is_forced = matches!(asked, Command::ForceRestartPod { .. });
             restart::validate(model, *pod, is_forced).map_err(|error| match error {
                 restart::RestartError::WouldLoseQuorum(cost) => R::Restart(*pod, cost),
                 error => R::CannotRestart(*pod, error),
             })?;
         }
-        Event::ReplaceAsked { pod, how } => {
+        Command::ReplacePod { pod, how, .. } => {
             replacement::validate(model, *pod, *how, ReplaceCause::Operator)
                 .map_err(|why| R::Replace(*pod, why))?;
             let preview = replacement::preview(model, *pod, *how);
@@ -353,17 +123,17 @@ fn judge(
                 preview.text + &client_impact::of_move(&model.state, moving),
             ));
         }
-        Event::ReplaceCanceled { pod } => {
+        Command::CancelReplace { pod } => {
             let judged = replacement::validate_cancel(model, *pod);
             judged.map_err(|why| R::CancelReplace(*pod, why))?;
         }
-        Event::AgentGone { host } => {
+        Command::AgentGone { host, .. } => {
             let pods = agents::judge_gone(model, host)?;
             return Ok(Some(
                 meaning_of_gone(&pods) + &client_impact::of_move(&model.state, pods),
             ));
         }
-        Event::AgentDrained { host, .. } => {
+        Command::DrainAgent { host, .. } => {
             let pods = agents::judge_drain(model, host)?;
             let moving = pods
                 .iter()
@@ -373,20 +143,33 @@ fn judge(
                 meaning_of_drain(&pods) + &client_impact::of_move(&model.state, moving),
             ));
         }
-        Event::PauseAsked { pod, .. } => {
+        Command::PausePod { pod } => {
             pause::judge(model, *pod).map_err(|why| R::Pause(*pod, why))?;
         }
-        Event::PlanCommand(command) => {
+        Command::TellPlan { verb, part } => {
+            let command = &PlanCommand {
+                verb: *verb,
+                part: part.clone(),
+                by: by.to_owned(),
+            };
             plan_commands::judge(model, command)?;
             return Ok(plan_commands::validate_release(model, command)?);
         }
-        Event::VolumesDiscarded { pod } => {
+        Command::DiscardVolumes { pod } => {
             return Ok(release::validate_discard(model, *pod)?);
         }
-        Event::MaintenanceAsked(request) => {
+        &Command::Maintain {
+            pod,
+            keep_revisions,
+        } => {
+            let request = &MaintenanceRequest {
+                pod,
+                keep_revisions,
+                by: by.to_owned(),
+            };
             defragment::judge(model, request).map_err(R::Maintain)?;
         }
-        Event::RestoreAsked {
+        Command::Restore {
             fenced,
             without_saving,
             ..
@@ -398,10 +181,10 @@ fn judge(
             }
             return Ok(restore::preview::remarks(model, fenced, *without_saving));
         }
-        Event::ReseedAsked { pod, fenced, .. } => {
+        Command::Reseed { pod, fenced } => {
             restore::judge_member(model, *pod, fenced)?;
         }
-        Event::KeptDataDiscarded => {
+        Command::DiscardKeptData => {
             let said = match model.state.unsaved().next() {
                 Some(_) => "The members delete the data from before the restore.",
                 None => "No unsaved data is kept.",
@@ -449,75 +232,6 @@ fn may_be_deleted(host: &Hostname) -> String {
     format!(
         "{host} may be deleted: nothing of this service is there, and all members are healthy."
     )
-}
-
-/// The request as `/v1/events` shows it.
-impl fmt::Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Command::RestartPod { pod } => write!(f, "restart {pod} in place"),
-            Command::ForceRestartPod { pod } => {
-                write!(f, "restart {pod} in place with force")
-            }
-            Command::ReplacePod { pod, how, dry_run } => {
-                f.write_str(if *dry_run { "dry run: " } else { "" })?;
-                write!(f, "replace {pod}")?;
-                f.write_str(match how.place {
-                    NewPlace::Any => "",
-                    NewPlace::InPlace => " in place",
-                    NewPlace::Elsewhere => " on another agent",
-                })?;
-                f.write_str(if how.force { " with force" } else { "" })
-            }
-            Command::CancelReplace { pod } => {
-                write!(f, "cancel the replacement of {pod}")
-            }
-            Command::AgentGone { host, dry_run } => {
-                f.write_str(if *dry_run { "dry run: " } else { "" })?;
-                write!(f, "mark agent {host} as gone")
-            }
-            Command::DrainAgent { host, dry_run } => {
-                f.write_str(if *dry_run { "dry run: " } else { "" })?;
-                write!(f, "drain agent {host}")
-            }
-            Command::MayDeleteHost { host } => {
-                write!(f, "say whether {host} may be deleted")
-            }
-            Command::PausePod { pod } => write!(f, "pause {pod}"),
-            Command::ResumePod { pod } => write!(f, "resume {pod}"),
-            Command::TellPlan { verb, part } => {
-                write!(f, "{} {part}", verb.as_str())
-            }
-            Command::Maintain { pod: Some(pod), .. } => write!(f, "defragment {pod}"),
-            Command::Maintain {
-                keep_revisions: None,
-                ..
-            } => f.write_str("defragment all members"),
-            Command::Maintain {
-                keep_revisions: Some(0),
-                ..
-            } => f.write_str("compact all history and defragment"),
-            Command::Maintain {
-                keep_revisions: Some(keep),
-                ..
-            } => write!(f, "compact all but {keep} revisions and defragment"),
-            Command::Restore { backup, .. } => write!(f, "restore backup {backup}"),
-            Command::DiscardKeptData => {
-                f.write_str("discard the data from before a restore")
-            }
-            Command::DiscardVolumes { pod } => {
-                write!(f, "discard the retained volumes of {pod}")
-            }
-            Command::Reseed { pod, .. } => {
-                write!(f, "re-bootstrap from the data of {pod}")
-            }
-            Command::FreeReservation { id, host } => {
-                write!(f, "free reservation {id} on agent {host}")
-            }
-            Command::Uninstall { service, .. } => write!(f, "uninstall {service}"),
-            Command::ChangeTarget { .. } => f.write_str("change options"),
-        }
-    }
 }
 
 /// Why a command is refused. A refused command changes nothing.

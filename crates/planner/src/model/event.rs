@@ -7,19 +7,14 @@ use etcd_launch::{Report, RoomReport, SlotName, TrialAnswer};
 
 use super::state::VolumeBackup;
 use crate::model::adoption::NotAdopted;
+use crate::model::command::Command;
 use crate::model::effect::{EffectId, Outcome};
 use crate::model::observed::{CertificatesSeen, TaskEnd, TaskState, Verification};
 use crate::model::offer::{
-    AgentFacts, AgentId, ExecutorId, FrameworkId, Hostname, Offer, OfferId, OperationId,
-    TaskId,
+    AgentFacts, AgentId, ExecutorId, FrameworkId, Offer, OfferId, OperationId, TaskId,
 };
-use crate::model::plan_command::PlanCommand;
 use crate::model::programs::Programs;
-use crate::model::state::{
-    MaintenanceRequest, PersistedState, PreviousTargets, ReplaceOptions, RestoreSource,
-    SnapshotTaken, TargetId,
-};
-use crate::model::target::Target;
+use crate::model::state::{PersistedState, RestoreSource, SnapshotTaken};
 use crate::model::time::Timestamp;
 
 /// One event.
@@ -76,13 +71,6 @@ pub enum Event {
         /// The backup that it has become, or why there is none.
         result: Result<VolumeBackup, String>,
     },
-    /// An operator gives up all replaced data that is in no backup.
-    KeptDataDiscarded,
-    /// An operator gives up a pod's retained volumes, saved or not.
-    VolumesDiscarded {
-        /// The pod that has left them.
-        pod: SlotName,
-    },
     /// A member's ports were asked for their certificates.
     CertificatesSeen {
         /// The pod.
@@ -110,102 +98,21 @@ pub enum Event {
         /// The result.
         outcome: Outcome,
     },
-    /// An operator asks to restart a pod in place.
-    RestartAsked {
-        /// The pod.
-        pod: SlotName,
-    },
-    /// The same with `--force`: what executors report of the quorum counts too.
-    ForcedRestartAsked {
-        /// Which pod.
-        pod: SlotName,
-    },
-    /// An operator asks to replace a pod's member. `replacement::validate` has allowed it.
-    ReplaceAsked {
-        /// The pod.
-        pod: SlotName,
-        /// Where to, and who leaves first.
-        how: ReplaceOptions,
-    },
-    /// An operator cancels a replacement. `replacement::validate_cancel` has allowed it.
-    ReplaceCanceled {
-        /// The pod.
-        pod: SlotName,
-    },
-    /// An operator says that a host is gone for good. `agents::judge_gone` has allowed it.
-    AgentGone {
-        /// The agent's host name or address.
-        host: Hostname,
-    },
-    /// An operator drains an agent. `agents::judge_drain` has allowed it.
-    AgentDrained {
-        /// The agent's host name or address.
-        host: Hostname,
+    /// An operator's command, which [`Command::judge`] has accepted.
+    Command {
+        /// The command.
+        command: Command,
         /// The operator.
         by: String,
-    },
-    /// An operator asks to pause a pod. `pause::judge` has allowed it.
-    PauseAsked {
-        /// The pod.
-        pod: SlotName,
-        /// The operator.
-        by: String,
-    },
-    /// An operator asks to resume a paused pod.
-    ResumeAsked {
-        /// The pod.
-        pod: SlotName,
-    },
-    /// An operator sends a command to a plan. It was judged and allowed.
-    PlanCommand(PlanCommand),
-    /// An operator asks to defragment databases. `defragment::judge` has allowed it.
-    MaintenanceAsked(MaintenanceRequest),
-    /// An operator asks to remove the whole service.
-    UninstallAsked {
-        /// The operator.
-        by: String,
-        /// Whether lost agents are not waited for.
-        skip_lost_agents: bool,
     },
     /// Mesos has removed the framework.
     FrameworkRemoved,
-    /// The target has changed. The new one was allowed and stored.
-    TargetChanged {
-        /// The id under which the target is stored.
-        id: TargetId,
-        /// The new target.
-        target: Box<Target>,
-        /// What `update cancel` returns to from then on.
-        previous: PreviousTargets,
-    },
     /// A complete, checked snapshot is on the scheduler's disk.
     SnapshotTaken(SnapshotTaken),
     /// A backup is to be verified.
     VerificationAsked(Verification),
     /// Nobody waits for the verification with this task any more.
     VerificationEnded(TaskId),
-    /// An operator wants the data of a backup.
-    RestoreAsked {
-        /// Its id.
-        backup: String,
-        /// Whether the present data may be deleted where a volume cannot hold both.
-        deletes_old: bool,
-        /// Whether the restore goes on if the present data cannot be saved.
-        without_saving: bool,
-        /// Pods that never come back, as the operator says.
-        fenced: Vec<SlotName>,
-        /// The operator.
-        by: String,
-    },
-    /// An operator wants the cluster to begin anew with the data of this pod.
-    ReseedAsked {
-        /// The pod.
-        pod: SlotName,
-        /// Pods that never come back, as the operator says.
-        fenced: Vec<SlotName>,
-        /// The operator.
-        by: String,
-    },
     /// The backup can be restored now.
     RestorePrepared {
         /// The restore, named by the time of its request.

@@ -1,5 +1,6 @@
 //! Agents without the ports that members need: what is said of them, and what helps.
 
+use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::{PortRange, ReservedPorts};
 use etcd_planner::model::state::TargetId;
 
@@ -135,11 +136,13 @@ fn other_ports_place_the_member() {
     }
     let mut target = model.target.clone();
     (target.needs.client_port, target.needs.peer_port) = (31001, 31002);
-    let changed = Event::TargetChanged {
+    let changed = Command::ChangeTarget {
         previous: Default::default(),
         id: TargetId("t2".into()),
         target: Box::new(target),
-    };
+        from: None,
+    }
+    .by("alice");
     model.apply(changed, T0);
     assert_eq!(
         places(&decide(&model, T0)),

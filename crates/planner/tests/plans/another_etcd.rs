@@ -1,6 +1,7 @@
 //! What has to be before the first member gets another etcd, and who gets which.
 
 use etcd_launch::{Phase, PodGeneration, Report};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::effect::{Effect, EffectId, InFlight, Outcome};
 use etcd_planner::model::programs::{EtcdVersion, Programs};
 use etcd_planner::model::state::{SnapshotTaken, Update, UpdateAttempt};
@@ -31,11 +32,13 @@ fn wanting(version: &str, running: [&str; 3]) -> Model {
     target.program = etcd(version);
     let id = TargetId("t2".into());
     model.apply(
-        Event::TargetChanged {
+        Command::ChangeTarget {
             id,
             target,
             previous: Default::default(),
-        },
+            from: None,
+        }
+        .by("alice"),
         NOW,
     );
     settle(&mut model);

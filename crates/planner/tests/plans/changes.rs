@@ -1,6 +1,7 @@
 //! What the plans show that change what runs: update, rolling restart, decommission.
 
 use etcd_launch::TrialVerdict;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::Trial;
 use etcd_planner::model::state::{FailureCause, FailureOutcome};
@@ -35,11 +36,13 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
     target.update_strategy = update_strategy;
     let id = TargetId("t2".into());
     model.apply(
-        Event::TargetChanged {
+        Command::ChangeTarget {
             id,
             target,
             previous: Default::default(),
-        },
+            from: None,
+        }
+        .by("alice"),
         NOW,
     );
     settle(&mut model);
@@ -148,16 +151,18 @@ fn a_change_supersedes_the_last_one() {
         part: part(&["update"]),
         by: "alice".into(),
     };
-    model.apply(Event::PlanCommand(command), NOW);
+    model.apply(Event::from(command), NOW);
     let mut target = Box::new(model.target.clone());
     target.tuning.heartbeat_interval_ms = 200;
     let id = TargetId("t3".into());
     model.apply(
-        Event::TargetChanged {
+        Command::ChangeTarget {
             id,
             target,
             previous: Default::default(),
-        },
+            from: None,
+        }
+        .by("alice"),
         NOW,
     );
     check(
@@ -352,7 +357,7 @@ fn a_step_of_an_update_also_stands_for_the_member_that_leaves() {
         let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());
         let command = PlanCommand { verb, part, by };
         plan_commands::judge(&model, &command).unwrap();
-        model.apply(Event::PlanCommand(command), NOW);
+        model.apply(Event::from(command), NOW);
         assert!(!has_failed(&model), "{verb:?}");
     }
 }
@@ -372,7 +377,7 @@ fn a_paused_step_of_an_update_also_holds_the_member_that_leaves() {
     assert!(is_updated(&model));
     let (part, by) = (part(&["update", "agents", "etcd-1"]), "alice".into());
     let verb = PlanVerb::Interrupt;
-    model.apply(Event::PlanCommand(PlanCommand { verb, part, by }), NOW);
+    model.apply(Event::from(PlanCommand { verb, part, by }), NOW);
     assert!(!is_updated(&model));
 }
 
@@ -443,11 +448,13 @@ fn members_that_are_not_wanted_leave_the_last_first() {
         target.members = 1;
         let id = TargetId("t2".into());
         model.apply(
-            Event::TargetChanged {
+            Command::ChangeTarget {
                 id,
                 target,
                 previous: Default::default(),
-            },
+                from: None,
+            }
+            .by("alice"),
             NOW,
         );
         settle(&mut model);

@@ -2,6 +2,7 @@
 //! test noticing.
 
 use etcd_launch::SupersededIdentity;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::state::{Cluster, PlacementStage, StopCause};
@@ -36,7 +37,7 @@ fn effects(model: &mut Model, now: Timestamp) -> Vec<String> {
 fn a_voter_that_has_been_silent_for_ten_seconds_does_not_count() {
     let check = |age_ms: u64, expected: bool| {
         let mut model = healthy();
-        model.apply(Event::RestartAsked { pod: ONE }, NOW);
+        model.apply(Command::RestartPod { pod: ONE }.by("alice"), NOW);
         let at = Timestamp(NOW.0 - age_ms);
         model
             .seen_mut(SlotName::of(2))

@@ -6,6 +6,7 @@ use etcd_planner::changes::agents::{
 };
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{AgentFacts, Bundle};
 use etcd_planner::model::state::{
@@ -49,8 +50,15 @@ fn without_reservations(agent: u16) -> AgentFacts {
 }
 
 fn drain(run: &mut Run, agent: u16) {
-    let (host, by) = (host(agent), "alice".into());
-    run.model.apply(Event::AgentDrained { host, by }, run.now);
+    let (host, by) = (host(agent), "alice");
+    run.model.apply(
+        Command::DrainAgent {
+            host,
+            dry_run: false,
+        }
+        .by(by),
+        run.now,
+    );
     take_turn(run);
 }
 
@@ -84,8 +92,15 @@ fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
         place: NewPlace::InPlace,
         force: false,
     };
-    run.model
-        .apply(Event::ReplaceAsked { pod: ZERO, how }, run.now);
+    run.model.apply(
+        Command::ReplacePod {
+            pod: ZERO,
+            how,
+            dry_run: false,
+        }
+        .by("alice"),
+        run.now,
+    );
     let refused = judge_drain(&run.model, &host(0));
     let why = AgentRefusal::NotItsTurn(Cause::JoiningOrLeaving(ZERO));
     assert_eq!(refused, Err(why));
@@ -121,8 +136,8 @@ fn whether_a_host_may_be_deleted() {
     check(0, |run| drain(run, 0), Err(moves));
     check(7, |_| {}, Err(HostNeeded::NotListed(host(7))));
     let stop = |run: &mut Run| {
-        let (pod, by) = (ZERO, "alice".into());
-        run.model.apply(Event::PauseAsked { pod, by }, run.now);
+        let (pod, by) = (ZERO, "alice");
+        run.model.apply(Command::PausePod { pod }.by(by), run.now);
     };
     check(0, stop, Err(HostNeeded::HasStopped(ZERO)));
     let why = || "no offer is suitable".to_owned();
@@ -307,7 +322,7 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
         Ok(())
     );
     run.model
-        .apply(Event::ReplaceCanceled { pod: TWO }, run.now);
+        .apply(Command::CancelReplace { pod: TWO }.by("alice"), run.now);
     super::changes::drained(&mut run.model, TWO);
     let effects = plan(&run.model, &turn_at(run.now)).effects;
     let effects: Vec<String> = effects.iter().map(ToString::to_string).collect();
@@ -384,7 +399,6 @@ fn a_drained_host_gets_no_member_while_others_may_have_room() {
 
 #[test]
 fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
-    use etcd_planner::commands::judging::Command;
     let mut model = super::resizing::Run::new(|_| {}).model;
     let mut warned = Vec::new();
     for step in 0..6 {

@@ -4,6 +4,7 @@ use etcd_launch::health::{HealthReport, LinkState, PeerLinks};
 use etcd_launch::{FORMAT, PodGeneration};
 use etcd_planner::health::quorum;
 use etcd_planner::health::tolerance::tolerated_failures;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::state::VolumeFault;
 
 use super::resizing::Run;
@@ -136,10 +137,11 @@ fn an_uninstall_leaves_an_unwritable_volume() {
         .edit_fault()
         .replace(VolumeFault::Unwritable);
     run.model.apply(
-        Event::UninstallAsked {
-            by: "alice".into(),
+        Command::Uninstall {
             skip_lost_agents: false,
-        },
+            service: "etcd".into(),
+        }
+        .by("alice"),
         run.now,
     );
     let left = run.decides().state.uninstall().unwrap().left_behind.clone();

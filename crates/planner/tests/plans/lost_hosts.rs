@@ -3,6 +3,7 @@
 use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::health::assess;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{
     AgentFacts, Bundle, Offer, OfferId, PortRange, ReservedBundle, ReservedFor,
@@ -233,7 +234,12 @@ fn kept_volumes_on_all_free_agents_are_named() {
         place: NewPlace::Elsewhere,
         force: false,
     };
-    let asked = Event::ReplaceAsked { pod: TWO, how };
+    let asked = Command::ReplacePod {
+        pod: TWO,
+        how,
+        dry_run: false,
+    }
+    .by("alice");
     healthy.model.apply(asked, healthy.now);
     let remedy = "run `plan resume decommission etcd-";
     let why = told(&mut healthy);
@@ -284,7 +290,11 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     assert_eq!(refused, Err(AgentRefusal::NothingThere(unknown)));
     silence(&mut run, TWO);
     assert_eq!(agents::judge_gone(&run.model, &host(TWO)), Ok(vec![TWO]));
-    let gone = Event::AgentGone { host: host(TWO) };
+    let gone = Command::AgentGone {
+        host: host(TWO),
+        dry_run: false,
+    }
+    .by("alice");
     run.model.apply(gone, run.now);
     take_turn(&mut run);
     assert!(run.model.state.slots()[TWO].placement().is_some());
@@ -307,7 +317,11 @@ fn a_place_is_given_up_once_mesos_has_lost_its_agent() {
     for (agents, is_kept) in [(0..3, true), (0..2, false)] {
         let agents = agents.map(facts).collect();
         run.model.apply(Event::Agents(agents), run.now);
-        let gone = Event::AgentGone { host: host(TWO) };
+        let gone = Command::AgentGone {
+            host: host(TWO),
+            dry_run: false,
+        }
+        .by("alice");
         run.model.apply(gone, run.now);
         take_turn(&mut run);
         let place = run.model.state.slots()[TWO].placement();
@@ -334,7 +348,11 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     let judge = |run: &Run| restore::judge_member(&run.model, SlotName::of(0), &[]);
     assert!(judge(&run).is_err());
     for pod in lost {
-        let gone = Event::AgentGone { host: host(pod) };
+        let gone = Command::AgentGone {
+            host: host(pod),
+            dry_run: false,
+        }
+        .by("alice");
         run.model.apply(gone, run.now);
     }
     let decision = plan(&run.model, &turn_at(run.now));
@@ -347,10 +365,10 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
         launches.filter(|launch| launch.end.is_some()).count()
     };
     assert_eq!((judge(&run), ended(&run)), (Ok(()), 0));
-    let (pod, by) = (SlotName::of(0), "alice".into());
+    let (pod, by) = (SlotName::of(0), "alice");
     let fenced = Vec::new();
     run.model
-        .apply(Event::ReseedAsked { pod, fenced, by }, run.now);
+        .apply(Command::Reseed { pod, fenced }.by(by), run.now);
     assert_eq!(ended(&run), 0, "no member has stopped yet");
     take_turn(&mut run);
     run.model.apply(Event::Tick, run.now);
@@ -365,8 +383,15 @@ fn an_agent_is_emptied() {
         let known = (0..agents).map(facts).collect();
         run.model.apply(Event::Agents(known), run.now);
         let judged = agents::judge_drain(&run.model, &host(TWO)).unwrap();
-        let (host, by) = (host(TWO), "alice".into());
-        run.model.apply(Event::AgentDrained { host, by }, run.now);
+        let (host, by) = (host(TWO), "alice");
+        run.model.apply(
+            Command::DrainAgent {
+                host,
+                dry_run: false,
+            }
+            .by(by),
+            run.now,
+        );
         take_turn(&mut run);
         let is_paused = |run: &Run| run.model.state.slots()[TWO].paused().is_some();
         let at_once = is_paused(&run);
@@ -418,7 +443,7 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
         let is_taken = plan_commands::judge(&model, &command).is_ok();
         assert_eq!(advice.contains("`plan resume"), is_taken, "{advice}");
         assert_eq!(is_taken, expected);
-        model.apply(Event::PlanCommand(command), NOW);
+        model.apply(Event::from(command), NOW);
         assert_eq!(model.state.left_volumes()[0].is_unowned(), expected);
     }
 }

@@ -2,8 +2,8 @@
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::{ClusterId, SlotName};
-use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, SaveError};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::programs::ExecutorProgram;
@@ -381,11 +381,13 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
     target.program.executor = Some(ExecutorProgram { sha256, uri });
     let (id, previous) = (TargetId("other".into()), Default::default());
     model.apply(
-        Event::TargetChanged {
+        Command::ChangeTarget {
             id,
             target,
             previous,
-        },
+            from: None,
+        }
+        .by("alice"),
         hosts.run.now,
     );
 

@@ -311,7 +311,7 @@ fn check(mut model: Model, told: &str, expected: &str) {
             by: "alice".into(),
         };
         match plan_commands::judge(&model, &command) {
-            Ok(()) => model.apply(Event::PlanCommand(command), NOW),
+            Ok(()) => model.apply(Event::from(command), NOW),
             Err(refusal) => writeln!(found, "{line}: {refusal}").unwrap(),
         }
     }
@@ -736,7 +736,7 @@ fn to_stop_a_complete_plan_stops_no_member() {
             by: "alice".into(),
         };
         if plan_commands::judge(&model, &command).is_ok() {
-            model.apply(Event::PlanCommand(command), NOW);
+            model.apply(Event::from(command), NOW);
         }
         assert_eq!(model.state.slots(), &before, "{plan}");
     }

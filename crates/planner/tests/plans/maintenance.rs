@@ -4,6 +4,7 @@ mod history;
 
 use etcd_planner::Effect;
 use etcd_planner::changes::defragment::judge;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{Initiator, MaintenanceRequest, Paused, ReplaceMethod};
@@ -49,7 +50,7 @@ impl Cared {
             by: "alice".into(),
         };
         judge(&self.model, &request).unwrap();
-        self.model.apply(Event::MaintenanceAsked(request), self.now);
+        self.model.apply(Event::from(request), self.now);
     }
 
     pub(super) fn tell(&mut self, told: &str) {
@@ -60,7 +61,7 @@ impl Cared {
             by: "alice".into(),
         };
         plan_commands::judge(&self.model, &command).unwrap();
-        self.model.apply(Event::PlanCommand(command), self.now);
+        self.model.apply(Event::from(command), self.now);
     }
 
     /// Every member answers now, with this changed about its last answer.
@@ -231,11 +232,13 @@ fn what_comes_first() {
             target.tuning.heartbeat_interval_ms = 150;
             let id = TargetId("t2".into());
             cared.model.apply(
-                Event::TargetChanged {
+                Command::ChangeTarget {
                     id,
                     target,
                     previous: Default::default(),
-                },
+                    from: None,
+                }
+                .by("alice"),
                 NOW,
             );
         },
@@ -273,7 +276,11 @@ fn what_comes_first() {
         others,
     );
     check(
-        |cared| cared.model.apply(Event::RestartAsked { pod }, NOW),
+        |cared| {
+            cared
+                .model
+                .apply(Command::RestartPod { pod }.by("alice"), NOW)
+        },
         others,
     );
     check(
@@ -304,7 +311,9 @@ fn what_waits_for_it() {
     let mut cared = Cared::asked();
     cared.turn();
     for pod in [0, 1, 2].map(SlotName::of) {
-        cared.model.apply(Event::RestartAsked { pod }, NOW);
+        cared
+            .model
+            .apply(Command::RestartPod { pod }.by("alice"), NOW);
     }
     cared.check(
         "etcd-0: one_at_a_time
@@ -376,7 +385,9 @@ fn what_was_given_up_may_go_on() {
     cared.turn();
     cared.failed();
     let pod = SlotName::of(2);
-    cared.model.apply(Event::RestartAsked { pod }, cared.now);
+    cared
+        .model
+        .apply(Command::RestartPod { pod }.by("alice"), cared.now);
     let said = cared.turn();
     assert!(said.contains("etcd-2: one_at_a_time"), "{said}");
     cared.wait(1);
@@ -392,11 +403,13 @@ fn a_smaller_quota_waits_for_a_smaller_database() {
     target.tuning.quota_backend_bytes = 128 * MIB;
     let id = TargetId("t2".into());
     cared.model.apply(
-        Event::TargetChanged {
+        Command::ChangeTarget {
             id,
             target,
             previous: Default::default(),
-        },
+            from: None,
+        }
+        .by("alice"),
         NOW,
     );
     changes::taken_by_all(&mut cared.model);

@@ -3,6 +3,7 @@
 use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::{TaskSeen, TaskState};
 use etcd_planner::model::offer::{AgentFacts, Domain};
@@ -175,7 +176,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let mut reseeded = model.clone();
     reseeded.see(SlotName::of(0), |seen| seen.set_probe(None));
     let (pod, fenced, by) = (SlotName::of(1), Vec::new(), String::new());
-    reseeded.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
+    reseeded.apply(Command::Reseed { pod, fenced }.by(by), NOW);
     let state = plan(&reseeded, &turn_at(NOW)).state;
     let sources = state
         .restore()

@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_conditions::Code;
 use etcd_planner::Effect;
 use etcd_planner::model::adoption::TaskFound;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::TaskEnd;
@@ -160,10 +161,11 @@ fn the_hold_ends_with_the_task_and_with_an_uninstall() {
     assert_eq!(verdict(&run), Neither);
 
     let mut run = held();
-    let uninstall = Event::UninstallAsked {
-        by: "alice".into(),
+    let uninstall = Command::Uninstall {
         skip_lost_agents: false,
-    };
+        service: "etcd".into(),
+    }
+    .by("alice");
     run.model.apply(uninstall, run.now);
     assert_eq!(verdict(&run), Killed);
 }

@@ -95,10 +95,14 @@ fn only_a_correcting_update_or_a_replacement_stops_it() {
         ),
         (
             |service| {
-                service.apply(Event::ReplaceAsked {
-                    pod: ONE,
-                    how: Default::default(),
-                })
+                service.apply(
+                    Command::ReplacePod {
+                        pod: ONE,
+                        how: Default::default(),
+                        dry_run: false,
+                    }
+                    .by("alice"),
+                )
             },
             true,
         ),

@@ -7,6 +7,7 @@ use etcd_launch::ClusterId;
 use etcd_planner::Effect;
 use etcd_planner::changes::volumes::save;
 use etcd_planner::model::adoption::TaskFound;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::TaskEnd;
@@ -180,10 +181,11 @@ fn the_hold_ends_with_the_tasks_and_with_an_uninstall() {
 
     let mut run = with_stray(false);
     observe(&mut run, later());
-    let uninstall = Event::UninstallAsked {
-        by: "alice".into(),
+    let uninstall = Command::Uninstall {
         skip_lost_agents: false,
-    };
+        service: "etcd".into(),
+    }
+    .by("alice");
     run.model.apply(uninstall, run.now);
     assert!(kills_and_launches(&mut run).0);
 }

@@ -1,5 +1,6 @@
 //! Members leave agents that Mesos wants to be empty, and come back.
 
+use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::model::state::ReplaceCause;
 
@@ -51,7 +52,7 @@ fn a_member_that_cannot_move_stops_for_the_window() {
         model: run.model.clone(),
         ..run
     };
-    let asked = Event::ResumeAsked { pod: TWO };
+    let asked = Command::ResumePod { pod: TWO }.by("alice");
     resumed.model.apply(asked, resumed.now);
     schedule(&mut resumed, 3, 1, Some(from));
     assert_eq!(paused(&resumed), [0; 0]);
@@ -105,7 +106,8 @@ fn nothing_restarts_on_a_deactivated_agent() {
     let mut known: Vec<AgentFacts> = (0..3).map(facts).collect();
     known[2].is_deactivated = true;
     run.model.apply(Event::Agents(known), run.now);
-    run.model.apply(Event::RestartAsked { pod: TWO }, run.now);
+    run.model
+        .apply(Command::RestartPod { pod: TWO }.by("alice"), run.now);
     let decision = plan(&run.model, &turn_at(run.now));
     assert_eq!(decision.waiting[&TWO].code(), "agent_deactivated");
     let kills = decision.effects.iter().map(ToString::to_string);

@@ -1,6 +1,7 @@
 //! The quorum guard's decision about removals, and the drain before them.
 
 use etcd_planner::Effect;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::state::{NewPlace, ReplaceOptions, SlotFields};
 
 use super::ticking::{ONE, Service, Sources, answer_of, refused};
@@ -126,9 +127,16 @@ fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
         place: NewPlace::InPlace,
         force: false,
     };
-    service.apply(Event::ReplaceAsked { pod: ONE, how });
+    service.apply(
+        Command::ReplacePod {
+            pod: ONE,
+            how,
+            dry_run: false,
+        }
+        .by("alice"),
+    );
     service.pass(1, |_, _| {});
-    service.apply(Event::ReplaceCanceled { pod: ONE });
+    service.apply(Command::CancelReplace { pod: ONE }.by("alice"));
     assert_eq!(service.count("kill"), 1);
     let recovery = plans(&service.model, &BTreeMap::new())
         .into_iter()

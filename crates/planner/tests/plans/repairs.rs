@@ -73,7 +73,14 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
                         force: false,
                     };
                     service.pass(6, |_, _| {});
-                    service.apply(Event::ReplaceAsked { pod: ONE, how });
+                    service.apply(
+                        Command::ReplacePod {
+                            pod: ONE,
+                            how,
+                            dry_run: false,
+                        }
+                        .by("alice"),
+                    );
                     service.pass(1, |_, _| {});
                 },
                 1,
@@ -82,12 +89,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
         (
             planned(Operation::Pause),
             by(
-                |service| {
-                    service.apply(Event::PauseAsked {
-                        pod: ONE,
-                        by: "alice".into(),
-                    })
-                },
+                |service| service.apply(Command::PausePod { pod: ONE }.by("alice")),
                 1,
             ),
         ),
@@ -254,7 +256,7 @@ fn agent(number: u16) -> AgentFacts {
 }
 
 fn maintenance(pod: Option<SlotName>, keep_revisions: Option<u64>) -> Event {
-    Event::MaintenanceAsked(MaintenanceRequest {
+    Event::from(MaintenanceRequest {
         pod,
         keep_revisions,
         by: "alice".into(),
@@ -399,7 +401,7 @@ fn no_force_stops_a_member_that_could_not_start_again() {
 #[test]
 fn a_task_that_does_not_stop_holds_up_no_other_restart() {
     let mut service = Service::healthy(5);
-    service.apply(Event::RestartAsked { pod: ONE });
+    service.apply(Command::RestartPod { pod: ONE }.by("alice"));
     service.pass(70, only(ONE, hangs));
     ask(
         &mut service,
@@ -425,7 +427,14 @@ fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let how = etcd_planner::model::state::ReplaceOptions::default();
     service.report(ONE, crashed(2));
     service.pass(11, |_, sources| refused(sources));
-    service.apply(Event::ReplaceAsked { pod: ONE, how });
+    service.apply(
+        Command::ReplacePod {
+            pod: ONE,
+            how,
+            dry_run: false,
+        }
+        .by("alice"),
+    );
     let is_killed = |service: &Service| {
         service
             .effects
@@ -449,14 +458,21 @@ fn a_failing_member_that_does_not_stop_is_removed() {
         let hangs = || only(ONE, |sources| answer_of(sources).linearizable = false);
         service.pass(11, hangs());
         if was_restarted {
-            service.apply(Event::RestartAsked { pod: ONE });
+            service.apply(Command::RestartPod { pod: ONE }.by("alice"));
             service.pass(2, hangs());
         }
         let how = ReplaceOptions {
             place,
             ..ReplaceOptions::default()
         };
-        service.apply(Event::ReplaceAsked { pod: ONE, how });
+        service.apply(
+            Command::ReplacePod {
+                pod: ONE,
+                how,
+                dry_run: false,
+            }
+            .by("alice"),
+        );
         service.pass(15, hangs());
         assert!(service.count("remove-member") > 0, "{place:?}");
         let kept = service
@@ -548,10 +564,14 @@ fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves(
         seen.task.as_mut().unwrap().state = TaskState::Unreachable
     });
     service.pass(6, |_, _| {});
-    service.apply(Event::ReplaceAsked {
-        pod: ONE,
-        how: ReplaceOptions::default(),
-    });
+    service.apply(
+        Command::ReplacePod {
+            pod: ONE,
+            how: ReplaceOptions::default(),
+            dry_run: false,
+        }
+        .by("alice"),
+    );
     service.pass(5, |_, _| {});
     assert!(service.count("remove-member") > 0);
 }

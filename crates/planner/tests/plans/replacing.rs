@@ -81,7 +81,15 @@ fn turn(model: &mut Model, pod: SlotName, second: u64) -> (Vec<String>, String) 
 
 fn replace(model: &mut Model, pod: SlotName, how: ReplaceOptions) {
     replacement::validate(&assess(model), pod, how, ReplaceCause::Operator).unwrap();
-    model.apply(Event::ReplaceAsked { pod, how }, NOW);
+    model.apply(
+        Command::ReplacePod {
+            pod,
+            how,
+            dry_run: false,
+        }
+        .by("alice"),
+        NOW,
+    );
 }
 
 /// Constraints rule every other agent out, so nothing is waited for.
@@ -179,7 +187,7 @@ fn the_only_voter_needs_another_agent() {
 fn what_would_cost_quorum() {
     let mut model = healthy(3, 3);
     let by = "alice".to_owned();
-    model.apply(Event::PauseAsked { pod: ZERO, by }, NOW);
+    model.apply(Command::PausePod { pod: ZERO }.by(by), NOW);
     let expected = "the cluster would lose quorum (1 of 3 voters left, 2 needed). Resume \
                     etcd-0 first";
     let said = |refusal: &dyn std::error::Error| refusal.to_string();
@@ -195,7 +203,7 @@ fn what_would_cost_quorum() {
     assert!(said(&refusal).contains("`debug pod resume etcd-0`"));
 
     let mut model = healthy(3, 3);
-    model.apply(Event::RestartAsked { pod: ZERO }, NOW);
+    model.apply(Command::RestartPod { pod: ZERO }.by("alice"), NOW);
     let (effects, _) = turn(&mut model, ZERO, 0);
     assert!(effects.contains(&"move leader from etcd-0 to 3".to_owned()));
     turn(&mut model, ZERO, 5);
@@ -227,7 +235,7 @@ fn what_would_cost_quorum() {
 fn it_can_be_taken_back_until_the_old_member_is_removed() {
     let canceled = |model: &mut Model| {
         replacement::validate_cancel(&assess(model), TWO).unwrap();
-        model.apply(Event::ReplaceCanceled { pod: TWO }, at(1));
+        model.apply(Command::CancelReplace { pod: TWO }.by("alice"), at(1));
         let pod = &model.state.slots()[TWO];
         assert_eq!(
             (pod.replacement().request(), pod.replacement().method()),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use etcd_planner::Effect;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{
     OperationStatus, OperationVerdict, TaskStatus, TaskVerdict,
 };
@@ -61,11 +62,13 @@ impl Run {
         let mut target = Box::new(self.model.target.clone());
         change(&mut target);
         let id = TargetId(format!("{}+", self.model.target_id.0));
-        let event = Event::TargetChanged {
+        let event = Command::ChangeTarget {
             id,
             target,
             previous: Default::default(),
-        };
+            from: None,
+        }
+        .by("alice");
         self.model.apply(event, self.now);
     }
 

@@ -154,7 +154,7 @@ fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
             .unread(),
     );
     let plan = PlanName::Decommission;
-    let resume = Event::PlanCommand(PlanCommand {
+    let resume = Event::from(PlanCommand {
         verb: PlanVerb::Continue,
         part: PlanPart::plan(plan),
         by: "alice".into(),
@@ -162,7 +162,7 @@ fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
     for (command, is_destroyed) in [
         (Event::Tick, false),
         (resume, false),
-        (Event::VolumesDiscarded { pod: former }, true),
+        (Command::DiscardVolumes { pod: former }.by("alice"), true),
     ] {
         run.model.apply(command, NOW);
         run.model

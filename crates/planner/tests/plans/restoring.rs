@@ -8,6 +8,7 @@ use etcd_launch::{
 };
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::{self, RestoreRefusal};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
@@ -68,9 +69,9 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     {
         task.state = TaskState::Running;
     }
-    let (pod, by) = (SlotName::of(0), "alice".into());
+    let (pod, by) = (SlotName::of(0), "alice");
     let fenced = fenced.to_vec();
-    after.apply(Event::ReseedAsked { pod, fenced, by }, NOW);
+    after.apply(Command::Reseed { pod, fenced }.by(by), NOW);
     let running = |model: &Model| {
         let launches = model.state.slots().values().filter_map(|it| it.launch());
         launches.filter(|launch| launch.end.is_none()).count()
@@ -160,13 +161,13 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
 }
 
 pub(super) fn asked(backup: &str) -> Event {
-    Event::RestoreAsked {
+    Command::Restore {
         backup: backup.into(),
         deletes_old: false,
         without_saving: false,
         fenced: Vec::new(),
-        by: "alice".into(),
     }
+    .by("alice")
 }
 
 /// Backup 1, asked for at this time.
@@ -313,7 +314,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
         part: PlanPart::plan(PlanName::Restore),
         by: "alice".into(),
     };
-    run.model.apply(Event::PlanCommand(command), NOW);
+    run.model.apply(Event::from(command), NOW);
     let restore = run.model.state.restore().unwrap();
     let Some(RestoreSource::Rollback(MemberData { slot, identity })) = restore.source()
     else {
@@ -375,7 +376,7 @@ fn to_stop_a_restore_never_stops_a_formed_cluster() {
         let judged = plan_commands::judge(&model, &command);
         assert_eq!(judged.is_ok(), can_stop, "{stage:?}");
         // Also if the command was judged before.
-        model.apply(Event::PlanCommand(command), NOW);
+        model.apply(Event::from(command), NOW);
         assert_eq!(model.state.restore().is_some(), is_known, "{stage:?}");
         let decision = plan(&model, &turn_at(NOW));
         let kills = |effect: &Effect| matches!(effect, Effect::Kill { .. });

@@ -2,6 +2,7 @@
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
 use etcd_planner::model::state::{
@@ -40,13 +41,13 @@ impl Run {
         let mut run = Run::new(|_| {});
         (0..3).for_each(|pod| run.report_disk(pod, 1 << 40, 0));
         change(&mut run.model);
-        let asked = Event::RestoreAsked {
+        let asked = Command::Restore {
             backup: "1".into(),
             deletes_old: false,
             without_saving: false,
             fenced: Vec::new(),
-            by: "alice".into(),
-        };
+        }
+        .by("alice");
         run.model.apply(asked, NOW);
         run
     }
@@ -322,9 +323,10 @@ fn no_other_plan_stops_a_member_that_stages() {
     let mut run = Run::restoring(MB, |_| {});
     drop(run.decides());
     run.model.apply(
-        Event::RestartAsked {
+        Command::RestartPod {
             pod: SlotName::of(1),
-        },
+        }
+        .by("alice"),
         NOW,
     );
     assert_eq!(
@@ -464,7 +466,8 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
         })
     });
     assert!(run.decides().state.left_volumes()[0].awaits_replacement());
-    run.model.apply(Event::KeptDataDiscarded, run.now);
+    run.model
+        .apply(Command::DiscardKeptData.by("alice"), run.now);
     assert!(run.decides().state.left_volumes()[0].is_unowned());
 }
 

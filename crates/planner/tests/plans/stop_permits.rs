@@ -1,5 +1,6 @@
 //! What the quorum guard waits for although the quorum would allow a stop, and what it does not wait for.
 
+use etcd_planner::model::command::Command;
 use etcd_planner::model::state::StopCause;
 
 use super::ticking::{ONE, Service, only, refused};
@@ -10,9 +11,9 @@ const TWO: SlotName = SlotName::of(2);
 /// Why a restart waits in the next pass.
 fn restart(service: &mut Service, is_forced: bool) -> String {
     service.apply(if is_forced {
-        Event::ForcedRestartAsked { pod: ONE }
+        Command::ForceRestartPod { pod: ONE }.by("alice")
     } else {
-        Event::RestartAsked { pod: ONE }
+        Command::RestartPod { pod: ONE }.by("alice")
     });
     plan(&service.model, &turn_at(service.now)).waiting[&ONE]
         .code()

@@ -14,7 +14,7 @@ fn a_restore_that_was_stopped_is_an_error() {
     (0..3).for_each(|pod| run.ends(pod));
     drop(run.decides());
     let stop = || {
-        Event::PlanCommand(PlanCommand {
+        Event::from(PlanCommand {
             verb: PlanVerb::Stop,
             part: PlanPart::plan(PlanName::Restore),
             by: by(),

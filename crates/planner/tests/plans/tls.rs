@@ -1,6 +1,7 @@
 //! TLS is switched, and authorities are exchanged, one member and one stage at a time.
 
 use etcd_launch::TlsStage::{self, Off, On, Peers, Prepared};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 use etcd_planner::model::state::{
     RollingRestart, Rotation, RotationStage, Update, UpdateAttempt,
@@ -18,11 +19,13 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
     target.tls = goal;
     let id = TargetId("t2".into());
     model.apply(
-        Event::TargetChanged {
+        Command::ChangeTarget {
             id,
             target,
             previous: Default::default(),
-        },
+            from: None,
+        }
+        .by("alice"),
         NOW,
     );
     for (pod, stage) in model.state.edit_slots().values_mut().zip(stages) {

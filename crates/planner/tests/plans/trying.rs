@@ -176,7 +176,7 @@ fn an_operator_can_go_on_without_an_etcd_that_only_the_fetcher_gets() {
         by: "alice".into(),
     };
     etcd_planner::commands::plan_commands::judge(&model, &command).unwrap();
-    model.apply(Event::PlanCommand(command), later(1));
+    model.apply(Event::from(command), later(1));
     assert!(!turn(&mut model, later(2)).contains("trying_options"));
 }
 
@@ -213,7 +213,7 @@ fn the_approval_of_a_canary_waives_no_trial() {
         part: PlanPart::plan(PlanName::Update),
         by: "alice".into(),
     };
-    model.apply(Event::PlanCommand(command), NOW);
+    model.apply(Event::from(command), NOW);
     assert_eq!(turn(&mut model, later(1)), "waits for trying_options");
 }
 
@@ -229,7 +229,7 @@ fn a_retry_runs_a_new_trial_at_once() {
         part: PlanPart::plan(PlanName::Update),
         by: "alice".into(),
     };
-    model.apply(Event::PlanCommand(command), later(2));
+    model.apply(Event::from(command), later(2));
     assert_eq!(
         turn(&mut model, later(2)),
         "try etcd-1 t2/0, waits for trying_options"

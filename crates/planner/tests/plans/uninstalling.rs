@@ -1,6 +1,7 @@
 //! The removal of the whole service.
 
 use etcd_planner::Effect;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::state::Slots;
 
 use super::maintenance::Cared;
@@ -8,11 +9,12 @@ use super::*;
 
 fn asked(skip_lost_agents: bool) -> Cared {
     let mut cared = Cared::of(3);
-    let by = "alice".into();
-    let event = Event::UninstallAsked {
-        by,
+    let by = "alice";
+    let event = Command::Uninstall {
         skip_lost_agents,
-    };
+        service: "etcd".into(),
+    }
+    .by(by);
     cared.model.apply(event, cared.now);
     cared
 }

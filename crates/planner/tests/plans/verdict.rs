@@ -5,6 +5,7 @@ use etcd_launch::Phase;
 use etcd_launch::health::{Diagnostics, ProcessState};
 use etcd_planner::Effect;
 use etcd_planner::health::{member_status, quorum};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::member_status::{MemberStatus, Operation, Symptom};
 use etcd_planner::model::observation::Observation;
@@ -384,7 +385,7 @@ fn no_member_is_stopped_that_would_get_no_certificates_because_of_a_clock() {
         *clock -= 600_000;
     };
     service.pass(1, behind);
-    service.apply(Event::RestartAsked { pod: ONE });
+    service.apply(Command::RestartPod { pod: ONE }.by("alice"));
     service.pass(20, behind);
     service.assert_next_step(
         Code::ClockSkew,
@@ -514,10 +515,7 @@ fn disabled_authentication_is_repaired_while_a_voter_is_down() {
 fn a_paused_pod_does_not_suspend_the_deadline_of_authentication() {
     let mut service = Service::healthy(3);
     with_mutual_tls(&mut service);
-    service.apply(Event::PauseAsked {
-        pod: ONE,
-        by: "alice".into(),
-    });
+    service.apply(Command::PausePod { pod: ONE }.by("alice"));
     service.slot(ONE).edit_launch().as_mut().unwrap().paused = true;
     service.model.target.authentication = true;
     service.pass(70, only(ONE, refused));

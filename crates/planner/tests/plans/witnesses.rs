@@ -6,6 +6,7 @@ use etcd_conditions::{Action, Code};
 use etcd_launch::health::{LinkState, ProcessState};
 use etcd_planner::changes::replacement;
 use etcd_planner::health::{assess, member_status};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
@@ -69,7 +70,14 @@ fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
     let how = ReplaceOptions::default();
     replacement::validate(&assess(&service.model), ONE, how, ReplaceCause::Operator)
         .unwrap();
-    service.apply(Event::ReplaceAsked { pod: ONE, how });
+    service.apply(
+        Command::ReplacePod {
+            pod: ONE,
+            how,
+            dry_run: false,
+        }
+        .by("alice"),
+    );
     service.pass(3, only(ONE, serves_only_executor));
     assert_eq!(service.count("kill"), 1);
 }
@@ -376,7 +384,7 @@ fn status_says_why_the_timer_stands_still() {
         ),
         (
             |service| {
-                service.apply(Event::PlanCommand(PlanCommand {
+                service.apply(Event::from(PlanCommand {
                     verb: PlanVerb::Interrupt,
                     part: PlanPart::plan(PlanName::Recovery),
                     by: "alice".to_owned(),
@@ -401,7 +409,7 @@ fn status_says_why_the_timer_stands_still() {
 
 fn request_maintenance(service: &mut Service, keep_revisions: Option<u64>) {
     let by = "alice".to_owned();
-    service.apply(Event::MaintenanceAsked(MaintenanceRequest {
+    service.apply(Event::from(MaintenanceRequest {
         pod: None,
         keep_revisions,
         by,

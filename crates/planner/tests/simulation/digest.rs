@@ -123,25 +123,7 @@ impl Digest {
 
     /// Counts an event if it is an operator's command.
     pub(crate) fn add_event(&mut self, event: &Event) {
-        if matches!(
-            event,
-            Event::RestartAsked { .. }
-                | Event::ForcedRestartAsked { .. }
-                | Event::ReplaceAsked { .. }
-                | Event::ReplaceCanceled { .. }
-                | Event::AgentGone { .. }
-                | Event::AgentDrained { .. }
-                | Event::PauseAsked { .. }
-                | Event::ResumeAsked { .. }
-                | Event::PlanCommand(_)
-                | Event::MaintenanceAsked(_)
-                | Event::UninstallAsked { .. }
-                | Event::TargetChanged { .. }
-                | Event::RestoreAsked { .. }
-                | Event::ReseedAsked { .. }
-                | Event::KeptDataDiscarded
-                | Event::VolumesDiscarded { .. }
-        ) {
+        if matches!(event, Event::Command { .. }) {
             self.add_command();
         }
     }

@@ -13,8 +13,8 @@ use chance::by_seed;
 use etcd_config::DeployStrategy;
 use etcd_config::DeployStrategy::Serial;
 use etcd_launch::TlsStage;
-use etcd_planner::Event;
 use etcd_planner::changes::rollout;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::state::TargetId;
 use world::{Change, Faults, HiddenFault, Lie, Row, Service, ViewFault, World};
 
@@ -711,11 +711,13 @@ fn rollouts_are_predicted() {
             target.tuning.heartbeat_interval_ms += by_seed(seed / 6, &[10, 0]);
             let id = TargetId("t2".into());
             world.model.apply(
-                Event::TargetChanged {
+                Command::ChangeTarget {
                     previous: Default::default(),
                     id,
                     target: Box::new(target),
-                },
+                    from: None,
+                }
+                .by("alice"),
                 world.now,
             );
             let predicted = rollout::predict(&world.model).members;

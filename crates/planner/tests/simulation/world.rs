@@ -15,6 +15,7 @@ use etcd_launch::{
 use etcd_planner::commands::plan_commands;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::health::{member_status, quorum};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::effect::{Operation, Outcome};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -808,7 +809,14 @@ impl World {
                 continue;
             }
             let command = match &event {
-                Event::PlanCommand(command) => Some(command.clone()),
+                Event::Command {
+                    command: Command::TellPlan { verb, part },
+                    by,
+                } => Some(PlanCommand {
+                    verb: *verb,
+                    part: part.clone(),
+                    by: by.clone(),
+                }),
                 Event::TaskStatus(status) => {
                     statuses.push(status.clone());
                     self.note_read_only(status);

@@ -458,7 +458,7 @@ pub(crate) async fn take(
         published.target.tls != target.tls,
     );
     let command = Command::ChangeTarget {
-        from: published.target_id.clone(),
+        from: Some(published.target_id.clone()),
         id,
         target,
         previous,

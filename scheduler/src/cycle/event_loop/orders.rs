@@ -6,6 +6,7 @@ use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, SaveError};
 use etcd_planner::commands::plan_commands;
 use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::plan_command::PlanCommand;
 use tokio::sync::oneshot;
 use tracing::info;
 
@@ -128,10 +129,16 @@ impl EventLoop {
         let (event, said) = self.accept(command, by)?;
         if !is_dry_run {
             match &event {
-                Event::ReplaceAsked { pod, .. } => {
+                Event::Command {
+                    command: Command::ReplacePod { pod, .. },
+                    ..
+                } => {
                     self.cancelled_replacements.remove(&pod.current());
                 }
-                Event::ReplaceCanceled { pod } => {
+                Event::Command {
+                    command: Command::CancelReplace { pod },
+                    ..
+                } => {
                     self.cancelled_replacements
                         .insert(pod.current(), by.clone());
                 }
@@ -174,19 +181,27 @@ impl EventLoop {
     /// Members that start for a command need certificates.
     fn open_for(&self, event: &Event) -> Result<(), CommandRefusal> {
         let certificates = &self.wiring.certificates;
-        let tls = match event {
-            Event::RestartAsked { .. }
-            | Event::ForcedRestartAsked { .. }
-            | Event::ReplaceAsked { .. }
-            | Event::PauseAsked { .. }
-            | Event::RestoreAsked { .. }
-            | Event::ReseedAsked { .. } => self.model.target.tls,
-            Event::TargetChanged { target, .. } => target.tls,
+        let Event::Command { command, by } = event else {
+            return Ok(());
+        };
+        let tls = match command {
+            Command::RestartPod { .. }
+            | Command::ForceRestartPod { .. }
+            | Command::ReplacePod { .. }
+            | Command::PausePod { .. }
+            | Command::Restore { .. }
+            | Command::Reseed { .. } => self.model.target.tls,
+            Command::ChangeTarget { target, .. } => target.tls,
             _ => TlsStage::Off,
         };
-        let next = match event {
-            Event::PlanCommand(command) => {
-                plan_commands::next_authorities(&self.model, command)
+        let next = match command {
+            Command::TellPlan { verb, part } => {
+                let command = PlanCommand {
+                    verb: *verb,
+                    part: part.clone(),
+                    by: by.clone(),
+                };
+                plan_commands::next_authorities(&self.model, &command)
             }
             _ if tls.has_certificates() && !certificates.are_open() => {
                 Some(self.model.state.authority().clone())

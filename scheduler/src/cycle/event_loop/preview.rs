@@ -56,7 +56,8 @@ mod tests {
         model.clock = now;
         let pod = SlotName::of(1);
         let first = |model: &Model| {
-            let reason = first_reason(model, Event::RestartAsked { pod }, pod);
+            let reason =
+                first_reason(model, Command::RestartPod { pod }.by("alice"), pod);
             reason.map(|reason| reason.code())
         };
         assert_eq!(first(&model), Some("stopping"));

@@ -4,7 +4,7 @@
 use std::sync::Mutex;
 
 use etcd_launch::TlsStage;
-use etcd_planner::Event;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::programs::Programs;
 use etcd_planner::model::state::{FailureCause, FailureOutcome, TargetId, UpdateFailure};
 
@@ -198,15 +198,17 @@ fn judge(model: &mut Model, command: Command) -> Result<(), CommandRefusal> {
     else {
         panic!("not asked for here: {command}");
     };
-    if from != model.target_id {
+    if from.is_some_and(|from| from != model.target_id) {
         return Err(CommandRefusal::OtherTarget(model.target_id.clone()));
     }
     model.apply(
-        Event::TargetChanged {
+        Command::ChangeTarget {
             id,
             target,
             previous,
-        },
+            from: None,
+        }
+        .by("alice"),
         samples::NOW,
     );
     Ok(())

@@ -26,7 +26,7 @@ fn obeying(mut model: Model) -> Service {
             };
             let judged = plan_commands::judge(&model, &command);
             if judged.is_ok() {
-                let event = etcd_planner::Event::PlanCommand(command);
+                let event = etcd_planner::Event::from(command);
                 model.apply(event, samples::NOW);
                 published.send_replace(Arc::new(samples::published(&model)));
             }

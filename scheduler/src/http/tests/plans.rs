@@ -92,7 +92,7 @@ async fn a_paused_plan_says_who_paused_it() {
         part: PlanPart::plan(PlanName::Recovery),
         by: "alice".into(),
     };
-    model.apply(etcd_planner::Event::PlanCommand(command), samples::NOW);
+    model.apply(etcd_planner::Event::from(command), samples::NOW);
     let plan = Service::of(&model).get("/v1/plans/recovery").await.json();
     assert_eq!(plan["status"], "WAITING");
     assert_eq!(

@@ -351,7 +351,14 @@ impl World {
             place: NewPlace::Elsewhere,
             force: false,
         };
-        self.inbox.push(Event::ReplaceAsked { pod, how });
+        self.inbox.push(
+            Command::ReplacePod {
+                pod,
+                how,
+                dry_run: false,
+            }
+            .by("alice"),
+        );
     }
 
     /// `update cancel`. Returns whether there was a change to roll back.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::ClusterId;
 use etcd_planner::Event;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::ReservationId;
 
 use super::World;
@@ -33,7 +34,10 @@ impl World {
     pub(super) fn note_discarded(&mut self, event: &Event) {
         let (state, copies) = (&self.model.state, &mut self.last_copies);
         match event {
-            Event::VolumesDiscarded { pod } => {
+            Event::Command {
+                command: Command::DiscardVolumes { pod },
+                ..
+            } => {
                 let of_pod = state
                     .left_volumes()
                     .iter()
@@ -42,12 +46,19 @@ impl World {
                     of_pod.map(|former| former.placement().reservation_id.clone());
                 copies.discarded_volumes.extend(volumes);
             }
-            Event::KeptDataDiscarded => {
+            Event::Command {
+                command: Command::DiscardKeptData,
+                ..
+            } => {
                 let clusters = state.unsaved().map(|data| data.cluster_id);
                 copies.discarded_clusters.extend(clusters);
             }
-            Event::RestoreAsked {
-                without_saving: true,
+            Event::Command {
+                command:
+                    Command::Restore {
+                        without_saving: true,
+                        ..
+                    },
                 ..
             } => {
                 let current = state.cluster().incarnation();

@@ -1,9 +1,9 @@
 //! Two changes that overlap, on no more agents than they need.
 
 use etcd_launch::SlotName;
-use etcd_planner::Event;
 use etcd_planner::changes::replacement;
 use etcd_planner::health::{assess, member_status};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::{ReplaceCause, ReplaceOptions};
@@ -139,7 +139,14 @@ impl World {
         if replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
             .is_ok()
         {
-            self.inbox.push(Event::ReplaceAsked { pod, how });
+            self.inbox.push(
+                Command::ReplacePod {
+                    pod,
+                    how,
+                    dry_run: false,
+                }
+                .by("alice"),
+            );
         }
     }
 }

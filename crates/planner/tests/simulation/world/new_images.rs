@@ -2,6 +2,7 @@
 //! but the exit codes of `agent drain` and `agent may-delete`.
 
 use etcd_planner::changes::agents::{HostNeeded, judge_deletion, judge_drain};
+use etcd_planner::model::command::Command;
 
 use super::*;
 
@@ -24,11 +25,17 @@ impl World {
         match judged {
             Ok(()) => self.delete_host(number),
             Err(HostNeeded::HasStopped(pod)) => {
-                self.inbox.push(Event::ResumeAsked { pod });
+                self.inbox.push(Command::ResumePod { pod }.by("alice"));
             }
             Err(why) if why.may_pass() => {}
             Err(_) if judge_drain(&self.model, &host).is_ok() => {
-                self.inbox.push(Event::AgentDrained { host, by });
+                self.inbox.push(
+                    Command::DrainAgent {
+                        host,
+                        dry_run: false,
+                    }
+                    .by(by),
+                );
             }
             Err(_) => {}
         }

@@ -46,10 +46,13 @@ impl World {
     pub(super) fn operator_step(&mut self) {
         if self.faults.uninstalled_at.is_some_and(|at| self.tick >= at) {
             if self.stored.uninstall().is_none() {
-                self.inbox.push(Event::UninstallAsked {
-                    by: "alice".into(),
-                    skip_lost_agents: false,
-                });
+                self.inbox.push(
+                    Command::Uninstall {
+                        skip_lost_agents: false,
+                        service: "etcd".into(),
+                    }
+                    .by("alice"),
+                );
             }
             return;
         }
@@ -120,11 +123,15 @@ impl World {
             }
             // Also those that are not wanted any more: a paused one does not leave.
             let pods = self.model.state.slots().names();
-            let resumed = pods.map(|pod| Event::ResumeAsked { pod });
+            let resumed = pods.map(|pod| Command::ResumePod { pod }.by("alice"));
             self.inbox.extend(resumed);
             let dead = self.agents.iter().filter(|agent| agent.is_dead);
-            let gone = dead.map(|agent| Event::AgentGone {
-                host: Hostname(agent.host.clone()),
+            let gone = dead.map(|agent| {
+                Command::AgentGone {
+                    host: Hostname(agent.host.clone()),
+                    dry_run: false,
+                }
+                .by("alice")
             });
             self.inbox.extend(gone);
             self.give_up_unknown_agents();
@@ -159,7 +166,13 @@ impl World {
             };
             if self.obeys && !self.agents.iter().any(has_it) {
                 let host = place.hostname.clone();
-                self.inbox.push(Event::AgentGone { host });
+                self.inbox.push(
+                    Command::AgentGone {
+                        host,
+                        dry_run: false,
+                    }
+                    .by("alice"),
+                );
             }
         }
     }
@@ -218,7 +231,7 @@ impl World {
         if let Some(pod) = newest {
             self.note(|| format!("re-bootstrap from the data of {pod}"));
             let (fenced, by) = (Vec::new(), by());
-            self.inbox.push(Event::ReseedAsked { pod, fenced, by });
+            self.inbox.push(Command::Reseed { pod, fenced }.by(by));
         }
     }
 
@@ -251,7 +264,14 @@ impl World {
             replacement::validate(&assess(&self.model), *pod, how, ReplaceCause::Operator)
                 .is_ok()
         });
-        let resets = resets.map(|(pod, _)| Event::ReplaceAsked { pod, how });
+        let resets = resets.map(|(pod, _)| {
+            Command::ReplacePod {
+                pod,
+                how,
+                dry_run: false,
+            }
+            .by("alice")
+        });
         self.inbox.extend(resets.collect::<Vec<_>>());
     }
 
@@ -280,7 +300,7 @@ impl World {
             let taken = replacement::validate_cancel(&assess(&self.model), pod).is_ok();
             self.note(|| format!("{pod} is not to be replaced: {taken}"));
             if taken {
-                self.inbox.push(Event::ReplaceCanceled { pod });
+                self.inbox.push(Command::CancelReplace { pod }.by("alice"));
             }
             return;
         }
@@ -297,7 +317,14 @@ impl World {
                 .is_ok();
         self.note(|| format!("replace {pod}, {how:?}: {taken}"));
         if taken && self.model.state.slots().has(pod) {
-            self.inbox.push(Event::ReplaceAsked { pod, how });
+            self.inbox.push(
+                Command::ReplacePod {
+                    pod,
+                    how,
+                    dry_run: false,
+                }
+                .by("alice"),
+            );
         }
     }
 
@@ -320,18 +347,22 @@ impl World {
 
     fn give_command(&mut self, which: u64, pod: SlotName) {
         let by = || "alice".to_owned();
-        let replace = |place, force| Event::ReplaceAsked {
-            pod,
-            how: ReplaceOptions { place, force },
+        let replace = |place, force| {
+            Command::ReplacePod {
+                pod,
+                how: ReplaceOptions { place, force },
+                dry_run: false,
+            }
+            .by("alice")
         };
         let event = match which {
-            0 => Event::PauseAsked { pod, by: by() },
-            1 => Event::RestartAsked { pod },
+            0 => Command::PausePod { pod }.by(by()),
+            1 => Command::RestartPod { pod }.by("alice"),
             2 => replace(NewPlace::Any, false),
             3 => replace(NewPlace::Any, true),
             4 => replace(NewPlace::InPlace, false),
             5 => return self.set_target(self.model.target.members, 150),
-            6 => Event::MaintenanceAsked(MaintenanceRequest {
+            6 => Event::from(MaintenanceRequest {
                 pod: Some(pod),
                 keep_revisions: None,
                 by: by(),
@@ -349,23 +380,55 @@ impl World {
     pub(super) fn is_refused_now(&mut self, event: &Event) -> bool {
         let model = &self.model;
         let refused = match event {
-            Event::AgentGone { host } => agents::judge_gone(model, host).is_err(),
-            Event::ReseedAsked { pod, fenced, .. } => {
-                restore::judge_member(model, *pod, fenced).is_err()
-            }
-            Event::RestoreAsked {
-                without_saving: true,
-                fenced,
+            Event::Command {
+                command: Command::AgentGone { host, .. },
+                ..
+            } => agents::judge_gone(model, host).is_err(),
+            Event::Command {
+                command: Command::Reseed { pod, fenced, .. },
+                ..
+            } => restore::judge_member(model, *pod, fenced).is_err(),
+            Event::Command {
+                command:
+                    Command::Restore {
+                        without_saving: true,
+                        fenced,
+                        ..
+                    },
                 ..
             } => restore::judge_unsaved(model, fenced).is_err(),
-            Event::RestoreAsked { fenced, .. } => restore::judge(model, fenced).is_err(),
-            Event::PauseAsked { pod, .. } => pause::judge(model, *pod).is_err(),
-            Event::RestartAsked { pod } => restart::judge(model, *pod).is_err(),
-            Event::ReplaceAsked { pod, how } => {
+            Event::Command {
+                command: Command::Restore { fenced, .. },
+                ..
+            } => restore::judge(model, fenced).is_err(),
+            Event::Command {
+                command: Command::PausePod { pod, .. },
+                ..
+            } => pause::judge(model, *pod).is_err(),
+            Event::Command {
+                command: Command::RestartPod { pod },
+                ..
+            } => restart::judge(model, *pod).is_err(),
+            Event::Command {
+                command: Command::ReplacePod { pod, how, .. },
+                ..
+            } => {
                 replacement::validate(&assess(model), *pod, *how, ReplaceCause::Operator)
                     .is_err()
             }
-            Event::MaintenanceAsked(request) => {
+            Event::Command {
+                command:
+                    Command::Maintain {
+                        pod,
+                        keep_revisions,
+                    },
+                by,
+            } => {
+                let request = &MaintenanceRequest {
+                    pod: *pod,
+                    keep_revisions: *keep_revisions,
+                    by: by.clone(),
+                };
                 defragment::judge(model, request).is_err()
             }
             _ => false,
@@ -396,7 +459,7 @@ impl World {
                 };
                 if defragment::judge(&self.model, &request).is_ok() {
                     self.note(|| format!("{request:?}"));
-                    self.inbox.push(Event::MaintenanceAsked(request));
+                    self.inbox.push(Event::from(request));
                 }
                 return;
             }
@@ -440,14 +503,16 @@ impl World {
     pub(super) fn restore_a_backup(&mut self) {
         if restore::judge(&self.model, &[]).is_ok() {
             self.note(|| "restore a backup".to_owned());
-            let (backup, by) = ("1".into(), "alice".into());
-            self.inbox.push(Event::RestoreAsked {
-                backup,
-                deletes_old: false,
-                without_saving: false,
-                fenced: Vec::new(),
-                by,
-            });
+            let (backup, by) = ("1".into(), "alice");
+            self.inbox.push(
+                Command::Restore {
+                    backup,
+                    deletes_old: false,
+                    without_saving: false,
+                    fenced: Vec::new(),
+                }
+                .by(by),
+            );
         } else {
             self.tell_plan(PlanVerb::Stop, PlanPart::plan(PlanName::Restore));
         }
@@ -462,11 +527,15 @@ impl World {
         };
         self.note(|| format!("target: TLS {:?}", target.tls));
         let id = TargetId(format!("{}-{:?}", self.model.target_id.0, target.tls));
-        self.inbox.push(Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        });
+        self.inbox.push(
+            Command::ChangeTarget {
+                id,
+                target,
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
     }
 
     /// Another user, whose members need volumes of their own.
@@ -476,11 +545,15 @@ impl World {
         let mut target = Box::new(self.model.target.clone());
         target.user = user.into();
         let id = TargetId(format!("{}-{user}", self.model.target_id.0));
-        self.inbox.push(Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        });
+        self.inbox.push(
+            Command::ChangeTarget {
+                id,
+                target,
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
     }
 
     /// Another etcd, or one before.
@@ -496,17 +569,25 @@ impl World {
         let heartbeat = [100, 100, 150, NEVER_STARTS][self.pick(4)];
         target.tuning.heartbeat_interval_ms = heartbeat;
         let id = TargetId(format!("{version}-{heartbeat}"));
-        self.inbox.push(Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        });
+        self.inbox.push(
+            Command::ChangeTarget {
+                id,
+                target,
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
     }
 
     /// What the scheduler asks when it starts: whether what is wanted may come after
     /// what members were given.
     pub(super) fn wants_an_etcd_that_is_refused(&self, event: &Event) -> bool {
-        let Event::TargetChanged { target, .. } = event else {
+        let Event::Command {
+            command: Command::ChangeTarget { target, .. },
+            ..
+        } = event
+        else {
             return false;
         };
         let is_new = !self.model.target.program.has_same_etcd(&target.program);
@@ -536,11 +617,15 @@ impl World {
         target.program.clone_from(&newest.program);
         self.note(|| format!("target: the newest etcd, {:?}", target.program.version));
         let id = TargetId(format!("newest-{}", self.tick));
-        self.inbox.push(Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        });
+        self.inbox.push(
+            Command::ChangeTarget {
+                id,
+                target,
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
     }
 
     /// Members are to have more memory or less, or another port; more than any agent
@@ -577,11 +662,15 @@ impl World {
             "{}-{mem}-{client_port}-{volume}",
             self.model.target_id.0
         ));
-        self.inbox.push(Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        });
+        self.inbox.push(
+            Command::ChangeTarget {
+                id,
+                target,
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
     }
 
     pub(super) fn set_target(&mut self, members: u16, heartbeat: u64) {
@@ -590,11 +679,15 @@ impl World {
         target.members = members;
         target.tuning.heartbeat_interval_ms = heartbeat;
         let id = TargetId(format!("t-{members}-{heartbeat}"));
-        self.inbox.push(Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        });
+        self.inbox.push(
+            Command::ChangeTarget {
+                id,
+                target,
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
     }
 
     /// Somebody with a shell: pauses a pod, lets it go on, or changes the members
@@ -614,13 +707,13 @@ impl World {
                 let taken = pause::judge(&self.model, pod).is_ok();
                 self.note(|| format!("pause {pod}: {taken}"));
                 if taken {
-                    let by = "alice".into();
-                    self.inbox.push(Event::PauseAsked { pod, by });
+                    let by = "alice";
+                    self.inbox.push(Command::PausePod { pod }.by(by));
                 }
             }
             (2, _) => {
                 self.note(|| format!("resume {pod}"));
-                self.inbox.push(Event::ResumeAsked { pod });
+                self.inbox.push(Command::ResumePod { pod }.by("alice"));
             }
             // In peace the operator looks first whether a member is paused.
             (_, Some(_))
@@ -704,7 +797,7 @@ impl World {
             .iter()
             .any(|row| row.volume.pod().slot() == pod && row.state.failure().is_some());
         if is_refused || has_failed {
-            self.inbox.push(Event::VolumesDiscarded { pod });
+            self.inbox.push(Command::DiscardVolumes { pod }.by("alice"));
         } else if !self.is_saving() {
             self.tell_plan(PlanVerb::Continue, part);
         }
@@ -716,7 +809,7 @@ impl World {
             part,
             by: "alice".into(),
         };
-        self.inbox.push(Event::PlanCommand(command));
+        self.inbox.push(Event::from(command));
     }
 
     /// The command is stored, and so the operator has an answer.

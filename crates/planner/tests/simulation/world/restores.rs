@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_planner::changes::restore::preview::{self, SafetyBackup};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::{ExecutorId, ReservationId};
 use etcd_planner::model::state::{MemberData, MembersPhase, VolumeFault};
 
@@ -35,11 +36,22 @@ pub(super) struct Restores {
 impl World {
     /// Applies an event. Only `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
-        let before = matches!(event, Event::VolumesDiscarded { .. })
-            .then(|| self.shown_as_unsaved());
+        let before = matches!(
+            event,
+            Event::Command {
+                command: Command::DiscardVolumes { .. },
+                ..
+            }
+        )
+        .then(|| self.shown_as_unsaved());
         self.note_discarded(&event);
-        if matches!(event, Event::KeptDataDiscarded)
-            && (self.faults.restores > 0 || self.lineage.is_checked)
+        if matches!(
+            event,
+            Event::Command {
+                command: Command::DiscardKeptData,
+                ..
+            }
+        ) && (self.faults.restores > 0 || self.lineage.is_checked)
         {
             // Only what `status` has named.
             for data in self.model.state.unsaved() {
@@ -527,7 +539,7 @@ impl World {
             for data in self.stored.unsaved() {
                 self.restores.protected.remove(&data.cluster_id);
             }
-            self.inbox.push(Event::KeptDataDiscarded);
+            self.inbox.push(Command::DiscardKeptData.by("alice"));
         }
     }
 }

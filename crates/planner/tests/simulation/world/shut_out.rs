@@ -3,6 +3,7 @@
 use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
 use etcd_planner::conditions::command_for;
+use etcd_planner::model::command::Command;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observed::NoAnswer;
 use etcd_planner::model::state::{MemberData, MembersPhase};
@@ -263,12 +264,14 @@ impl World {
     pub(super) fn panic(&mut self) {
         let without_saving = self.chance.once_in(2);
         self.note(|| format!("restore, without saving: {without_saving}"));
-        self.inbox.push(Event::RestoreAsked {
-            backup: "latest".into(),
-            deletes_old: false,
-            without_saving,
-            fenced: Vec::new(),
-            by: "alice".into(),
-        });
+        self.inbox.push(
+            Command::Restore {
+                backup: "latest".into(),
+                deletes_old: false,
+                without_saving,
+                fenced: Vec::new(),
+            }
+            .by("alice"),
+        );
     }
 }

@@ -9,9 +9,10 @@ use etcd_launch::{EtcdVersion, MemberId, SlotName};
 use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, Misfit, Outage, Prerequisite, Rollout,
 };
+use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::{AgentFacts, ReservedFor, TaskId};
 use etcd_planner::model::state::TargetId;
-use etcd_planner::{Event, Model, Target, restart_order};
+use etcd_planner::{Model, Target, restart_order};
 
 pub(crate) use super::update_table::Case;
 use super::update_table::STAGE_STRIDE;
@@ -105,11 +106,13 @@ impl World {
         let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
         let target = Box::new(target);
         self.model.apply(
-            Event::TargetChanged {
+            Command::ChangeTarget {
                 id,
                 target,
                 previous: Default::default(),
-            },
+                from: None,
+            }
+            .by("alice"),
             self.now,
         );
     }

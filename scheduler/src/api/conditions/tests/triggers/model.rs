@@ -8,6 +8,7 @@ use etcd_launch::{
     ClusterId, EtcdSigns, LogPosition, OpenFiles, Refusal, SlotName, TlsStage,
 };
 use etcd_planner::model::adoption::{NotAdopted, TaskFound};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::effect::{Effect, Operation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -149,7 +150,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::AgentDeactivated, |scenario| {
         scenario.list_agents(|agents| agents[1].is_deactivated = true);
-        scenario.apply(Event::RestartAsked { pod: POD });
+        scenario.apply(Command::RestartPod { pod: POD }.by("alice"));
     }),
     (Code::NoSpareAgent, |scenario| {
         scenario.list_agents(|agents| agents.truncate(2))
@@ -237,20 +238,22 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         }
     }),
     (Code::RestoreIsStaging, |scenario| {
-        scenario.apply(Event::RestoreAsked {
-            backup: "1".into(),
-            deletes_old: false,
-            without_saving: false,
-            fenced: Vec::new(),
-            by: "alice".into(),
-        });
+        scenario.apply(
+            Command::Restore {
+                backup: "1".into(),
+                deletes_old: false,
+                without_saving: false,
+                fenced: Vec::new(),
+            }
+            .by("alice"),
+        );
         scenario.apply(Event::RestoreCheckBegan(RestoreSource::Backup {
             id: "1".into(),
             path: String::new(),
             newer_revisions: 0,
             bytes: 1,
         }));
-        scenario.apply(Event::RestartAsked { pod: POD });
+        scenario.apply(Command::RestartPod { pod: POD }.by("alice"));
     }),
     (Code::SwitchingAuth, |scenario| {
         scenario.change_target(|target| target.authentication = true);
@@ -327,13 +330,15 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.wait(180);
     }),
     (Code::RestoreIsStaging, |scenario| {
-        scenario.apply(Event::RestoreAsked {
-            backup: "1".into(),
-            deletes_old: false,
-            without_saving: false,
-            fenced: Vec::new(),
-            by: "alice".into(),
-        });
+        scenario.apply(
+            Command::Restore {
+                backup: "1".into(),
+                deletes_old: false,
+                without_saving: false,
+                fenced: Vec::new(),
+            }
+            .by("alice"),
+        );
         scenario.apply(Event::RestoreCheckBegan(RestoreSource::Backup {
             id: "1".into(),
             path: "/artifacts/1/snapshot".into(),
@@ -341,7 +346,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             bytes: 1 << 20,
         }));
         scenario.plan();
-        scenario.apply(Event::RestartAsked { pod: POD });
+        scenario.apply(Command::RestartPod { pod: POD }.by("alice"));
     }),
     (Code::NoCompaction, |scenario| {
         scenario.change_target(|target| target.keeps_history = true);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_launch::{FORMAT, Phase, Refusal, Report, SlotName};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{MemberAnswer, MemberSeen, TaskEnd, TaskState};
@@ -150,11 +151,15 @@ impl Scenario {
         let mut target = Box::new(self.model.target.clone());
         change(&mut target);
         let id = TargetId(format!("{}+", self.model.target_id.0));
-        self.apply(Event::TargetChanged {
-            id,
-            target,
-            previous: Default::default(),
-        });
+        self.apply(
+            Command::ChangeTarget {
+                id,
+                target,
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
     }
 
     /// The pod's task ends, with the executor's reason if it has refused to start etcd.

@@ -1,0 +1,125 @@
+//! Changes the state for an accepted command. Later passes of the planner do the work.
+
+use etcd_launch::SlotName;
+
+use crate::changes::lifecycle::{reseed, switching};
+use crate::changes::volumes::release;
+use crate::changes::{agents, defragment, pause, replacement, restart, uninstall};
+use crate::commands::plan_commands;
+use crate::model::Model;
+use crate::model::command::Command;
+use crate::model::plan_command::PlanCommand;
+use crate::model::retries::Call;
+use crate::model::state::{
+    Initiator, MaintenanceRequest, PreviousTargets, ReplaceCause, RestartRequest,
+    RestoreRequest, Slot, TargetId,
+};
+use crate::model::target::Target;
+use crate::model::time::Timestamp;
+
+impl Model {
+    pub(super) fn apply_command(&mut self, command: Command, by: String, now: Timestamp) {
+        match command {
+            Command::RestartPod { pod } => {
+                restart::request(self, pod, RestartRequest::Normal)
+            }
+            Command::ForceRestartPod { pod } => {
+                restart::request(self, pod, RestartRequest::Forced)
+            }
+            Command::ReplacePod { pod, how, .. } => self.change_slot(pod, |slot| {
+                replacement::request(slot, how, ReplaceCause::Operator, now);
+            }),
+            Command::CancelReplace { pod } => replacement::cancel(&mut self.state, pod),
+            Command::AgentGone { host, .. } => agents::note_gone(&mut self.state, &host),
+            Command::DrainAgent { host, .. } => agents::drain(self, &host, &by, now),
+            Command::PausePod { pod } => {
+                self.change_slot(pod, |slot| slot.pause(Initiator::Operator(by), now))
+            }
+            Command::ResumePod { pod } => self.change_slot(pod, pause::resume),
+            Command::TellPlan { verb, part } => {
+                plan_commands::carry_out(self, &PlanCommand { verb, part, by }, now)
+            }
+            Command::Maintain {
+                pod,
+                keep_revisions,
+            } => {
+                let request = MaintenanceRequest {
+                    pod,
+                    keep_revisions,
+                    by,
+                };
+                defragment::ask(&mut self.state, &request, now);
+            }
+            Command::Uninstall {
+                skip_lost_agents, ..
+            } => uninstall::ask(&mut self.state, by, skip_lost_agents, now),
+            Command::Restore {
+                backup,
+                deletes_old,
+                without_saving,
+                fenced,
+            } => {
+                let request = RestoreRequest {
+                    deletes_old,
+                    without_saving,
+                    ..self.restore_request(by, &fenced, now)
+                };
+                switching::request_restore(&mut self.state, backup, request);
+            }
+            Command::Reseed { pod, fenced } => {
+                let request = self.restore_request(by, &fenced, now);
+                reseed::request(self, pod, request);
+            }
+            Command::DiscardVolumes { pod } => {
+                release::discard(self, pod);
+            }
+            Command::DiscardKeptData => self.state.discard_replaced(),
+            Command::ChangeTarget {
+                id,
+                target,
+                previous,
+                ..
+            } => self.change_target(id, *target, previous),
+            // These only need to be accepted.
+            Command::MayDeleteHost { .. } | Command::FreeReservation { .. } => {}
+        }
+    }
+
+    fn restore_request(
+        &self,
+        by: String,
+        fenced: &[SlotName],
+        now: Timestamp,
+    ) -> RestoreRequest {
+        let slots = fenced
+            .iter()
+            .filter_map(|name| self.state.slots().get(*name));
+        RestoreRequest {
+            fenced: slots.map(Slot::id).collect(),
+            ..RestoreRequest::new(Initiator::Operator(by), now)
+        }
+    }
+
+    pub(super) fn change_slot(&mut self, pod: SlotName, change: impl FnOnce(&mut Slot)) {
+        if let Some(pod) = self.state.slots_mut().get_mut(pod) {
+            change(pod);
+        }
+    }
+
+    /// Switches to another target. Errors of a refused target are dropped.
+    fn change_target(&mut self, id: TargetId, target: Target, previous: PreviousTargets) {
+        self.observed.target_since = self.clock;
+        let switches_tls = self.target.tls != target.tls;
+        self.state.change_target(id.clone(), previous, switches_tls);
+        self.target_id = id;
+        self.target = target;
+        self.observed.target_errors.clear();
+        self.observed.set_since.clear();
+        for call in [Call::Snapshot, Call::Downgrade, Call::SwitchAuthentication] {
+            self.retries.calls.remove(&call);
+        }
+        self.observed.snapshot_failed = None;
+        self.observed.downgrade_refused = None;
+        self.observed.authentication.refused = None;
+    }
+}
