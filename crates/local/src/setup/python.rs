@@ -49,7 +49,7 @@ const PYMESOS: Packages = Packages {
 /// The `dcos` client names versions that Python 3.11 cannot install. It works with newer
 /// ones, if the names are there that Python 3.10 has removed.
 const DCOS_CLIENT: Packages = Packages {
-    directory: "dcoscli-0.6.1-2",
+    directory: "dcoscli-0.6.1-3",
     what: "the dcos client",
     steps: &[
         // From Python 3.12 on, only this has pkg_resources and distutils.
@@ -79,12 +79,12 @@ const DCOS_CLIENT: Packages = Packages {
             "urllib3==2.5.0",
         ],
         &["certifi", "charset-normalizer==3.4.4", "idna==3.11"],
-        &["cryptography==46.0.3", "cffi==2.0.0", "pycparser==2.23"],
+        &["cryptography==51.0.1", "cffi==2.1.1", "pycparser==3.12"],
     ],
     runs_first: "import collections, collections.abc\n\
                  for name in ('Mapping', 'MutableMapping', 'Sequence', 'Iterable', 'Callable'):\n    \
                  setattr(collections, name, getattr(collections.abc, name))\n",
-    check: "import dcoscli.main",
+    check: "import dcoscli.subcommand; dcoscli.subcommand._default_modules()",
 };
 
 /// A server that speaks the protocol of S3, and keeps everything in memory.
