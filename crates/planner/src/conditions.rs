@@ -306,7 +306,6 @@ pub fn command_for(action: &Action) -> Option<Command> {
             place,
             force: false,
         },
-        dry_run: false,
     };
     Some(match action {
         Action::RestartPod { pod } => Command::RestartPod { pod: pod.0 },
@@ -324,7 +323,6 @@ pub fn command_for(action: &Action) -> Option<Command> {
         Action::ResumePod { pod } => Command::ResumePod { pod: pod.0 },
         Action::AgentGone { host } => Command::AgentGone {
             host: Hostname(host.clone()),
-            dry_run: false,
         },
         Action::Reseed { pod } => Command::Reseed {
             pod: pod.0,

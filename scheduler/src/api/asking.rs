@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::ApiState;
 use super::refusal::Refusal;
-use crate::state::commands::{Actor, Command, Order, SaveOrder};
+use crate::state::commands::{Actor, Command, Mode, Order, SaveOrder};
 use crate::state::freshness;
 
 /// The loop takes a command within milliseconds, storing included.
@@ -22,7 +22,16 @@ pub(crate) async fn ask_loop(
     by: Actor,
     command: Command,
 ) -> Result<Option<String>, Refusal> {
-    send(state, by, command, false).await
+    send(state, by, command, Mode::Run).await
+}
+
+/// Returns what [`ask_loop`] would, and changes nothing.
+pub(crate) async fn dry_run(
+    state: &ApiState,
+    by: Actor,
+    command: Command,
+) -> Result<Option<String>, Refusal> {
+    send(state, by, command, Mode::DryRun).await
 }
 
 /// Asks what would come of a command. Nothing is changed.
@@ -31,14 +40,14 @@ pub(crate) async fn preview(
     by: Actor,
     command: Command,
 ) -> Result<Option<String>, Refusal> {
-    send(state, by, command, true).await
+    send(state, by, command, Mode::Preview).await
 }
 
 async fn send(
     state: &ApiState,
     by: Actor,
     command: Command,
-    is_preview: bool,
+    mode: Mode,
 ) -> Result<Option<String>, Refusal> {
     freshness::wait_for_probes(&state.published).await;
     state.agent_list.renew().await;
@@ -46,7 +55,7 @@ async fn send(
     let order = Order {
         by,
         command,
-        is_preview,
+        mode,
         reply,
     };
     Ok(exchange(&state.commands, order, answered).await??)

@@ -46,7 +46,7 @@ async fn restart_pod(
     } else {
         Command::RestartPod { pod }
     };
-    submit_for_pod(&state, by, pod, command).await
+    submit_for_pod(&state, by, pod, command, false).await
 }
 
 async fn replace_pod(
@@ -66,9 +66,8 @@ async fn replace_pod(
             place,
             force: request.force,
         },
-        dry_run: request.dry_run,
     };
-    submit_for_pod(&state, by, pod, command).await
+    submit_for_pod(&state, by, pod, command, request.dry_run).await
 }
 
 async fn cancel_replacement(
@@ -77,7 +76,7 @@ async fn cancel_replacement(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
-    submit_for_pod(&state, by, pod, Command::CancelReplace { pod }).await
+    submit_for_pod(&state, by, pod, Command::CancelReplace { pod }, false).await
 }
 
 async fn reset_pod(
@@ -86,7 +85,14 @@ async fn reset_pod(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
-    submit_for_pod(&state, by, pod, Command::replace(pod, NewPlace::InPlace)).await
+    submit_for_pod(
+        &state,
+        by,
+        pod,
+        Command::replace(pod, NewPlace::InPlace),
+        false,
+    )
+    .await
 }
 
 async fn pause_pod(
@@ -97,7 +103,7 @@ async fn pause_pod(
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
     validate_tasks(pod, &tasks)?;
-    submit_for_pod(&state, by, pod, Command::PausePod { pod }).await
+    submit_for_pod(&state, by, pod, Command::PausePod { pod }, false).await
 }
 
 async fn resume_pod(
@@ -108,7 +114,7 @@ async fn resume_pod(
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
     validate_tasks(pod, &tasks)?;
-    submit_for_pod(&state, by, pod, Command::ResumePod { pod }).await
+    submit_for_pod(&state, by, pod, Command::ResumePod { pod }, false).await
 }
 
 async fn mark_agent_gone(
@@ -118,9 +124,8 @@ async fn mark_agent_gone(
 ) -> Answer {
     let command = Command::AgentGone {
         host: Hostname(host.clone()),
-        dry_run,
     };
-    submit_for_agent(&state, by, host, command).await
+    submit_for_agent(&state, by, host, command, dry_run).await
 }
 
 async fn drain_agent(
@@ -130,9 +135,8 @@ async fn drain_agent(
 ) -> Answer {
     let command = Command::DrainAgent {
         host: Hostname(host.clone()),
-        dry_run,
     };
-    submit_for_agent(&state, by, host, command).await
+    submit_for_agent(&state, by, host, command, dry_run).await
 }
 
 async fn discard_kept_data(
@@ -166,12 +170,12 @@ async fn submit_for_pod(
     by: Actor,
     pod: SlotName,
     command: Command,
+    is_dry_run: bool,
 ) -> Answer {
-    let is_dry_run = command.is_dry_run();
     let result = PodCommandResult {
         pod: pod.to_string(),
         tasks: vec![pod.task_name()],
-        message: submit(state, by, command).await?,
+        message: submit_or_try(state, by, command, is_dry_run).await?,
     };
     Ok(answer::result(&result, is_dry_run))
 }
@@ -181,13 +185,28 @@ async fn submit_for_agent(
     by: Actor,
     host: String,
     command: Command,
+    is_dry_run: bool,
 ) -> Answer {
-    let is_dry_run = command.is_dry_run();
-    let message = submit(state, by, command).await?.unwrap_or_default();
+    let message = submit_or_try(state, by, command, is_dry_run)
+        .await?
+        .unwrap_or_default();
     Ok(answer::result(
         &AgentCommandResult { host, message },
         is_dry_run,
     ))
+}
+
+async fn submit_or_try(
+    state: &ApiState,
+    by: Actor,
+    command: Command,
+    is_dry_run: bool,
+) -> Result<Option<String>, Refusal> {
+    if is_dry_run {
+        asking::dry_run(state, by, command).await
+    } else {
+        submit(state, by, command).await
+    }
 }
 
 /// Sends a command to the event loop, and waits until it is persisted. Returns what the operator should know.

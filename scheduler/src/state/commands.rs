@@ -19,10 +19,21 @@ pub(crate) struct Order {
     pub(crate) by: Actor,
     /// What.
     pub(crate) command: Command,
-    /// The operator only wants to know what would come of it.
-    pub(crate) is_preview: bool,
+    /// Whether it is carried out.
+    pub(crate) mode: Mode,
     /// For the answer.
     pub(crate) reply: Reply,
+}
+
+/// What the event loop does with a command that it accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// It is carried out.
+    Run,
+    /// It gets the answer of a real run, and an event. Nothing else changes.
+    DryRun,
+    /// A question of the web UI or of a check. It leaves no event, and the answer also says what would be waited for.
+    Preview,
 }
 
 /// The request to save a pod's retained volumes. It has a refusal of its own, so it is no [`Command`].

@@ -68,7 +68,6 @@ impl Action {
             "drain" => {
                 let command = Command::DrainAgent {
                     host: Hostname(target?),
-                    dry_run: false,
                 };
                 Self::like::<DrainAgent>(format!("Drain agent {on}"), command)
                     .with_risk(DELETES_OLD_MEMBER)

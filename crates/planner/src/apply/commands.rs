@@ -26,12 +26,12 @@ impl Model {
             Command::ForceRestartPod { pod } => {
                 restart::request(self, pod, RestartRequest::Forced)
             }
-            Command::ReplacePod { pod, how, .. } => self.change_slot(pod, |slot| {
+            Command::ReplacePod { pod, how } => self.change_slot(pod, |slot| {
                 replacement::request(slot, how, ReplaceCause::Operator, now);
             }),
             Command::CancelReplace { pod } => replacement::cancel(&mut self.state, pod),
-            Command::AgentGone { host, .. } => agents::note_gone(&mut self.state, &host),
-            Command::DrainAgent { host, .. } => agents::drain(self, &host, &by, now),
+            Command::AgentGone { host } => agents::note_gone(&mut self.state, &host),
+            Command::DrainAgent { host } => agents::drain(self, &host, &by, now),
             Command::PausePod { pod } => {
                 self.change_slot(pod, |slot| slot.pause(Initiator::Operator(by), now))
             }

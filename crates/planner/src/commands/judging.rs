@@ -83,7 +83,6 @@ pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> 
             place,
             force: false,
         },
-        dry_run: true,
     };
     let commands = [
         ("replace", replace(NewPlace::Any)),
@@ -114,7 +113,7 @@ fn judge(
                 error => R::CannotRestart(*pod, error),
             })?;
         }
-        Command::ReplacePod { pod, how, .. } => {
+        Command::ReplacePod { pod, how } => {
             replacement::validate(model, *pod, *how, ReplaceCause::Operator)
                 .map_err(|why| R::Replace(*pod, why))?;
             let preview = replacement::preview(model, *pod, *how);
@@ -127,13 +126,13 @@ fn judge(
             let judged = replacement::validate_cancel(model, *pod);
             judged.map_err(|why| R::CancelReplace(*pod, why))?;
         }
-        Command::AgentGone { host, .. } => {
+        Command::AgentGone { host } => {
             let pods = agents::judge_gone(model, host)?;
             return Ok(Some(
                 meaning_of_gone(&pods) + &client_impact::of_move(&model.state, pods),
             ));
         }
-        Command::DrainAgent { host, .. } => {
+        Command::DrainAgent { host } => {
             let pods = agents::judge_drain(model, host)?;
             let moving = pods
                 .iter()

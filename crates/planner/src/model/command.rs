@@ -27,8 +27,6 @@ pub enum Command {
         pod: SlotName,
         /// In which way.
         how: ReplaceOptions,
-        /// Only say what would be done.
-        dry_run: bool,
     },
     /// Keep a member that is being replaced.
     CancelReplace {
@@ -39,15 +37,11 @@ pub enum Command {
     AgentGone {
         /// Its host name or address.
         host: Hostname,
-        /// Only say what would be done.
-        dry_run: bool,
     },
     /// Empty an agent.
     DrainAgent {
         /// Its host name or address.
         host: Hostname,
-        /// Only say what would be done.
-        dry_run: bool,
     },
     /// Say whether a host may be deleted. Nothing is changed.
     MayDeleteHost {
@@ -153,11 +147,7 @@ impl Command {
             place,
             force: false,
         };
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
+        Command::ReplacePod { pod, how }
     }
 
     /// The pod that it is about, if it is about one.
@@ -182,17 +172,6 @@ impl Command {
             | Command::Uninstall { .. }
             | Command::ChangeTarget { .. } => None,
         }
-    }
-
-    /// Whether the operator only wants to know what would be done.
-    pub fn is_dry_run(&self) -> bool {
-        matches!(
-            self,
-            Command::ReplacePod { dry_run: true, .. }
-                | Command::AgentGone { dry_run: true, .. }
-                | Command::DrainAgent { dry_run: true, .. }
-                | Command::MayDeleteHost { .. }
-        )
     }
 }
 
@@ -226,8 +205,7 @@ impl fmt::Display for Command {
             Command::ForceRestartPod { pod } => {
                 write!(f, "restart {pod} in place with force")
             }
-            Command::ReplacePod { pod, how, dry_run } => {
-                f.write_str(if *dry_run { "dry run: " } else { "" })?;
+            Command::ReplacePod { pod, how } => {
                 write!(f, "replace {pod}")?;
                 f.write_str(match how.place {
                     NewPlace::Any => "",
@@ -239,12 +217,10 @@ impl fmt::Display for Command {
             Command::CancelReplace { pod } => {
                 write!(f, "cancel the replacement of {pod}")
             }
-            Command::AgentGone { host, dry_run } => {
-                f.write_str(if *dry_run { "dry run: " } else { "" })?;
+            Command::AgentGone { host } => {
                 write!(f, "mark agent {host} as gone")
             }
-            Command::DrainAgent { host, dry_run } => {
-                f.write_str(if *dry_run { "dry run: " } else { "" })?;
+            Command::DrainAgent { host } => {
                 write!(f, "drain agent {host}")
             }
             Command::MayDeleteHost { host } => {

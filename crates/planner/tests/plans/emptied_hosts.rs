@@ -51,14 +51,8 @@ fn without_reservations(agent: u16) -> AgentFacts {
 
 fn drain(run: &mut Run, agent: u16) {
     let (host, by) = (host(agent), "alice");
-    run.model.apply(
-        Command::DrainAgent {
-            host,
-            dry_run: false,
-        }
-        .by(by),
-        run.now,
-    );
+    run.model
+        .apply(Command::DrainAgent { host }.by(by), run.now);
     take_turn(run);
 }
 
@@ -92,15 +86,8 @@ fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
         place: NewPlace::InPlace,
         force: false,
     };
-    run.model.apply(
-        Command::ReplacePod {
-            pod: ZERO,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod: ZERO, how }.by("alice"), run.now);
     let refused = judge_drain(&run.model, &host(0));
     let why = AgentRefusal::NotItsTurn(Cause::JoiningOrLeaving(ZERO));
     assert_eq!(refused, Err(why));
@@ -406,7 +393,6 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
         let place = model.state.slots()[pod].placement().cloned().unwrap();
         let drain = Command::DrainAgent {
             host: place.hostname,
-            dry_run: false,
         };
         let (event, said) = drain.judge(&model, "alice".into()).unwrap();
         let said = said.unwrap();

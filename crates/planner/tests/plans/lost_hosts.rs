@@ -234,12 +234,7 @@ fn kept_volumes_on_all_free_agents_are_named() {
         place: NewPlace::Elsewhere,
         force: false,
     };
-    let asked = Command::ReplacePod {
-        pod: TWO,
-        how,
-        dry_run: false,
-    }
-    .by("alice");
+    let asked = Command::ReplacePod { pod: TWO, how }.by("alice");
     healthy.model.apply(asked, healthy.now);
     let remedy = "run `plan resume decommission etcd-";
     let why = told(&mut healthy);
@@ -290,11 +285,7 @@ fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     assert_eq!(refused, Err(AgentRefusal::NothingThere(unknown)));
     silence(&mut run, TWO);
     assert_eq!(agents::judge_gone(&run.model, &host(TWO)), Ok(vec![TWO]));
-    let gone = Command::AgentGone {
-        host: host(TWO),
-        dry_run: false,
-    }
-    .by("alice");
+    let gone = Command::AgentGone { host: host(TWO) }.by("alice");
     run.model.apply(gone, run.now);
     take_turn(&mut run);
     assert!(run.model.state.slots()[TWO].placement().is_some());
@@ -317,11 +308,7 @@ fn a_place_is_given_up_once_mesos_has_lost_its_agent() {
     for (agents, is_kept) in [(0..3, true), (0..2, false)] {
         let agents = agents.map(facts).collect();
         run.model.apply(Event::Agents(agents), run.now);
-        let gone = Command::AgentGone {
-            host: host(TWO),
-            dry_run: false,
-        }
-        .by("alice");
+        let gone = Command::AgentGone { host: host(TWO) }.by("alice");
         run.model.apply(gone, run.now);
         take_turn(&mut run);
         let place = run.model.state.slots()[TWO].placement();
@@ -348,11 +335,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
     let judge = |run: &Run| restore::judge_member(&run.model, SlotName::of(0), &[]);
     assert!(judge(&run).is_err());
     for pod in lost {
-        let gone = Command::AgentGone {
-            host: host(pod),
-            dry_run: false,
-        }
-        .by("alice");
+        let gone = Command::AgentGone { host: host(pod) }.by("alice");
         run.model.apply(gone, run.now);
     }
     let decision = plan(&run.model, &turn_at(run.now));
@@ -384,14 +367,8 @@ fn an_agent_is_emptied() {
         run.model.apply(Event::Agents(known), run.now);
         let judged = agents::judge_drain(&run.model, &host(TWO)).unwrap();
         let (host, by) = (host(TWO), "alice");
-        run.model.apply(
-            Command::DrainAgent {
-                host,
-                dry_run: false,
-            }
-            .by(by),
-            run.now,
-        );
+        run.model
+            .apply(Command::DrainAgent { host }.by(by), run.now);
         take_turn(&mut run);
         let is_paused = |run: &Run| run.model.state.slots()[TWO].paused().is_some();
         let at_once = is_paused(&run);

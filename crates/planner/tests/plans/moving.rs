@@ -168,15 +168,8 @@ fn a_request_outlasts_a_port_that_is_taken() {
         },
     );
     replacement::validate(&assess(&run.model), pod, how, ReplaceCause::Operator).unwrap();
-    run.model.apply(
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod, how }.by("alice"), run.now);
     let free = room(&run, 4096);
     for seconds in [1, 500] {
         run.wait(seconds);
@@ -206,15 +199,8 @@ fn what_is_reserved_for_the_old_member_is_room_for_the_new_one() {
     let agents = (0..3).map(super::lost_hosts::facts).collect();
     run.model.apply(Event::Agents(agents), run.now);
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
-    run.model.apply(
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod, how }.by("alice"), run.now);
     let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     slot.edit_placement().resize = Some(Resize {
         to: run.model.target.needs,
@@ -260,15 +246,8 @@ fn a_move_keeps_the_way_back() {
 fn a_member_that_fails_does_not_wait_for_a_move() {
     let mut run = Run::new(|target| target.stop_grace_ms += 1);
     let (pod, how) = (SlotName::of(0), ReplaceOptions::default());
-    run.model.apply(
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod, how }.by("alice"), run.now);
     let moves = run.model.state.edit_slots().get_mut(pod).unwrap();
     *moves.edit_update() = Update::Restarting(updating(moves.launch_config().cloned()));
     fail(&mut run.model, 1);
@@ -292,15 +271,8 @@ fn a_member_that_fails_does_not_wait_for_a_move() {
 fn a_move_that_is_cancelled_leaves_the_launch_config_as_it_is() {
     let mut run = Run::new(|_| {});
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
-    run.model.apply(
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod, how }.by("alice"), run.now);
     let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     let mut earlier = slot.launch_config().cloned();
     earlier.as_mut().unwrap().stop_grace_ms += 1;
@@ -354,15 +326,8 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
 fn a_restart_is_not_forgotten_when_a_successor_comes() {
     let mut run = Run::new(|_| {});
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
-    run.model.apply(
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod, how }.by("alice"), run.now);
     let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
     slot.choose_method(ReplaceMethod::JoinFirst);
     run.model
@@ -390,15 +355,8 @@ fn a_successor_prefers_the_zone_that_the_old_member_leaves() {
         slot.edit_placement().domain = Some(zone(slot.pod().0));
     }
     let (pod, how) = (SlotName::of(1), ReplaceOptions::default());
-    run.model.apply(
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod, how }.by("alice"), run.now);
     let offers = [0, 1, 2].map(|number| Offer {
         domain: Some(zone(number)),
         free: room(&run, 4096),
@@ -473,15 +431,8 @@ fn a_dead_member_is_removed_although_only_a_leaving_one_can_free_an_agent() {
         Event::Agents([0, 2].map(super::lost_hosts::facts).into()),
         run.now,
     );
-    run.model.apply(
-        Command::ReplacePod {
-            pod: dead,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        run.now,
-    );
+    run.model
+        .apply(Command::ReplacePod { pod: dead, how }.by("alice"), run.now);
     let state = plan(&run.model, &turn_at(run.now)).state;
     assert!(matches!(
         state.slots()[dead].membership(),

@@ -99,7 +99,6 @@ fn only_a_correcting_update_or_a_replacement_stops_it() {
                     Command::ReplacePod {
                         pod: ONE,
                         how: Default::default(),
-                        dry_run: false,
                     }
                     .by("alice"),
                 )

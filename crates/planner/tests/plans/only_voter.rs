@@ -102,7 +102,6 @@ fn the_dry_run_of_its_replacement_names_the_risk() {
         let command = etcd_planner::commands::judging::Command::ReplacePod {
             pod: SlotName::of(0),
             how: Default::default(),
-            dry_run: true,
         };
         let (_, text) = command.judge(&model, "alice".into()).unwrap();
         assert_eq!(text.unwrap().contains("needs a `reseed`"), is_named);

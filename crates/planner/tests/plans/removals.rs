@@ -127,14 +127,7 @@ fn a_cancelled_replacement_is_not_complete_while_its_member_stops() {
         place: NewPlace::InPlace,
         force: false,
     };
-    service.apply(
-        Command::ReplacePod {
-            pod: ONE,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-    );
+    service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
     service.pass(1, |_, _| {});
     service.apply(Command::CancelReplace { pod: ONE }.by("alice"));
     assert_eq!(service.count("kill"), 1);

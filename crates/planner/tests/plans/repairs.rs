@@ -73,14 +73,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
                         force: false,
                     };
                     service.pass(6, |_, _| {});
-                    service.apply(
-                        Command::ReplacePod {
-                            pod: ONE,
-                            how,
-                            dry_run: false,
-                        }
-                        .by("alice"),
-                    );
+                    service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
                     service.pass(1, |_, _| {});
                 },
                 1,
@@ -326,7 +319,6 @@ fn each_command_proceeds_or_has_a_remedy_in_each_status() {
         Command::ReplacePod {
             pod: ONE,
             how: ReplaceOptions::default(),
-            dry_run: false,
         },
     ];
     let mut table = "Restart, then replace. Each with a quorum and without, and then with a spare agent and without.\n".to_owned();
@@ -427,14 +419,7 @@ fn a_crashing_member_is_not_stopped_for_a_removal_that_has_no_quorum() {
     let how = etcd_planner::model::state::ReplaceOptions::default();
     service.report(ONE, crashed(2));
     service.pass(11, |_, sources| refused(sources));
-    service.apply(
-        Command::ReplacePod {
-            pod: ONE,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-    );
+    service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
     let is_killed = |service: &Service| {
         service
             .effects
@@ -465,14 +450,7 @@ fn a_failing_member_that_does_not_stop_is_removed() {
             place,
             ..ReplaceOptions::default()
         };
-        service.apply(
-            Command::ReplacePod {
-                pod: ONE,
-                how,
-                dry_run: false,
-            }
-            .by("alice"),
-        );
+        service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
         service.pass(15, hangs());
         assert!(service.count("remove-member") > 0, "{place:?}");
         let kept = service
@@ -568,7 +546,6 @@ fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves(
         Command::ReplacePod {
             pod: ONE,
             how: ReplaceOptions::default(),
-            dry_run: false,
         }
         .by("alice"),
     );

@@ -81,15 +81,7 @@ fn turn(model: &mut Model, pod: SlotName, second: u64) -> (Vec<String>, String) 
 
 fn replace(model: &mut Model, pod: SlotName, how: ReplaceOptions) {
     replacement::validate(&assess(model), pod, how, ReplaceCause::Operator).unwrap();
-    model.apply(
-        Command::ReplacePod {
-            pod,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-        NOW,
-    );
+    model.apply(Command::ReplacePod { pod, how }.by("alice"), NOW);
 }
 
 /// Constraints rule every other agent out, so nothing is waited for.
@@ -356,11 +348,7 @@ fn a_wedged_replacement_goes_on_in_place() {
 }
 
 fn dry_run(model: &Model, pod: SlotName, how: ReplaceOptions) -> Result<String, String> {
-    let command = Command::ReplacePod {
-        pod,
-        how,
-        dry_run: true,
-    };
+    let command = Command::ReplacePod { pod, how };
     match command.judge(model, String::new()) {
         Ok((_, said)) => Ok(said.unwrap()),
         Err(refusal) => Err(refusal.to_string()),

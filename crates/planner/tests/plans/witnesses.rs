@@ -70,14 +70,7 @@ fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
     let how = ReplaceOptions::default();
     replacement::validate(&assess(&service.model), ONE, how, ReplaceCause::Operator)
         .unwrap();
-    service.apply(
-        Command::ReplacePod {
-            pod: ONE,
-            how,
-            dry_run: false,
-        }
-        .by("alice"),
-    );
+    service.apply(Command::ReplacePod { pod: ONE, how }.by("alice"));
     service.pass(3, only(ONE, serves_only_executor));
     assert_eq!(service.count("kill"), 1);
 }

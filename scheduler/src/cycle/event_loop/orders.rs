@@ -13,7 +13,7 @@ use tracing::info;
 use super::EventLoop;
 use crate::state::clock;
 use crate::state::commands::{
-    Actor, Command, CommandRefusal, Order, Reply, SaveOrder, Taken,
+    Actor, Command, CommandRefusal, Mode, Order, Reply, SaveOrder, Taken,
 };
 
 /// An answer that waits until the command is stored.
@@ -38,13 +38,13 @@ impl EventLoop {
         let Order {
             by,
             command,
-            is_preview,
+            mode,
             reply,
         } = order;
         // The command is validated with what is current now.
         self.apply(Event::Tick);
         // In all cases, the client may have disconnected. The command stays valid.
-        if is_preview {
+        if mode == Mode::Preview {
             // Its dry run waits for reports of the free disk space.
             if let (Command::Restore { .. }, Some(session)) =
                 (&command, self.model.session())
@@ -54,7 +54,13 @@ impl EventLoop {
             let _ = reply.send(self.preview(command, &by));
             return false;
         }
-        info!(%by, %command, "an operator sent a command");
+        let is_dry_run = mode == Mode::DryRun;
+        let request = if is_dry_run {
+            format!("dry run: {command}")
+        } else {
+            command.to_string()
+        };
+        info!(%by, command = %request, "an operator sent a command");
         if self.has_left {
             let _ = reply.send(Err(CommandRefusal::Uninstalled));
             return false;
@@ -63,10 +69,9 @@ impl EventLoop {
             let _ = reply.send(Err(CommandRefusal::NoStore(error.to_string())));
             return true;
         }
-        let (request, about) = (command.to_string(), command.pod());
+        let about = command.pod();
         let is_of_plan = matches!(command, Command::TellPlan { .. });
-        let is_dry_run = command.is_dry_run();
-        let said = self.note_wish(command, &by);
+        let said = self.note_wish(command, &by, is_dry_run);
         self.answers.push(Answer {
             said,
             by,
@@ -124,8 +129,7 @@ impl EventLoop {
         }
     }
 
-    fn note_wish(&mut self, command: Command, by: &Actor) -> Taken {
-        let is_dry_run = command.is_dry_run();
+    fn note_wish(&mut self, command: Command, by: &Actor, is_dry_run: bool) -> Taken {
         let (event, said) = self.accept(command, by)?;
         if !is_dry_run {
             match &event {

@@ -7,6 +7,7 @@ use etcd_planner::words::Cause;
 use super::*;
 use crate::adapters::store::StoredTarget;
 use crate::controllers::options::target::target;
+use crate::state::commands::Mode;
 use crate::told::events::NewEvent;
 
 mod parts;
@@ -243,7 +244,15 @@ fn taken(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
     let noted = Arc::clone(&notes);
     tokio::spawn(async move {
         while let Some(order) = commands.recv().await {
-            let note = (order.command.to_string(), order.is_preview);
+            let prefix = if order.mode == Mode::DryRun {
+                "dry run: "
+            } else {
+                ""
+            };
+            let note = (
+                format!("{prefix}{}", order.command),
+                order.mode == Mode::Preview,
+            );
             noted.lock().unwrap().push(note);
             order.reply.send(Ok(Some(HTML.to_owned()))).unwrap();
         }

@@ -201,7 +201,7 @@ async fn replacing_a_pod() {
         let asked = asked_of_the_loop(&mut service, &path, said).await;
         let (command, status, body) = asked;
         let how = ReplaceOptions { place, force };
-        assert_eq!(command, Command::ReplacePod { pod, how, dry_run });
+        assert_eq!(command, Command::ReplacePod { pod, how });
         assert_eq!(status, 200);
         assert!(body.contains("It stays where it is."), "{body}");
         assert_eq!(body.contains("dry_run"), dry_run, "{body}");

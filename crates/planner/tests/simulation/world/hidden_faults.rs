@@ -351,14 +351,8 @@ impl World {
             place: NewPlace::Elsewhere,
             force: false,
         };
-        self.inbox.push(
-            Command::ReplacePod {
-                pod,
-                how,
-                dry_run: false,
-            }
-            .by("alice"),
-        );
+        self.inbox
+            .push(Command::ReplacePod { pod, how }.by("alice"));
     }
 
     /// `update cancel`. Returns whether there was a change to roll back.

@@ -221,7 +221,6 @@ impl World {
             Operation::Replace => Command::ReplacePod {
                 pod,
                 how: ReplaceOptions::default(),
-                dry_run: false,
             },
             Operation::Restart => Command::RestartPod { pod },
             Operation::CaRotation => Command::TellPlan {

@@ -139,14 +139,8 @@ impl World {
         if replacement::validate(&assess(&self.model), pod, how, ReplaceCause::Operator)
             .is_ok()
         {
-            self.inbox.push(
-                Command::ReplacePod {
-                    pod,
-                    how,
-                    dry_run: false,
-                }
-                .by("alice"),
-            );
+            self.inbox
+                .push(Command::ReplacePod { pod, how }.by("alice"));
         }
     }
 }

@@ -29,13 +29,7 @@ impl World {
             }
             Err(why) if why.may_pass() => {}
             Err(_) if judge_drain(&self.model, &host).is_ok() => {
-                self.inbox.push(
-                    Command::DrainAgent {
-                        host,
-                        dry_run: false,
-                    }
-                    .by(by),
-                );
+                self.inbox.push(Command::DrainAgent { host }.by(by));
             }
             Err(_) => {}
         }

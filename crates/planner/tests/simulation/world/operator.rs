@@ -129,7 +129,6 @@ impl World {
             let gone = dead.map(|agent| {
                 Command::AgentGone {
                     host: Hostname(agent.host.clone()),
-                    dry_run: false,
                 }
                 .by("alice")
             });
@@ -166,13 +165,7 @@ impl World {
             };
             if self.obeys && !self.agents.iter().any(has_it) {
                 let host = place.hostname.clone();
-                self.inbox.push(
-                    Command::AgentGone {
-                        host,
-                        dry_run: false,
-                    }
-                    .by("alice"),
-                );
+                self.inbox.push(Command::AgentGone { host }.by("alice"));
             }
         }
     }
@@ -264,14 +257,7 @@ impl World {
             replacement::validate(&assess(&self.model), *pod, how, ReplaceCause::Operator)
                 .is_ok()
         });
-        let resets = resets.map(|(pod, _)| {
-            Command::ReplacePod {
-                pod,
-                how,
-                dry_run: false,
-            }
-            .by("alice")
-        });
+        let resets = resets.map(|(pod, _)| Command::ReplacePod { pod, how }.by("alice"));
         self.inbox.extend(resets.collect::<Vec<_>>());
     }
 
@@ -317,14 +303,8 @@ impl World {
                 .is_ok();
         self.note(|| format!("replace {pod}, {how:?}: {taken}"));
         if taken && self.model.state.slots().has(pod) {
-            self.inbox.push(
-                Command::ReplacePod {
-                    pod,
-                    how,
-                    dry_run: false,
-                }
-                .by("alice"),
-            );
+            self.inbox
+                .push(Command::ReplacePod { pod, how }.by("alice"));
         }
     }
 
@@ -351,7 +331,6 @@ impl World {
             Command::ReplacePod {
                 pod,
                 how: ReplaceOptions { place, force },
-                dry_run: false,
             }
             .by("alice")
         };

@@ -161,7 +161,6 @@ impl World {
             Operation::Replace => Command::ReplacePod {
                 pod: fenced[0],
                 how: ReplaceOptions::default(),
-                dry_run: false,
             },
             Operation::Restore(_) | Operation::Rollback => Command::Restore {
                 backup: "1".into(),

@@ -28,7 +28,6 @@ impl World {
                 place,
                 force: false,
             },
-            dry_run: false,
         };
         let host = self.model.state.slots()[pod]
             .placement()
@@ -40,10 +39,7 @@ impl World {
             1 => replace(NewPlace::Elsewhere),
             2 => replace(NewPlace::InPlace),
             3 => Command::RestartPod { pod },
-            4 => Command::DrainAgent {
-                host,
-                dry_run: false,
-            },
+            4 => Command::DrainAgent { host },
             5 => Command::Maintain {
                 pod: None,
                 keep_revisions: None,

@@ -190,27 +190,11 @@ impl World {
         case: ReplacementCase,
     ) -> Result<(), String> {
         let pod = self.prepare_replacement(case)?;
-        let run = |world: &World, dry_run| {
-            let command = Command::ReplacePod {
-                pod,
-                how: case.how,
-                dry_run,
-            };
-            command.judge(&world.model, "alice".to_owned())
-        };
-        let preview = run(self, true).map(|(_, said)| said.unwrap_or_default());
-        let (event, preview) = match (run(self, false), preview) {
-            (Ok((event, said)), Ok(preview)) if said.as_ref() == Some(&preview) => {
-                (event, preview)
-            }
-            (Err(refusal), Err(previewed)) if refusal == previewed => {
-                return if may_be_refused(case) {
-                    Ok(())
-                } else {
-                    Err(refusal.to_string())
-                };
-            }
-            (answer, preview) => return Err(format!("{preview:?}, and then {answer:?}")),
+        let command = Command::ReplacePod { pod, how: case.how };
+        let (event, preview) = match command.judge(&self.model, "alice".to_owned()) {
+            Ok((event, said)) => (event, said.unwrap_or_default()),
+            Err(_) if may_be_refused(case) => return Ok(()),
+            Err(refusal) => return Err(refusal.to_string()),
         };
         self.inbox.push(event);
         let cancel_at = (case.twist == Twist::Cancel).then(|| {
