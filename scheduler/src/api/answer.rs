@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use etcd_api::DryRun;
 use serde::Serialize;
 
@@ -9,21 +10,31 @@ const JSON: &str = "application/json";
 
 /// JSON with two spaces, as the SDK writes it, for people read it too.
 pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Response {
-    match serde_json::to_vec_pretty(value) {
-        Ok(mut body) => {
-            body.push(b'\n');
-            (status, [(header::CONTENT_TYPE, JSON)], body).into_response()
-        }
-        Err(error) => {
-            tracing::error!(%error, "cannot write an API answer as JSON");
-            StatusCode::INTERNAL_SERVER_ERROR.into_response()
-        }
-    }
+    from_bytes(status, to_bytes(value))
 }
 
 /// 200 with JSON.
 pub(crate) fn ok<T: Serialize>(value: &T) -> Response {
     json(StatusCode::OK, value)
+}
+
+/// The body of [`json`]. `None` if the value cannot be written.
+pub(crate) fn to_bytes<T: Serialize>(value: &T) -> Option<Bytes> {
+    let mut body = serde_json::to_vec_pretty(value)
+        .inspect_err(
+            |error| tracing::error!(%error, "cannot write an API answer as JSON"),
+        )
+        .ok()?;
+    body.push(b'\n');
+    Some(body.into())
+}
+
+/// An answer with such a body, or 500 without one.
+pub(crate) fn from_bytes(status: StatusCode, body: Option<Bytes>) -> Response {
+    match body {
+        Some(body) => (status, [(header::CONTENT_TYPE, JSON)], body).into_response(),
+        None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
 }
 
 /// 200 with the result of a command, which says so if it was a dry run.

@@ -53,6 +53,7 @@ pub(crate) mod refusal;
 mod reservations;
 mod retained_volumes;
 pub(crate) mod routes;
+pub(crate) mod shared_answer;
 pub(crate) mod snapshot;
 mod state;
 pub(crate) mod state_copies;
@@ -118,6 +119,8 @@ pub(crate) struct ApiState {
     pub(crate) backups: Arc<Backups>,
     /// Snapshots under way.
     pub(crate) snapshots: Arc<snapshot::Slots>,
+    /// The JSON of `/v1/status`, for the requests that wait for it together.
+    pub(crate) status: shared_answer::SharedAnswer<Option<bytes::Bytes>>,
     /// The certificate authorities.
     pub(crate) certificates: Arc<Certificates>,
     /// The certificate of this API, if it has TLS.

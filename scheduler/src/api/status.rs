@@ -1,6 +1,7 @@
 //! `/v1/status`: the whole service on one page.
 
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::Response;
 use etcd_api::ServiceStatus;
 use etcd_api::requests::service::GetStatus;
@@ -29,7 +30,9 @@ pub(crate) async fn status(
     _: Authorized<GetStatus>,
     State(state): State<ApiState>,
 ) -> Response {
-    answer::ok(&whole(&state))
+    let shared = state.status.clone();
+    let body = shared.get(move || answer::to_bytes(&whole(&state))).await;
+    answer::from_bytes(StatusCode::OK, body.flatten())
 }
 
 /// The whole service.

@@ -128,6 +128,7 @@ impl Service {
                     samples::published(&samples::healthy_model()),
                 ),
                 snapshots: Arc::default(),
+                status: Default::default(),
                 started: Arc::new(Started {
                     options: samples::options(),
                     given: GivenOptions::default(),

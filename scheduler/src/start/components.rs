@@ -159,6 +159,7 @@ pub(super) async fn build(
         options: Arc::new(options.clone()),
         backups: Arc::new(backups),
         snapshots: Arc::default(),
+        status: Default::default(),
         certificates,
         tls: credentials.tls.clone(),
         started: Arc::new(started),
