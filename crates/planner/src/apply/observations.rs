@@ -30,6 +30,7 @@ impl Model {
             | Observation::ClientCheck(..)
                 if spans_pause => {}
             Observation::Pause => history::record_pause(self, began),
+            Observation::Overload => self.observed.host.overloaded_at = Some(self.clock),
             Observation::HostError(cause) => {
                 self.observed.host.error = Some((began, cause))
             }

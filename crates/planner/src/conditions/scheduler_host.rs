@@ -25,7 +25,7 @@ impl HostTrouble {
     pub(super) fn find(model: &Assessment<'_>) -> Option<Self> {
         let mut affected = quorum::voters(&model.state);
         let majority = quorum::majority(affected.len());
-        let condition = match lacks_resources(model) {
+        let condition = match lacks_resources(model).or_else(|| is_overloaded(model)) {
             Some(condition) => condition,
             None => {
                 affected.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
@@ -114,6 +114,18 @@ fn lacks_resources(model: &Model) -> Option<Condition> {
         "Raise that limit on the scheduler's host, or restart the scheduler. The members keep running",
     );
     Some(condition(cause, remedy))
+}
+
+/// One discarded probe has no effect, so the overload is named only once a member's last answer has expired.
+fn is_overloaded(model: &Assessment<'_>) -> Option<Condition> {
+    let is_recent =
+        model.clock.since(model.observed.host.overloaded_at?) <= ERROR_EXPIRES_AFTER;
+    let has_gap = model.pods().any(|pod| model.status(pod).gap().is_some());
+    let remedy = Remedy::manual(
+        "Reduce the requests to the scheduler's API, or give the scheduler more CPU. The members keep running",
+    );
+    let cause = "the scheduler is overloaded, and cannot check the members in time";
+    (is_recent && has_gap).then(|| condition(cause.to_owned(), remedy))
 }
 
 /// A pause has no symptoms, since the checks that span it are discarded.

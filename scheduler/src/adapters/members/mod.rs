@@ -10,6 +10,7 @@ mod host_errors;
 pub(crate) mod maintenance;
 pub(crate) mod metrics_page;
 mod next_entry;
+mod overload;
 pub(crate) mod probing;
 pub(crate) mod reading;
 pub(crate) mod revisions;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::client::{self, Client, answer_of_other_cluster};
 use super::next_entry::NextEntry;
-use super::{client_check, describe};
+use super::{client_check, describe, overload};
 use crate::state::clock;
 use crate::state::published::Published;
 
@@ -78,7 +78,14 @@ pub(crate) async fn probe_members(
                 || checked
                     .get(&pod)
                     .is_none_or(|at| at.elapsed() >= client_check::INTERVAL);
-            rounds.spawn(ask(client.clone(), pod, url, known, is_check_due));
+            let round = ask(client.clone(), pod, url, known, is_check_due);
+            rounds.spawn(async move {
+                let (round, was_overloaded) = overload::watch(Box::pin(round)).await;
+                Round {
+                    was_overloaded,
+                    ..round
+                }
+            });
         }
         let mut answers = now.probes.values().flat_map(|probe| &probe.answer);
         let is_in_transition =
@@ -183,6 +190,8 @@ struct Round {
     connection: Option<Connection>,
     probe: Probe,
     stall: Option<Duration>,
+    /// Whether the scheduler itself has delayed the round, so that a failure says nothing about the member.
+    was_overloaded: bool,
     /// When the client check began, and its result.
     check: Option<(Instant, Result<Option<i64>, ClientCheckError>)>,
 }
@@ -200,10 +209,32 @@ impl Round {
                 .push(Observation::ClientCheck(self.pod, result.clone().map(drop)));
         }
         observations.push(Observation::Probe(self.pod, self.probe.answer.clone()));
+        if self.was_overloaded {
+            observations = without_failures(observations);
+        }
         for observation in observations {
             client.report(self.at, observation).await;
         }
     }
+}
+
+/// Drops what would count against a member. If that leaves the member unchecked, the planner learns why.
+fn without_failures(mut observations: Vec<Observation>) -> Vec<Observation> {
+    observations.retain(|observation| match observation {
+        Observation::Probe(_, answer) => answer.as_ref().is_ok_and(|answer| {
+            answer.linearizable || answer.is_learner || answer.leader.is_none()
+        }),
+        Observation::ClientCheck(_, result) => result.is_ok(),
+        Observation::SlowRead(..) => false,
+        _ => true,
+    });
+    let has_probe = observations
+        .iter()
+        .any(|seen| matches!(seen, Observation::Probe(..)));
+    if !has_probe {
+        observations.push(Observation::Overload);
+    }
+    observations
 }
 
 async fn ask(
@@ -248,6 +279,7 @@ async fn ask(
         },
         check,
         stall,
+        was_overloaded: false,
     }
 }
 
@@ -377,5 +409,20 @@ mod tests {
         let answers = tokio::time::timeout(Duration::from_secs(30), answers).await;
         assert_eq!(answers.expect("it waits for all"), ["first", "second"]);
         assert_eq!(others.len(), 1, "the last one may still answer");
+    }
+
+    #[test]
+    fn a_timeout_during_an_overload_counts_against_no_member() {
+        let pod = SlotName::of(0);
+        let mut model = crate::samples::healthy_model();
+        let answer = model.observed.probes_mut().next().unwrap().answer.clone();
+        let slow = Observation::SlowRead(pod, STALL);
+        let kept = without_failures(vec![slow, Observation::Probe(pod, answer)]);
+        assert!(
+            matches!(kept[..], [Observation::Probe(_, Ok(_))]),
+            "{kept:?}"
+        );
+        let kept = without_failures(vec![Observation::Probe(pod, Err("timeout".into()))]);
+        assert!(matches!(kept[..], [Observation::Overload]), "{kept:?}");
     }
 }

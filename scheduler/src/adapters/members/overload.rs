@@ -1,0 +1,52 @@
+//! Notices that a request has failed because the scheduler's own threads were too busy to run it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const TICK: Duration = Duration::from_millis(100);
+
+/// A request that ends sooner has not timed out.
+const SLOW: Duration = Duration::from_secs(1);
+
+/// Runs `work`, and returns whether it was slow while the runtime was overloaded.
+///
+/// A timer runs in the same task. The runtime counts as overloaded if the timer's delays add up to half of the time. A
+/// probe is woken about ten times, so it then takes a second or more, however quickly the member answers.
+pub(super) async fn watch<T>(work: impl Future<Output = T>) -> (T, bool) {
+    let (began, mut delay) = (Instant::now(), Duration::ZERO);
+    let mut work = std::pin::pin!(work);
+    loop {
+        let due = Instant::now() + TICK;
+        let result = tokio::time::timeout_at(due, &mut work).await;
+        delay += due.elapsed();
+        if let Ok(result) = result {
+            let took = began.elapsed();
+            return (result, took >= SLOW && delay * 2 >= took);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_member_is_no_overload() {
+        assert!(!watch(sleep(2 * SLOW)).await.1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_runtime_that_runs_the_task_late_is_overloaded() {
+        // Time passes without a chance for the timer, as while other tasks hold the threads.
+        let starved = |stalls| async move {
+            for _ in 0..stalls {
+                advance(3 * TICK).await;
+            }
+        };
+        assert!(watch(starved(7)).await.1);
+        assert!(!watch(starved(2)).await.1);
+    }
+}
