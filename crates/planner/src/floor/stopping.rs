@@ -5,7 +5,6 @@ use std::time::Duration;
 use etcd_launch::{MemberId, Phase, SlotName};
 
 use super::guard::{self, StopPermit};
-use crate::health::readings::Readings;
 use crate::health::{KILL_AGAIN_AFTER, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -206,7 +205,7 @@ pub(crate) fn move_leader_away(draft: &mut Draft<'_>, index: SlotName) -> bool {
 }
 
 /// The healthy voter that has applied most of the log, if the pod leads and there is
-/// still time to move the leadership.
+/// still time to move the leadership. One that stays comes before one that leaves too.
 fn leader_to_move_to(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
     let own_id = draft.slot(index).membership().member_id()?;
     if quorum::leader(draft.model)? != own_id {
@@ -220,9 +219,16 @@ fn leader_to_move_to(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
         .into_iter()
         .filter(|voter| *voter != index && !quorum::is_going_down(&draft.state, *voter))
         .filter(|voter| draft.status(*voter).is_serving())
-        .filter_map(|voter| draft.model.readings(voter))
-        .max_by_key(|answer| (answer.applied_index(), answer.member_id()))
-        .map(Readings::member_id)
+        .filter_map(|voter| {
+            Some((
+                draft.model.target.wants(voter),
+                draft.model.readings(voter)?,
+            ))
+        })
+        .max_by_key(|(stays, answer)| {
+            (*stays, answer.applied_index(), answer.member_id())
+        })
+        .map(|(_, answer)| answer.member_id())
 }
 
 fn move_leader(draft: &mut Draft<'_>, from: SlotName, to: MemberId) {
