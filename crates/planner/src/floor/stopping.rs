@@ -10,7 +10,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::finding::Reason;
-use crate::model::member_status::{Gap, MemberStatus};
+use crate::model::member_status::{Gap, MemberStatus, Symptom};
 use crate::model::offer::{Hostname, TaskId};
 use crate::model::state::{PersistedState, Slot, StopCause};
 use crate::turn::draft::Draft;
@@ -68,6 +68,19 @@ pub(crate) fn judge(
     }
     if voters <= 1 || left >= quorum::majority(voters) {
         return Ok(());
+    }
+    // These run, and serve again as soon as the others give them a quorum.
+    let lacks_leader = |pod: &SlotName| {
+        matches!(
+            model.status(*pod),
+            MemberStatus::Failing {
+                symptom: Symptom::NoLeader,
+                ..
+            }
+        ) || model.status(*pod).gap() == Some(Gap::Election)
+    };
+    if !(paused.is_empty() && down.iter().all(lacks_leader)) {
+        down.retain(|pod| !lacks_leader(pod));
     }
     let (unheard, down) = down.into_iter().partition(|pod| {
         matches!(
