@@ -291,6 +291,11 @@ impl From<&Interruption> for WaitingReason {
     }
 }
 
+/// For the preview of a change that stops the leader. A new leader does not know how much of a lease has passed
+/// (<https://github.com/etcd-io/etcd/issues/20273>).
+pub const RENEWS_LEASES: &str =
+    "The leader changes, so every lease gets its full time again.";
+
 /// How rustls says that it does not know the CA of a certificate.
 pub const UNKNOWN_ISSUER: &str = "UnknownIssuer";
 

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use etcd_launch::SlotName;
 
+use crate::health::quorum;
+use crate::model::Model;
 use crate::model::state::{PersistedState, Slot};
 use crate::model::target::Network;
+use crate::words::RENEWS_LEASES;
 
 /// Where clients reach a voter, unless that is a name which moves with the pod.
 fn address(slot: &Slot) -> Option<String> {
@@ -33,6 +36,15 @@ pub(crate) fn note_addresses(state: &mut PersistedState) {
         .any(|it| it.votes() && (it.is_to_be_replaced() || it.notes().host_gone))
     {
         state.set_client_addresses(known_to_clients(state));
+    }
+}
+
+/// A sentence to append to the preview of a command that stops the members of these pods, if one of them leads.
+pub(super) fn of_stop(model: &Model, mut pods: impl Iterator<Item = SlotName>) -> String {
+    if pods.any(|pod| quorum::leads(model, &model.state, pod)) {
+        format!(" {RENEWS_LEASES}")
+    } else {
+        String::new()
     }
 }
 

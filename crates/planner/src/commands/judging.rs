@@ -119,7 +119,9 @@ fn judge(
             let preview = replacement::preview(model, *pod, *how);
             let moving = preview.may_move.then_some(*pod);
             return Ok(Some(
-                preview.text + &client_impact::of_move(&model.state, moving),
+                preview.text
+                    + &client_impact::of_move(&model.state, moving)
+                    + &client_impact::of_stop(model, [*pod].into_iter()),
             ));
         }
         Command::CancelReplace { pod } => {
@@ -139,7 +141,9 @@ fn judge(
                 .filter(|it| it.1 == Drained::Moves)
                 .map(|it| it.0);
             return Ok(Some(
-                meaning_of_drain(&pods) + &client_impact::of_move(&model.state, moving),
+                meaning_of_drain(&pods)
+                    + &client_impact::of_move(&model.state, moving)
+                    + &client_impact::of_stop(model, pods.iter().map(|(pod, _)| *pod)),
             ));
         }
         Command::PausePod { pod } => {

@@ -3,6 +3,7 @@
 use etcd_config::{Change, Value};
 use etcd_launch::SlotName;
 use etcd_planner::changes::rollout::{Outage, Rollout};
+use etcd_planner::words::RENEWS_LEASES;
 
 use crate::adapters::members::client::Client;
 use crate::state::published::Published;
@@ -43,6 +44,15 @@ pub(crate) async fn of(
         ));
     }
     impact.extend(of_stops(rollout));
+    let leader = published.leader;
+    let leads = |pod: &SlotName| {
+        let slot = published.state.slots().get(*pod);
+        leader.is_some() && slot.and_then(|slot| slot.membership().member_id()) == leader
+    };
+    let stopped = rollout.members.iter().map(|member| &member.pod);
+    if stopped.chain(&rollout.removed).any(leads) {
+        impact.push(RENEWS_LEASES.to_owned());
+    }
     impact
 }
 

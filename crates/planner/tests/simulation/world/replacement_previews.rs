@@ -105,6 +105,8 @@ struct Outcome {
     is_pending: bool,
     /// Whether a cancellation was accepted.
     is_cancelled: bool,
+    /// Whether the old member was the leader at the time of the preview.
+    has_led: bool,
 }
 
 impl Outcome {
@@ -158,6 +160,7 @@ impl Outcome {
             "The member's host is unreachable, so a replacement in place waits until it returns" => {
                 self.has_stayed() && self.is_pending
             }
+            "The leader changes, so every lease gets its full time again" => self.has_led,
             "For a moment, both members vote" => {
                 self.have_both_voted || self.has_stayed()
             }
@@ -295,6 +298,7 @@ impl World {
             have_both_voted: false,
             is_pending: false,
             is_cancelled: false,
+            has_led: self.current_cluster().unwrap().leader == Some(old_id),
         };
         let mut quiet_ticks = 0;
         for tick in 0..ENDS_WITHIN_TICKS {
