@@ -462,3 +462,26 @@ fn a_member_that_can_only_move_by_force_is_told_so() {
     assert!(refusal.contains("use --force"), "{refusal}");
     assert!(dry_run(&model, TWO, ReplaceOptions { force: true, ..ANY }).is_ok());
 }
+
+#[test]
+fn a_preview_names_the_replacement_ahead_and_the_address_that_may_go() {
+    let mut model = healthy(3, 4);
+    assert!(!dry_run(&model, ZERO, ANY).unwrap().contains("waits"));
+    replace(&mut model, TWO, ANY);
+    let said = dry_run(&model, ZERO, ANY).unwrap();
+    assert!(
+        said.starts_with(
+            "It first waits for the replacement of etcd-2. If another agent"
+        ),
+        "{said}"
+    );
+    assert!(said.contains("the address 10.0.0.0:"), "{said}");
+
+    let why = "no master leads".to_owned();
+    model.apply(Event::Disconnected { why }, NOW);
+    let said = dry_run(&model, ZERO, ANY).unwrap();
+    assert!(
+        said.starts_with("The replacement waits for a Mesos master."),
+        "{said}"
+    );
+}

@@ -2,6 +2,7 @@
 //!
 //! Offers are not known in advance. So each outcome is what [`choose`] returns for the facts as they may turn out.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_launch::SlotName;
@@ -28,7 +29,12 @@ pub(crate) fn preview(
     pod: SlotName,
     how: ReplaceOptions,
 ) -> Preview {
-    let facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
+    let mut facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
+    let ahead = WorkAhead::of(model, pod, facts);
+    // The agent that another member leaves may be free by this one's turn.
+    if !ahead.replaced.is_empty() && facts.other_agent == OtherAgent::BeingVacated {
+        facts.other_agent = OtherAgent::Allowed;
+    }
     let slot = &model.state.slots()[pod];
     let choice = choose(facts);
     let mut sentences = if slot.placement().is_none()
@@ -40,6 +46,10 @@ pub(crate) fn preview(
     } else {
         describe(choice, facts)
     };
+    sentences.splice(..0, ahead.describe());
+    if model.session().is_none() {
+        sentences.insert(0, "The replacement waits for a Mesos master".to_owned());
+    }
     if let Some(exclusion) = exclusion(model, &model.state, pod) {
         sentences.push(format!("The constraint {exclusion}"));
     }
@@ -54,6 +64,52 @@ pub(crate) fn preview(
     Preview {
         text: sentences.join(". ") + ".",
         may_move: facts.may_move() || choice == Choice::Use(Strategy::TakeOverAgent),
+    }
+}
+
+/// The changes of other pods that a new replacement waits for. That of a member that is down waits for none of them.
+#[derive(Default)]
+struct WorkAhead {
+    replaced: BTreeSet<SlotName>,
+    added: BTreeSet<SlotName>,
+}
+
+impl WorkAhead {
+    fn of(model: &Model, pod: SlotName, facts: Facts) -> Self {
+        let mut ahead = WorkAhead::default();
+        if facts.request.health == Health::Down {
+            return ahead;
+        }
+        for (other, slot) in model
+            .state
+            .slots()
+            .iter()
+            .filter(|(other, _)| other.current() != pod)
+        {
+            let is_joining = !slot.votes()
+                && slot.placement().is_some()
+                && model.target.wants(other.current());
+            if slot.is_to_be_replaced() || is_joining && slot.is_deployed() {
+                ahead.replaced.insert(other.current());
+            } else if is_joining {
+                ahead.added.insert(other);
+            }
+        }
+        ahead
+    }
+
+    fn describe(&self) -> Vec<String> {
+        let sentence = |work: &str, pods: &BTreeSet<SlotName>| {
+            let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
+            (!names.is_empty()).then(|| {
+                format!("It first waits for the {work} of {}", names.join(" and "))
+            })
+        };
+        let sentences = [
+            sentence("replacement", &self.replaced),
+            sentence("addition", &self.added),
+        ];
+        sentences.into_iter().flatten().collect()
     }
 }
 

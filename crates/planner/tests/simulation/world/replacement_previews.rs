@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_launch::{MemberId, SlotName};
+use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::offer::VolumeId;
 use etcd_planner::model::state::{NewPlace, ReplaceOptions};
@@ -30,6 +30,10 @@ enum Twist {
     DeadHost,
     /// The operator cancels at some moment of the replacement.
     Cancel,
+    /// The replacement of another pod has just been accepted, or has begun.
+    BehindReplacement,
+    /// Two more members are joining.
+    BehindGrowth,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +45,7 @@ pub(crate) struct ReplacementCase {
 }
 
 impl ReplacementCase {
-    /// The lengths of the lists have no common factor, so 840 seeds in a row have each combination.
+    /// The lengths of the lists have no common factor, so 1,320 seeds in a row have each combination.
     pub(crate) fn of_seed(seed: u64) -> Self {
         use SpareAgent::*;
         use Twist::*;
@@ -76,13 +80,26 @@ impl ReplacementCase {
                     Plain,
                     Cancel,
                     ExcludedHost,
+                    BehindReplacement,
+                    DeadHost,
+                    BehindGrowth,
+                    BehindReplacement,
                 ],
             ),
         }
     }
 
+    fn is_queued(self) -> bool {
+        matches!(self.twist, Twist::BehindReplacement | Twist::BehindGrowth)
+    }
+
     pub(crate) fn spare_agents(self) -> usize {
-        usize::from(self.spare != SpareAgent::Missing)
+        let for_growth = if self.twist == Twist::BehindGrowth {
+            2
+        } else {
+            0
+        };
+        usize::from(self.spare != SpareAgent::Missing) + for_growth
     }
 }
 
@@ -107,6 +124,8 @@ struct Outcome {
     is_cancelled: bool,
     /// Whether the old member was the leader at the time of the preview.
     has_led: bool,
+    /// The other pods whose member was joining, or was to be replaced, when this replacement changed the member list.
+    overtaken: BTreeSet<SlotName>,
 }
 
 impl Outcome {
@@ -130,7 +149,12 @@ impl Outcome {
 
     /// Whether a sentence of the preview has come true. `None` for one that this test does not know.
     fn confirms(&self, sentence: &str, case: ReplacementCase) -> Option<bool> {
-        let is_offered = case.spare == SpareAgent::Free;
+        // Other work may take the spare agent, or leave one.
+        let is_offered = if case.is_queued() {
+            self.has_moved()
+        } else {
+            case.spare == SpareAgent::Free
+        };
         let offer = "If another agent offers enough resources within 60 s, ";
         if let Some(claim) = sentence.strip_prefix(offer) {
             return Some(self.confirms(claim, case)? || !is_offered);
@@ -163,6 +187,12 @@ impl Outcome {
             "The leader changes, so every lease gets its full time again" => self.has_led,
             "For a moment, both members vote" => {
                 self.have_both_voted || self.has_stayed()
+            }
+            _ if let Some(work) = sentence.strip_prefix("It first waits for the ") => {
+                let mut named = work
+                    .split(' ')
+                    .filter_map(|word| word.parse::<SlotName>().ok());
+                case.is_queued() && named.all(|pod| !self.overtaken.contains(&pod))
             }
             _ if sentence.starts_with("The constraint ") => {
                 case.twist == Twist::ExcludedHost
@@ -199,6 +229,16 @@ impl World {
             Err(_) if may_be_refused(case) => return Ok(()),
             Err(refusal) => return Err(refusal.to_string()),
         };
+        let is_behind = self
+            .stored
+            .slots()
+            .iter()
+            .any(|(other, slot)| other.current() != pod && slot.is_to_be_replaced());
+        if is_behind && !preview.contains("It first waits for the replacement") {
+            return Err(format!(
+                "the preview omits the running replacement: {preview}"
+            ));
+        }
         self.inbox.push(event);
         let cancel_at = (case.twist == Twist::Cancel).then(|| {
             let latest = if case.spare == SpareAgent::Full {
@@ -219,6 +259,9 @@ impl World {
             return Err(format!(
                 "the member has moved without a warning for clients: {preview}"
             ));
+        }
+        if !outcome.overtaken.is_empty() && !case.is_queued() {
+            return Err(format!("other members have changed: {outcome:?}"));
         }
         if case.twist == Twist::ExcludedHost
             && case.how.place != NewPlace::InPlace
@@ -252,7 +295,10 @@ impl World {
         let task = self.tasks.values().find(|task| task.spec.pod == pod);
         let agent = task.unwrap().agent;
         match case.twist {
-            Twist::Plain | Twist::Cancel => {}
+            Twist::Plain
+            | Twist::Cancel
+            | Twist::BehindReplacement
+            | Twist::BehindGrowth => {}
             Twist::ExcludedHost => {
                 let mut target = self.model.target.clone();
                 let rules = format!(
@@ -267,6 +313,20 @@ impl World {
         // Late agents have registered by then, and a dead host counts as down.
         let until = self.tick + 45;
         self.run_until(45, |world| world.tick >= until)?;
+        if case.twist == Twist::BehindReplacement && case.members > 1 {
+            let other = SlotName::of((pod.pod().0 + 1) % case.members);
+            self.inbox
+                .push(Command::replace(other, NewPlace::Any).by("bob"));
+        } else if case.twist == Twist::BehindGrowth && case.members > 1 {
+            self.set_target(
+                case.members + 2,
+                self.model.target.tuning.heartbeat_interval_ms,
+            );
+        }
+        if case.is_queued() {
+            let until = self.tick + 2 + self.chance.below(12);
+            self.run_until(20, |world| world.tick >= until)?;
+        }
         Ok(pod)
     }
 
@@ -280,13 +340,7 @@ impl World {
             slot.membership().member_id().unwrap(),
             slot.placement().unwrap(),
         );
-        let initial: BTreeSet<MemberId> = self
-            .current_cluster()
-            .unwrap()
-            .members
-            .keys()
-            .copied()
-            .collect();
+        let mut has_begun = false;
         let mut outcome = Outcome {
             old: Location {
                 agent: self.agent_number(&placement.agent_id).unwrap(),
@@ -298,6 +352,7 @@ impl World {
             have_both_voted: false,
             is_pending: false,
             is_cancelled: false,
+            overtaken: BTreeSet::new(),
             has_led: self.current_cluster().unwrap().leader == Some(old_id),
         };
         let mut quiet_ticks = 0;
@@ -312,8 +367,26 @@ impl World {
             }
             self.step()?;
             let members = &self.current_cluster().unwrap().members;
-            let new = members.iter().find(|(id, _)| !initial.contains(id));
+            let new_id = self
+                .stored
+                .slots()
+                .get(pod)
+                .and_then(|slot| slot.membership().member_id());
+            let new = members
+                .iter()
+                .find(|(id, _)| Some(**id) == new_id && **id != old_id);
             outcome.is_old_removed = !members.contains_key(&old_id);
+            if !has_begun && (new.is_some() || outcome.is_old_removed) {
+                has_begun = true;
+                let others = self
+                    .stored
+                    .slots()
+                    .iter()
+                    .filter(|(other, _)| other.current() != pod);
+                let busy =
+                    others.filter(|(_, slot)| slot.is_to_be_replaced() || !slot.votes());
+                outcome.overtaken = busy.map(|(other, _)| other.current()).collect();
+            }
             if let Some((_, member)) = new.filter(|_| !outcome.is_old_removed) {
                 outcome.were_both_listed = true;
                 outcome.have_both_voted |= !member.is_learner;
@@ -344,7 +417,10 @@ impl World {
 
 /// The refusals that the manual names.
 fn may_be_refused(case: ReplacementCase) -> bool {
-    let (place, lacks_agent) = (case.how.place, case.spare == SpareAgent::Missing);
+    let (place, lacks_agent) = (
+        case.how.place,
+        case.spare == SpareAgent::Missing || case.is_queued(),
+    );
     if case.members == 1 {
         return lacks_agent
             || place == NewPlace::InPlace
