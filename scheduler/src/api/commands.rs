@@ -60,11 +60,21 @@ async fn replace_pod(
         Some(Place::InPlace) => NewPlace::InPlace,
         Some(Place::Elsewhere) => NewPlace::Elsewhere,
     };
-    let command = Command::ReplacePod {
-        pod,
-        how: ReplaceOptions {
-            place,
-            force: request.force,
+    let force = request.force;
+    let command = match request.to {
+        None => Command::ReplacePod {
+            pod,
+            how: ReplaceOptions { place, force },
+        },
+        Some(host) if host.is_empty() || place == NewPlace::InPlace => {
+            return Err(Refused::bad_request(
+                "to needs a host, and excludes place=in-place. Nothing was changed.",
+            ));
+        }
+        Some(host) => Command::ReplacePodOn {
+            pod,
+            host: Hostname(host),
+            force,
         },
     };
     submit_for_pod(&state, by, pod, command, request.dry_run).await

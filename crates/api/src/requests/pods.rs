@@ -99,6 +99,9 @@ pub struct ReplacePod {
     /// Where the new member may be.
     #[arg(skip)]
     pub place: Option<Place>,
+    /// Use the agent with this host name or address. If it has no capacity, the old member stays.
+    #[arg(long, value_name = "HOST", value_parser = parse_name, conflicts_with = "in_place")]
+    pub to: Option<String>,
     /// Let the old member leave before the new one has joined. Until then the cluster has one member less.
     #[arg(long)]
     #[serde(default)]

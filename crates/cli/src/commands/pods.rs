@@ -6,6 +6,7 @@ use etcd_api::requests::pods::{
     CancelReplacement, GetPodInfo, GetPodStatus, ListPodStatuses, ListPods, Place,
     ReplacePod, ResetPod, RestartPod,
 };
+use etcd_api::requests::service::GetStatus;
 
 use super::accepted::{self, Hint};
 use super::wish::{Change, Wish};
@@ -57,7 +58,7 @@ pub(crate) struct ReplaceArgs {
     #[command(flatten)]
     wait: Wait,
     /// Keep the old member. Possible until it is being removed.
-    #[arg(long, conflicts_with_all = ["in_place", "elsewhere", "force", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["in_place", "elsewhere", "to", "force", "dry_run"])]
     cancel: bool,
 }
 
@@ -139,7 +140,34 @@ async fn replace(args: ReplaceArgs, context: &Context<'_>) -> Result<(), Failure
         wait,
         context,
     )
-    .await
+    .await?;
+    match &request.to {
+        Some(host) if wait.is_set => confirm_host(&pod, host, context).await,
+        _ => Ok(()),
+    }
+}
+
+/// The scheduler takes another agent if the chosen one loses its capacity after the old member has left.
+async fn confirm_host(
+    pod: &str,
+    host: &str,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let status = context.client()?.call(&GetStatus {}).await?;
+    let Some(found) = status.pods.iter().find(|other| other.name == pod) else {
+        return Ok(());
+    };
+    let actual = found.host.as_deref().unwrap_or_default();
+    let has_address = found
+        .client_url
+        .as_ref()
+        .is_some_and(|url| url.contains(&format!("//{host}:")));
+    if actual == host || has_address {
+        return Ok(());
+    }
+    Err(Failure::NotDone(format!(
+        "{pod} has a new member on {actual}, and not on {host}. `events --pod {pod}` says why"
+    )))
 }
 
 /// Sends a command, confirms it with `sentence`, and with `--wait` stays until the pod has changed.

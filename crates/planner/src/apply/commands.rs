@@ -29,6 +29,9 @@ impl Model {
             Command::ReplacePod { pod, how } => self.change_slot(pod, |slot| {
                 replacement::request(slot, how, ReplaceCause::Operator, now);
             }),
+            Command::ReplacePodOn { pod, host, force } => {
+                replacement::destination::request(self, pod, &host, force, now)
+            }
             Command::CancelReplace { pod } => replacement::cancel(&mut self.state, pod),
             Command::AgentGone { host } => agents::note_gone(&mut self.state, &host),
             Command::DrainAgent { host } => agents::drain(self, &host, &by, now),

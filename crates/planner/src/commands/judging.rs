@@ -113,16 +113,19 @@ fn judge(
                 error => R::CannotRestart(*pod, error),
             })?;
         }
-        Command::ReplacePod { pod, how } => {
-            replacement::validate(model, *pod, *how, ReplaceCause::Operator)
-                .map_err(|why| R::Replace(*pod, why))?;
-            let preview = replacement::preview(model, *pod, *how);
-            let moving = preview.may_move.then_some(*pod);
-            return Ok(Some(
-                preview.text
-                    + &client_impact::of_move(&model.state, moving)
-                    + &client_impact::of_stop(model, [*pod].into_iter()),
-            ));
+        &Command::ReplacePod { pod, how } => {
+            replacement::validate(model, pod, how, ReplaceCause::Operator)
+                .map_err(|why| R::Replace(pod, why))?;
+            return Ok(Some(preview_replacement(model, pod, how, None)));
+        }
+        &Command::ReplacePodOn {
+            pod,
+            ref host,
+            force,
+        } => {
+            let how = replacement::destination::validate(model, pod, host, force)
+                .map_err(|why| R::Replace(pod, why))?;
+            return Ok(Some(preview_replacement(model, pod, how, Some(host))));
         }
         Command::CancelReplace { pod } => {
             let judged = replacement::validate_cancel(model, *pod);
@@ -197,6 +200,17 @@ fn judge(
         _ => {}
     }
     Ok(None)
+}
+
+fn preview_replacement(
+    model: &Assessment<'_>,
+    pod: SlotName,
+    how: ReplaceOptions,
+    host: Option<&Hostname>,
+) -> String {
+    let preview = replacement::preview(model, pod, how, host);
+    let addresses = client_impact::of_move(&model.state, preview.may_move.then_some(pod));
+    preview.text + &addresses + &client_impact::of_stop(model, [pod].into_iter())
 }
 
 /// Whether this service uses a reservation, or may still take it over from an earlier scheduler.

@@ -28,6 +28,15 @@ pub enum Command {
         /// In which way.
         how: ReplaceOptions,
     },
+    /// Replace a pod's member by a new one on this host, or else keep it.
+    ReplacePodOn {
+        /// Which.
+        pod: SlotName,
+        /// The agent's host name or address.
+        host: Hostname,
+        /// Whether the old member leaves before the new one has joined.
+        force: bool,
+    },
     /// Keep a member that is being replaced.
     CancelReplace {
         /// Which pod's.
@@ -156,6 +165,7 @@ impl Command {
             Command::RestartPod { pod }
             | Command::ForceRestartPod { pod }
             | Command::ReplacePod { pod, .. }
+            | Command::ReplacePodOn { pod, .. }
             | Command::CancelReplace { pod }
             | Command::PausePod { pod }
             | Command::Reseed { pod, .. }
@@ -213,6 +223,10 @@ impl fmt::Display for Command {
                     NewPlace::Elsewhere => " on another agent",
                 })?;
                 f.write_str(if how.force { " with force" } else { "" })
+            }
+            Command::ReplacePodOn { pod, host, force } => {
+                write!(f, "replace {pod} on {host}")?;
+                f.write_str(if *force { " with force" } else { "" })
             }
             Command::CancelReplace { pod } => {
                 write!(f, "cancel the replacement of {pod}")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::model::offer::{AgentId, Megabytes, MilliCpus};
+use crate::model::offer::{AgentId, Hostname, Megabytes, MilliCpus};
 
 /// Several refusals as one line that begins with `before`. Empty if there are none.
 pub(crate) fn after(before: &str, refusals: &BTreeMap<OfferRefusal, usize>) -> String {
@@ -68,6 +68,11 @@ pub enum OfferRefusal {
         /// The wanted size.
         wanted: Megabytes,
     },
+    /// `pod replace --to` names another host.
+    NotChosen {
+        /// That host.
+        host: Hostname,
+    },
 }
 
 impl fmt::Display for OfferRefusal {
@@ -86,6 +91,7 @@ impl fmt::Display for OfferRefusal {
             OfferRefusal::InvalidAddress => {
                 f.write_str("attribute etcd_address is not a routable IP address")
             }
+            OfferRefusal::NotChosen { host } => write!(f, "not {host}, which --to names"),
             OfferRefusal::Taken => f.write_str("just taken for another pod"),
             OfferRefusal::Avoided => f.write_str("a reservation failed there recently"),
             OfferRefusal::Cpus { wanted } => write!(f, "fewer than {wanted} cpus"),

@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use choice::Choice;
 pub(crate) use elsewhere::{
-    could_move, could_move_with, could_stay, could_stay_with, may_be_elsewhere,
+    could_move, could_move_with, could_stay, could_stay_with, free_agents,
+    may_be_elsewhere, obstacle_on,
 };
 use etcd_launch::SlotName;
 pub(crate) use refusing::AVOIDED_IS_FORGOTTEN_AFTER;

@@ -485,3 +485,32 @@ fn a_preview_names_the_replacement_ahead_and_the_address_that_may_go() {
         "{said}"
     );
 }
+
+#[test]
+fn a_destination_is_refused_with_the_reason_unless_it_could_hold_the_member() {
+    let mut model = healthy(3, 5);
+    model.target.placement = r"hostname:UNLIKE:10\.0\.0\.4".parse().unwrap();
+    let to = |host: &str| {
+        let command = Command::ReplacePodOn {
+            pod: TWO,
+            host: Hostname(host.to_owned()),
+            force: false,
+        };
+        let answer = command.judge(&model, String::new());
+        answer.map_or_else(|refusal| refusal.to_string(), |(_, said)| said.unwrap())
+    };
+    for (host, expected) in [
+        (
+            "10.0.0.3",
+            "If 10.0.0.3 offers enough resources within 60 s, the new member joins there",
+        ),
+        ("10.0.0.0", "cannot go to 10.0.0.0: etcd-0 is there"),
+        ("10.0.0.2", "use --in-place"),
+        ("10.0.0.4", "the constraint hostname UNLIKE"),
+        ("nowhere", "lists no agent"),
+    ] {
+        assert!(to(host).contains(expected), "{}", to(host));
+    }
+    let said = dry_run(&model, TWO, ANY).unwrap();
+    assert!(said.contains("--to can name: 10.0.0.3."), "{said}");
+}

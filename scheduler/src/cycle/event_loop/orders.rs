@@ -134,7 +134,8 @@ impl EventLoop {
         if !is_dry_run {
             match &event {
                 Event::Command {
-                    command: Command::ReplacePod { pod, .. },
+                    command:
+                        Command::ReplacePod { pod, .. } | Command::ReplacePodOn { pod, .. },
                     ..
                 } => {
                     self.cancelled_replacements.remove(&pod.current());
@@ -192,6 +193,7 @@ impl EventLoop {
             Command::RestartPod { .. }
             | Command::ForceRestartPod { .. }
             | Command::ReplacePod { .. }
+            | Command::ReplacePodOn { .. }
             | Command::PausePod { .. }
             | Command::Restore { .. }
             | Command::Reseed { .. } => self.model.target.tls,

@@ -80,6 +80,7 @@ fn without_offers(
     let request = Request {
         how,
         is_by_operator: cause == ReplaceCause::Operator,
+        has_destination: slot.destination().is_some(),
         health: health(model, pod),
         is_host_excluded: exclusion::excluding_constraint(model, state, pod).is_some(),
         voters: quorum::voters(state).len(),

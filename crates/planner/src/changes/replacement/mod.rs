@@ -14,6 +14,7 @@
 //! A transition is persisted before its effects are issued, and any step may be repeated. "Down" may be wrong: it
 //! chooses the order, and the quorum guard counts only the other members.
 
+pub(crate) mod destination;
 mod facts;
 mod join_first;
 mod leave_first;

@@ -14,8 +14,9 @@ use super::{SEARCH_TIMEOUT, facts};
 use crate::health::{member_list, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
+use crate::model::offer::{AgentFacts, Hostname};
 use crate::model::state::{Membership, PersistedState, ReplaceCause, ReplaceOptions};
-use crate::places::exclusion;
+use crate::places::{exclusion, placing};
 
 pub(crate) struct Preview {
     pub(crate) text: String,
@@ -28,8 +29,12 @@ pub(crate) fn preview(
     model: &Assessment<'_>,
     pod: SlotName,
     how: ReplaceOptions,
+    destination: Option<&Hostname>,
 ) -> Preview {
     let mut facts = facts::of_new_request(model, pod, how, ReplaceCause::Operator);
+    facts.request.has_destination = destination.is_some();
+    let allowed =
+        placing::free_agents(model, &model.state, pod, facts.request.leaves_first());
     let ahead = WorkAhead::of(model, pod, facts);
     // The agent that another member leaves may be free by this one's turn.
     if !ahead.replaced.is_empty() && facts.other_agent == OtherAgent::BeingVacated {
@@ -44,8 +49,11 @@ pub(crate) fn preview(
             "The pod has no member now, and gets one as soon as an agent fits".to_owned(),
         ]
     } else {
-        describe(choice, facts)
+        describe(choice, facts, destination)
     };
+    if destination.is_none() && facts.may_move() && !allowed.is_empty() {
+        sentences.push(describe_agents(&allowed));
+    }
     sentences.splice(..0, ahead.describe());
     if model.session().is_none() {
         sentences.insert(0, "The replacement waits for a Mesos master".to_owned());
@@ -131,7 +139,25 @@ fn exclusion(model: &Model, state: &PersistedState, pod: SlotName) -> Option<Str
     Some(format!("{constraint} excludes the member's host {host}"))
 }
 
-fn describe(choice: Choice, facts: Facts) -> Vec<String> {
+/// Only offers tell their free resources.
+fn describe_agents(agents: &[&AgentFacts]) -> String {
+    const NAMED: usize = 10;
+    let mut hosts: Vec<&str> = agents
+        .iter()
+        .map(|agent| agent.hostname.0.as_str())
+        .collect();
+    hosts.sort_unstable();
+    let more = match hosts.split_off(hosts.len().min(NAMED)).len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    format!(
+        "Agents that the placement rules allow, and that --to can name: {}{more}",
+        hosts.join(", ")
+    )
+}
+
+fn describe(choice: Choice, facts: Facts, destination: Option<&Hostname>) -> Vec<String> {
     let seconds = SEARCH_TIMEOUT.as_secs();
     match choice {
         Choice::Use(Strategy::InPlace) => vec![
@@ -160,6 +186,7 @@ fn describe(choice: Choice, facts: Facts) -> Vec<String> {
                 Choice::Use(strategy) if strategy.needs_other_agent() => {
                     "it leaves first, and the new member goes to another agent"
                 }
+                Choice::Wait(Wait::Offers(_)) if destination.is_some() => "it leaves once that agent has offered enough resources",
                 other => outcome(other),
             };
             vec![
@@ -177,13 +204,13 @@ fn describe(choice: Choice, facts: Facts) -> Vec<String> {
             let offered = choose(Facts { can_vacate: true, ..facts });
             vec![format!("Once its agent offers the old volume, {}", outcome(offered))]
         }
-        Choice::Wait(Wait::Offers(_)) => outcomes_of_search(facts),
+        Choice::Wait(Wait::Offers(_)) => outcomes_of_search(facts, destination),
         other => vec![format!("As things are, {}", outcome(other))],
     }
 }
 
 /// One sentence for each offer that would end the search, and one for the case that none comes.
-fn outcomes_of_search(facts: Facts) -> Vec<String> {
+fn outcomes_of_search(facts: Facts, destination: Option<&Hostname>) -> Vec<String> {
     let mut sentences = Vec::new();
     let expired = Facts {
         searched: Some(Duration::MAX),
@@ -195,7 +222,8 @@ fn outcomes_of_search(facts: Facts) -> Vec<String> {
             ..facts
         });
         sentences.push(format!(
-            "If another agent offers enough resources within {} s, {}",
+            "If {} offers enough resources within {} s, {}",
+            destination.map_or("another agent", |host| &host.0),
             SEARCH_TIMEOUT.as_secs(),
             outcome(offered)
         ));

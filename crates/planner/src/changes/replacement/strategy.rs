@@ -24,6 +24,8 @@ const PORT_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) struct Request {
     pub(super) how: ReplaceOptions,
     pub(super) is_by_operator: bool,
+    /// Whether only one agent will do. The old member then stays until that has made its offer.
+    pub(super) has_destination: bool,
     pub(super) health: Health,
     /// Whether `node.placement_constraint` would refuse the member's host for a new member.
     pub(super) is_host_excluded: bool,
@@ -192,7 +194,10 @@ pub(super) fn choose(facts: Facts) -> Choice {
     if facts.searched.unwrap_or_default() < limit {
         return Choice::Wait(Wait::Offers(limit));
     }
-    if facts.request.health == Health::Down && !facts.can_vacate {
+    if facts.request.health == Health::Down
+        && !facts.can_vacate
+        && !facts.request.has_destination
+    {
         return Choice::Wait(Wait::Agent);
     }
     match on_own_agent {
@@ -224,7 +229,9 @@ fn on_other_agent(facts: Facts) -> Option<Strategy> {
         return None;
     }
     // A member that is down waits for no offer.
-    let is_urgent = request.leaves_first() && request.health == Health::Down;
+    let is_urgent = request.leaves_first()
+        && request.health == Health::Down
+        && !request.has_destination;
     match facts.other_agent {
         OtherAgent::Offered if request.leaves_first() => Some(Strategy::Evict),
         OtherAgent::Offered => Some(Strategy::JoinFirst),

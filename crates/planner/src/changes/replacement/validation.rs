@@ -7,6 +7,7 @@ use super::{facts, preview};
 use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::assessment::Assessment;
+use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
 use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
 use crate::words::{WaitingReason, WouldLoseQuorum};
@@ -52,6 +53,14 @@ pub enum ReplaceRefusal {
         cause: String,
         /// Whether only the old member keeps the new one from another agent.
         needs_force: bool,
+    },
+    /// The agent that `--to` names cannot hold the new member.
+    #[error("the new member cannot go to {host}: {why}")]
+    UnsuitableHost {
+        /// As the operator has named it.
+        host: Hostname,
+        /// The reason.
+        why: String,
     },
     /// A paused recovery plan begins no replacement.
     #[error("the plan recovery is paused. Resume it first: `plan resume recovery`")]

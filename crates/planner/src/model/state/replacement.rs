@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Slot, Update};
+use crate::model::offer::Hostname;
 use crate::model::time::Timestamp;
 
 /// How far the replacement of a slot's member has come.
@@ -218,9 +219,27 @@ impl Slot {
 
     /// Takes a transition. An input that does not apply changes nothing.
     pub(crate) fn apply_replacement(&mut self, input: ReplaceInput) {
+        let keeps_destination = matches!(
+            input,
+            ReplaceInput::Choose(_)
+                | ReplaceInput::Reconsider
+                | ReplaceInput::RestartSearch(_)
+                | ReplaceInput::MemberLeft
+        );
         if let Some(next) = self.replacement.next(input) {
+            self.destination.take_if(|_| !keeps_destination);
             self.replacement = next;
         }
+    }
+
+    /// The host that `pod replace --to` has named, until the new member has a reservation.
+    pub(crate) fn destination(&self) -> Option<&Hostname> {
+        self.destination.as_ref()
+    }
+
+    /// Restricts the replacement that was just requested to one host.
+    pub(crate) fn set_destination(&mut self, host: Hostname) {
+        self.destination = Some(host);
     }
 
     /// Makes this the leaving slot of a pod that an adoption has found with two members.

@@ -38,6 +38,9 @@ pub struct Slot {
     pub(super) paused: Option<Paused>,
 
     pub(super) replacement: Replacement,
+    /// The host that an operator has chosen for the next member. It is kept until that member has a reservation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) destination: Option<Hostname>,
     pub(super) update: Update,
     pub(super) update_failure: Option<UpdateFailure>,
 }
@@ -129,11 +132,13 @@ impl Slot {
     /// Gives a slot without a volume a new reservation.
     pub(crate) fn assign(&mut self, placement: Placement) {
         self.next_generation();
+        self.destination = None;
         self.volume = Some(Volume::new(self.pod(), placement));
     }
 
     /// Gives the slot a volume that its pod has left before, and returns the one that it had.
     pub(crate) fn reassign(&mut self, mut volume: Volume) -> Option<Volume> {
+        self.destination = None;
         self.superseded.extend(volume.former_members());
         volume.enter_slot();
         volume.placement.stage = PlacementStage::Confirmed;

@@ -1,18 +1,24 @@
 //! Whether a member could move to another place. This is checked before it moves.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
 
 use etcd_launch::SlotName;
 
 use super::refusing::{Rules, is_in_region};
 use crate::model::Model;
-use crate::model::offer::{AgentId, Offer};
+use crate::model::offer::{AgentFacts, AgentId, Hostname, Offer};
 use crate::model::refusal::OfferRefusal;
-use crate::model::state::{PersistedState, Placement};
+use crate::model::state::{PersistedState, Placement, Slot};
 use crate::model::target::Target;
+use crate::model::time::Timestamp;
 use crate::places::constraints::Spot;
 use crate::places::{amounts, constraints, fallback};
 use crate::turn::draft::Draft;
+
+/// The agent has made its offer just before the old member was stopped, and repeats it within seconds.
+const AWAITS_DESTINATION_FOR: Duration = Duration::from_secs(60);
 
 type Refusals = BTreeMap<AgentId, OfferRefusal>;
 
@@ -133,22 +139,104 @@ pub(crate) fn may_be_elsewhere(
     index: SlotName,
     leaves_first: bool,
 ) -> bool {
-    let Some(agents) = &model.observed.agents else {
-        return true;
+    model.observed.agents.is_none()
+        || !free_agents(model, state, index, leaves_first).is_empty()
+}
+
+/// The listed agents that have none of the service's pods, and that the constraints allow for this one.
+pub(crate) fn free_agents<'a>(
+    model: &'a Model,
+    state: &PersistedState,
+    pod: SlotName,
+    leaves_first: bool,
+) -> Vec<&'a AgentFacts> {
+    let agents = model.observed.agents.iter().flat_map(BTreeMap::values);
+    let spots = spots(state, pod, leaves_first);
+    agents
+        .filter(|agent| obstacle(model, state, agent, &spots).is_none())
+        .collect()
+}
+
+/// Why an agent cannot hold a pod's new member, whatever it offers.
+pub(crate) fn obstacle_on(
+    model: &Model,
+    state: &PersistedState,
+    pod: SlotName,
+    agent: &AgentFacts,
+    leaves_first: bool,
+) -> Option<String> {
+    Some(
+        match obstacle(model, state, agent, &spots(state, pod, leaves_first))? {
+            Obstacle::Occupied(other) if other == pod => {
+                "the member is there now. To replace it there, use --in-place".to_owned()
+            }
+            Obstacle::Occupied(other) => format!("{other} is there"),
+            Obstacle::Maintenance => "Mesos wants that agent to be empty".to_owned(),
+            Obstacle::Region => "the agent is in another region".to_owned(),
+            Obstacle::Constraint(rule) => format!("the constraint {rule} forbids it"),
+        },
+    )
+}
+
+enum Obstacle<'a> {
+    Occupied(SlotName),
+    Maintenance,
+    Region,
+    Constraint(&'a dyn Display),
+}
+
+fn spots(state: &PersistedState, pod: SlotName, leaves_first: bool) -> Vec<Spot<'_>> {
+    places(state, pod, leaves_first)
+        .into_iter()
+        .map(Spot::from)
+        .collect()
+}
+
+fn obstacle<'a>(
+    model: &'a Model,
+    state: &PersistedState,
+    agent: &AgentFacts,
+    others: &[Spot<'_>],
+) -> Option<Obstacle<'a>> {
+    let is_there = |slot: &&Slot| {
+        slot.placement()
+            .is_some_and(|placement| placement.agent_id == agent.id)
     };
-    let places = places(state, index, leaves_first);
-    let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
-    let slots = state.slots().values();
-    let taken: Vec<&AgentId> = slots
-        .filter_map(|slot| Some(&slot.placement()?.agent_id))
-        .collect();
-    let constraints = model.target.placement.constraints();
-    agents.values().any(|agent| {
-        let spot = Spot::from(agent);
-        let mut rules = constraints.iter();
-        !taken.contains(&&agent.id)
-            && !agent.is_to_be_empty(model.to_calendar(model.clock))
-            && is_in_region(model, spot)
-            && rules.all(|rule| constraints::judge(rule, spot, &spots).is_ok())
-    })
+    if let Some(slot) = state.slots().values().find(is_there) {
+        return Some(Obstacle::Occupied(slot.name()));
+    }
+    if agent.is_to_be_empty(model.to_calendar(model.clock)) {
+        return Some(Obstacle::Maintenance);
+    }
+    let spot = Spot::from(agent);
+    if !is_in_region(model, spot) {
+        return Some(Obstacle::Region);
+    }
+    let mut rules = model.target.placement.constraints().iter();
+    let broken = rules.find(|rule| constraints::judge(rule, spot, others).is_err())?;
+    Some(Obstacle::Constraint(broken))
+}
+
+/// The only host that may take the pod's next member.
+///
+/// If the old member has left already and that host no longer offers enough, any agent will do after a while: the
+/// cluster needs its voter back.
+pub(super) fn destination(
+    state: &PersistedState,
+    pod: SlotName,
+    now: Timestamp,
+) -> Option<&Hostname> {
+    let slots = state.slots();
+    let slot = slots.get(pod.leaving()).or(slots.get(pod))?;
+    let host = slot.destination()?;
+    let mut left = state
+        .left_volumes()
+        .iter()
+        .filter(|volume| volume.pod().slot() == pod);
+    let has_just_left = left.any(|volume| {
+        volume
+            .departure()
+            .is_some_and(|left| now.since(left.since) < AWAITS_DESTINATION_FOR)
+    });
+    (slot.is_to_be_replaced() || has_just_left).then_some(host)
 }

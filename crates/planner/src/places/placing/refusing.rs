@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
+use super::elsewhere::destination;
 use crate::model::offer::{AgentId, Bundle, Disk, Offer};
 use crate::model::refusal::OfferRefusal;
 use crate::model::state::{PersistedState, Replacement};
@@ -160,8 +161,12 @@ impl<'a> Rules<'a> {
                 constraints::judge(constraint, spot, self.others).is_err()
             })
             .map(|(_, refusal)| refusal.clone());
-        region
+        let other_host = destination(self.state, self.pod, self.now)
+            .filter(|host| **host != offer.hostname);
+        other_host
+            .map(|host| OfferRefusal::NotChosen { host: host.clone() })
             .into_iter()
+            .chain(region)
             .chain(broken)
             .chain(avoided)
             .chain(self.address_refusal(offer))
@@ -244,7 +249,7 @@ impl<'a> Rules<'a> {
             OfferRefusal::InvalidAddress => {
                 Some(address::configured(&offer.attributes)?.err()?.to_owned())
             }
-            OfferRefusal::Taken => None,
+            OfferRefusal::Taken | OfferRefusal::NotChosen { .. } => None,
         }
     }
 }

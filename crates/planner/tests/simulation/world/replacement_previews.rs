@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
-use etcd_planner::model::offer::VolumeId;
+use etcd_planner::model::offer::{Hostname, VolumeId};
 use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
 use super::World;
@@ -42,10 +42,12 @@ pub(crate) struct ReplacementCase {
     how: ReplaceOptions,
     spare: SpareAgent,
     twist: Twist,
+    /// Whether `--to` names the last agent without a member.
+    has_destination: bool,
 }
 
 impl ReplacementCase {
-    /// The lengths of the lists have no common factor, so 1,320 seeds in a row have each combination.
+    /// The lengths of the lists have no common factor, so 1,320 seeds in a row have each combination of them.
     pub(crate) fn of_seed(seed: u64) -> Self {
         use SpareAgent::*;
         use Twist::*;
@@ -68,6 +70,7 @@ impl ReplacementCase {
         );
         ReplacementCase {
             members,
+            has_destination: place == NewPlace::Elsewhere && seed % 13 < 7,
             how: ReplaceOptions { place, force },
             spare: by_seed(seed, &[Free, Missing, Full, Free, Missing]),
             twist: by_seed(
@@ -99,7 +102,8 @@ impl ReplacementCase {
         } else {
             0
         };
-        usize::from(self.spare != SpareAgent::Missing) + for_growth
+        let spare = if self.has_destination { 2 } else { 1 };
+        usize::from(self.spare != SpareAgent::Missing) * spare + for_growth
     }
 }
 
@@ -194,6 +198,8 @@ impl Outcome {
                     .filter_map(|word| word.parse::<SlotName>().ok());
                 case.is_queued() && named.all(|pod| !self.overtaken.contains(&pod))
             }
+            // Its caller knows the agents.
+            _ if sentence.starts_with("Agents that the placement rules allow") => true,
             _ if sentence.starts_with("The constraint ") => {
                 case.twist == Twist::ExcludedHost
             }
@@ -223,7 +229,22 @@ impl World {
         case: ReplacementCase,
     ) -> Result<(), String> {
         let pod = self.prepare_replacement(case)?;
-        let command = Command::ReplacePod { pod, how: case.how };
+        let own = self.stored.slots()[pod]
+            .placement()
+            .and_then(|placement| self.agent_number(&placement.agent_id));
+        let used: BTreeSet<usize> = self.tasks.values().map(|task| task.agent).collect();
+        let free = (0..self.agents.len())
+            .filter(|agent| !used.contains(agent) && Some(*agent) != own);
+        let destination = free.max().filter(|_| case.has_destination);
+        let host = destination.map(|agent| self.agents[agent].host.to_string());
+        let command = match host.clone() {
+            Some(host) => Command::ReplacePodOn {
+                pod,
+                host: Hostname(host),
+                force: case.how.force,
+            },
+            None => Command::ReplacePod { pod, how: case.how },
+        };
         let (event, preview) = match command.judge(&self.model, "alice".to_owned()) {
             Ok((event, said)) => (event, said.unwrap_or_default()),
             Err(_) if may_be_refused(case) => return Ok(()),
@@ -254,6 +275,29 @@ impl World {
                 return Err(format!("the cancellation was accepted: {outcome:?}"));
             }
             return Ok(());
+        }
+        if destination.is_some()
+            && !outcome.has_stayed()
+            && outcome.new.as_ref().map(|new| new.agent) != destination
+        {
+            return Err(format!("--to has named agent {destination:?}: {outcome:?}"));
+        }
+        let preview = match host {
+            Some(host) => {
+                preview.replace(&format!("If {host} offers"), "If another agent offers")
+            }
+            None => preview,
+        };
+        if let Some(named) = preview
+            .split(". ")
+            .find(|sentence| sentence.starts_with("Agents that "))
+            && let Some(new) = outcome
+                .new
+                .as_ref()
+                .filter(|_| outcome.has_moved() && !case.is_queued())
+            && !named.contains(&self.agents[new.agent].host.to_string())
+        {
+            return Err(format!("{named:?} was previewed: {outcome:?}"));
         }
         if outcome.has_moved() && !preview.contains("address") {
             return Err(format!(
@@ -383,8 +427,9 @@ impl World {
                     .slots()
                     .iter()
                     .filter(|(other, _)| other.current() != pod);
-                let busy =
-                    others.filter(|(_, slot)| slot.is_to_be_replaced() || !slot.votes());
+                let busy = others.filter(|(_, slot)| {
+                    slot.is_to_be_replaced() || !slot.membership().has_vote()
+                });
                 outcome.overtaken = busy.map(|(other, _)| other.current()).collect();
             }
             if let Some((_, member)) = new.filter(|_| !outcome.is_old_removed) {

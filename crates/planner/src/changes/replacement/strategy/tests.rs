@@ -30,6 +30,7 @@ fn plain(voters: usize) -> Facts {
         request: Request {
             how: ReplaceOptions::default(),
             is_by_operator: true,
+            has_destination: false,
             health: Health::Serving,
             is_host_excluded: false,
             voters,

@@ -1,0 +1,92 @@
+//! `pod replace --to HOST`: a replacement that takes only that agent.
+//!
+//! The old member stays until the agent has offered enough, even if it is down. `places/placing/elsewhere.rs` refuses
+//! the offers of all other agents meanwhile.
+
+use etcd_launch::SlotName;
+
+use super::{ReplaceRefusal, facts};
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::offer::{AgentFacts, Hostname};
+use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
+use crate::model::time::Timestamp;
+use crate::places::placing;
+
+/// Returns the options with which the replacement runs.
+///
+/// # Errors
+///
+/// If the agent can never hold the new member, or the member cannot be replaced at all.
+pub(crate) fn validate(
+    model: &Assessment<'_>,
+    pod: SlotName,
+    host: &Hostname,
+    force: bool,
+) -> Result<ReplaceOptions, ReplaceRefusal> {
+    let how = options(force);
+    let unsuitable = |why: String| ReplaceRefusal::UnsuitableHost {
+        host: host.clone(),
+        why,
+    };
+    let result = super::validate(model, pod, how, ReplaceCause::Operator);
+    let is_about_agents = matches!(
+        result,
+        Err(ReplaceRefusal::NowhereElse | ReplaceRefusal::ExcludedHost { .. })
+    );
+    if !is_about_agents {
+        result.clone()?;
+    }
+    if model.state.slots()[pod].placement().is_none() {
+        return Err(unsuitable(
+            "the pod has no member, and takes the first agent that fits".to_owned(),
+        ));
+    }
+    let leaves_first = facts::of_new_request(model, pod, how, ReplaceCause::Operator)
+        .request
+        .leaves_first();
+    let Some(agent) = find_agent(model, host) else {
+        return Err(unsuitable(
+            "the Mesos master lists no agent with this host name or address".to_owned(),
+        ));
+    };
+    if let Some(why) = placing::obstacle_on(model, &model.state, pod, agent, leaves_first)
+    {
+        return Err(unsuitable(why));
+    }
+    result.map(|_| how)
+}
+
+/// Takes a request that [`validate`] has accepted.
+pub(crate) fn request(
+    model: &mut Model,
+    pod: SlotName,
+    host: &Hostname,
+    force: bool,
+    now: Timestamp,
+) {
+    let hostname = find_agent(model, host)
+        .map_or(host, |agent| &agent.hostname)
+        .clone();
+    if let Some(slot) = model.state.slots_mut().get_mut(pod) {
+        super::request(slot, options(force), ReplaceCause::Operator, now);
+        slot.set_destination(hostname);
+    }
+}
+
+fn options(force: bool) -> ReplaceOptions {
+    ReplaceOptions {
+        place: NewPlace::Elsewhere,
+        force,
+    }
+}
+
+fn find_agent<'a>(model: &'a Model, host: &Hostname) -> Option<&'a AgentFacts> {
+    model.observed.agents.as_ref()?.values().find(|agent| {
+        let address = agent
+            .address
+            .rsplit_once(':')
+            .map(|(address, _port)| address);
+        agent.hostname == *host || address == Some(&host.0)
+    })
+}
