@@ -374,6 +374,15 @@ fn no_entry_is_lost_and_each_copy_can_be_released() {
     search_all(Planted::Nothing).unwrap();
 }
 
+/// A part of the search above, which takes many minutes without optimisation.
+#[test]
+fn one_order_of_the_logs_holds_with_each_fault() {
+    for fault in [Fault::Fenced, Fault::None, Fault::LacksWal, Fault::Corrupt] {
+        let committed = [1, 1, 2];
+        Disks { committed, fault }.search(Planted::Nothing).unwrap();
+    }
+}
+
 #[test]
 fn the_search_finds_each_planted_defect() {
     for planted in [
