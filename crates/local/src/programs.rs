@@ -109,12 +109,12 @@ impl HelperProgram {
     }
 
     /// The running program itself if it is `etcd-local`, else the one in its directory
-    /// or the directory above: Cargo puts test programs into `deps/` below the others.
+    /// or above it: Cargo puts test programs into `build/PACKAGE/HASH/out/` below the others.
     pub fn find() -> Result<Self> {
         let own = std::env::current_exe().or_cannot("find", Path::new("self"))?;
         own.ancestors()
             .skip(1)
-            .take(2)
+            .take(5)
             .map(|directory| directory.join("etcd-local"))
             .find(|candidate| candidate.is_file())
             .map(HelperProgram)
