@@ -355,7 +355,7 @@ impl ChangePreview {
         }
         for pod in &self.undecided {
             sentences.push(format!(
-                "The member of {pod} is about to be removed. If it is too late to keep it, {pod} gets a new one"
+                "The old member of {pod} is about to be removed. If it is too late to keep it, {pod} gets a new one"
             ));
         }
         sentences

@@ -427,6 +427,25 @@ async fn cancel_does_not_reach_past_a_change_that_the_start_refused() {
 }
 
 #[tokio::test]
+async fn a_scale_in_to_the_earlier_count_can_be_cancelled_once() {
+    let service = Changing::new();
+    let shrink = json!({"node": {"count": 1}, "service": {"allow_scale_in": true}});
+    for options in [&shrink, &json!({"node": {"count": 3}}), &shrink] {
+        let answer = service.put("", None, options).await;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+    }
+    let cancel = async || service.put("?previous=true", None, &json!({})).await;
+    let answer = cancel().await;
+    assert_eq!(
+        (answer.status, service.members()),
+        (200, 3),
+        "{}",
+        answer.body
+    );
+    assert_eq!(cancel().await.json()["code"], "no_previous");
+}
+
+#[tokio::test]
 async fn one_step_back() {
     let service = Changing::new();
     // etcd-1 already has what comes next, and the others have what is there.

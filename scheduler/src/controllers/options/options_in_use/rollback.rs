@@ -76,12 +76,28 @@ pub(crate) fn previous_targets(
     let before_last_change = match &rollback_point {
         // Options that have failed are nothing to return to.
         Some(point) if has_failed => store.before_last_change(None, point, new)?,
+        // Even if it returns to the earlier options, it is no rollback: `update cancel` removes no voter.
+        _ if is_scale_in(store, before, new)? => {
+            store.before_last_change(None, old, new)?
+        }
         _ => store.before_last_change(previous.before_last_change.as_ref(), old, new)?,
     };
     Ok(PreviousTargets {
         rollback_point,
         before_last_change,
     })
+}
+
+fn is_scale_in(
+    store: &Store,
+    before: &Model,
+    new: &TargetId,
+) -> Result<bool, StoreError> {
+    let members = store.target(new)?.map(|stored| stored.target.members);
+    Ok(members.is_some_and(|members| {
+        members < before.target.members
+            && !removes_no_voter(&before.state, members.into())
+    }))
 }
 
 /// Whether the service has members, and they all run its target. A switch of TLS that waits for the clients counts,
