@@ -283,8 +283,9 @@ pub fn judge_change(
         })
         .collect();
     let (problems, _) = new.check();
+    let unchangeable: Vec<&str> = refusals.iter().map(|refusal| refusal.option).collect();
     for problem in problems {
-        if !refusals.iter().any(|known| known.option == problem.option) {
+        if !unchangeable.contains(&problem.option) {
             refusals.push(problem.into());
         }
     }

@@ -348,4 +348,28 @@ mod tests {
             assert!(parse(&[item.to_owned()])[0].validate().is_err(), "{item}");
         }
     }
+
+    #[test]
+    fn each_refused_flag_of_a_change_is_explained_and_shown_as_it_was_given() {
+        let flags = [
+            "quota-backend-bytes=1",
+            r#"log-rotation-config-json={"maxsize": 20, "maxbackups": 3}"#,
+        ];
+        let file =
+            crate::for_package(&serde_json::json!({"etcd": {"extra_flags": flags}}));
+        let given = crate::GivenOptions::parse(
+            file.to_string().as_bytes(),
+            &crate::load::Origin::Request,
+        )
+        .unwrap();
+        let old = crate::Options::default();
+        let new = given.applied_to(&old);
+        assert_eq!(new.etcd.extra_flags, flags);
+        let refusals =
+            crate::judge_change(&old, &new, crate::Asked::AtStart).unwrap_err();
+        let of_flags = refusals
+            .iter()
+            .filter(|one| one.option == "etcd.extra_flags");
+        assert_eq!(of_flags.count(), 2, "{refusals:?}");
+    }
 }

@@ -410,10 +410,24 @@ pub(super) fn read_list(json: &Json) -> Option<Vec<String>> {
             if text.starts_with("zk://") {
                 return Some(vec![text.to_owned()]);
             }
-            Some(text.split(',').map(|item| item.trim().to_owned()).collect())
+            Some(split_items(text))
         }
         _ => None,
     }
+}
+
+/// Splits at the commas outside of braces and brackets, so that an item with JSON stays whole.
+fn split_items(text: &str) -> Vec<String> {
+    let mut depth = 0_usize;
+    let items = text.split(|letter| {
+        match letter {
+            '{' | '[' => depth += 1,
+            '}' | ']' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        letter == ',' && depth == 0
+    });
+    items.map(|item| item.trim().to_owned()).collect()
 }
 
 fn has_redacted_text(json: &Json) -> bool {
