@@ -465,7 +465,7 @@ pub(crate) fn drawn(backup: &Backup) -> String {
             } else {
                 &content.pod
             },
-            content.etcd_version,
+            etcd_version(backup, &content.etcd_version),
             content.cluster_id,
         );
         if let Some(keys) = content.keys {
@@ -488,6 +488,14 @@ pub(crate) fn drawn(backup: &Backup) -> String {
         text += &format!("pin: {}\n", pin.describe(utc::text));
     }
     text.trim_end().to_owned() + &notes
+}
+
+/// A snapshot names only its minor version, which an import stores as `3.7.0`.
+fn etcd_version<'a>(backup: &Backup, version: &'a str) -> &'a str {
+    version
+        .strip_suffix(".0")
+        .filter(|_| backup.is_import)
+        .unwrap_or(version)
 }
 
 fn verified(backup: &Backup) -> String {
@@ -624,7 +632,7 @@ fn row(backup: &Backup) -> [Cell; 7] {
         verified,
         Cell::plain(size(backup.database_bytes)),
         Cell::maybe(revision.as_deref()),
-        Cell::maybe(content.map(|it| it.etcd_version.as_str())),
+        Cell::maybe(content.map(|it| etcd_version(backup, &it.etcd_version))),
         Cell::plain(match &backup.label {
             Some(label) => format!("{}: {label}", backup.by),
             None => backup.by.clone(),

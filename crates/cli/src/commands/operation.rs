@@ -102,11 +102,8 @@ impl Operation {
         client: &Client,
         status: &ServiceStatus,
     ) -> Result<(), Failure> {
-        let replaced = |what: String| {
-            Err(Failure::NotDone(format!(
-                "{what}. `events` shows who requested it"
-            )))
-        };
+        let replaced =
+            |what: String| Err(Failure::NotDone(format!("{what}. See `events`")));
         let current_target = current(status, "update");
         match self {
             Operation::Restore { number, .. } if restores(status) > Some(*number) => {

@@ -75,6 +75,18 @@ fn a_wrong_address_ends_with_76() {
     let ended = run("health --name=other", &[("DCOS_URL", &router.url())]);
     assert!(ended.error.contains("knows no service"), "{}", ended.error);
     assert_eq!(ended.code, 76);
+
+    let unknown = response("404 Not Found", TEXT, "404 Not Found: service not found.");
+    let ended = crate::stand_in::with_handler(
+        |_| unknown.clone().into_bytes(),
+        |url| {
+            run(
+                "backup create --name=old --timeout 1",
+                &[("DCOS_URL", &url)],
+            )
+        },
+    );
+    assert!(ended.error.contains("--label old"), "{}", ended.error);
 }
 
 #[test]

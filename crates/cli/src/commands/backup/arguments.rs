@@ -125,7 +125,9 @@ pub(crate) async fn run(
             request, verify, ..
         } => {
             let client = context.client()?;
-            let mut backup = create(&client, &request).await?;
+            let created = create(&client, &request).await;
+            let mut backup =
+                created.map_err(|failure| hint_at_label(failure, context))?;
             if verify {
                 backup = verify_once(&client, &backup).await?;
             }
@@ -204,4 +206,16 @@ pub(crate) async fn run(
             restore::discard(&context.client()?, &request, yes, output).await
         }
     }
+}
+
+/// `--name` is easily taken for the name of the backup.
+fn hint_at_label(mut failure: Failure, context: &Context<'_>) -> Failure {
+    if let (Failure::Refused(refusal), Some(name)) = (&mut failure, &context.common.name)
+        && refusal.is_wrong_address
+    {
+        refusal.text += &format!(
+            "\n- --name selects the service. To label the backup, use `backup create --label {name}`."
+        );
+    }
+    failure
 }
