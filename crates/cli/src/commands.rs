@@ -51,7 +51,6 @@ use clap::Subcommand;
 use clap_complete::Shell;
 use etcd_api::requests::agents::ListVolumes;
 use etcd_api::requests::keys::GetUsage;
-use etcd_api::requests::plan_starts::Defragment;
 use etcd_api::requests::service::{GetDoctorReport, GetStatus};
 
 pub(crate) use self::context::{Context, variable};
@@ -118,7 +117,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Update(update::UpdateCommand),
     Usage(GetUsage),
-    Defragment(Defragment),
+    Defragment(defragment::DefragmentArgs),
     /// Recover the scheduler's CAs and options.
     #[command(subcommand)]
     State(state::StateCommand),
@@ -210,7 +209,7 @@ pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), F
         Command::Usage(request) => {
             usage::show(&context.client()?, &request, output).await
         }
-        Command::Defragment(request) => defragment::run(&request, context).await,
+        Command::Defragment(args) => defragment::run(&args, context).await,
         Command::State(command) => state::run(command, context).await,
         Command::Diagnostic(to) => {
             interruptible(

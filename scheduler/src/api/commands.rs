@@ -46,7 +46,7 @@ async fn restart_pod(
     } else {
         Command::RestartPod { pod }
     };
-    submit_for_pod(&state, by, pod, command, false).await
+    submit_for_pod(&state, by, pod, command, request.dry_run).await
 }
 
 async fn replace_pod(
@@ -86,7 +86,14 @@ async fn cancel_replacement(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
-    submit_for_pod(&state, by, pod, Command::CancelReplace { pod }, false).await
+    submit_for_pod(
+        &state,
+        by,
+        pod,
+        Command::CancelReplace { pod },
+        request.dry_run,
+    )
+    .await
 }
 
 async fn reset_pod(
@@ -100,7 +107,7 @@ async fn reset_pod(
         by,
         pod,
         Command::replace(pod, NewPlace::InPlace),
-        false,
+        request.dry_run,
     )
     .await
 }
@@ -113,7 +120,7 @@ async fn pause_pod(
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
     validate_tasks(pod, &tasks)?;
-    submit_for_pod(&state, by, pod, Command::PausePod { pod }, false).await
+    submit_for_pod(&state, by, pod, Command::PausePod { pod }, request.dry_run).await
 }
 
 async fn resume_pod(
@@ -124,7 +131,7 @@ async fn resume_pod(
 ) -> Answer {
     let pod = known_pod(&state.published(), &request.pod)?;
     validate_tasks(pod, &tasks)?;
-    submit_for_pod(&state, by, pod, Command::ResumePod { pod }, false).await
+    submit_for_pod(&state, by, pod, Command::ResumePod { pod }, request.dry_run).await
 }
 
 async fn mark_agent_gone(
@@ -150,14 +157,14 @@ async fn drain_agent(
 }
 
 async fn discard_kept_data(
-    _: Authorized<DiscardKeptData>,
+    Authorized(DiscardKeptData { dry_run }): Authorized<DiscardKeptData>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let message = submit(&state, by, Command::DiscardKeptData).await?;
-    Ok(answer::ok(&Message {
-        message: message.unwrap_or_default(),
-    }))
+    let message = submit_or_try(&state, by, Command::DiscardKeptData, dry_run)
+        .await?
+        .unwrap_or_default();
+    Ok(answer::result(&Message { message }, dry_run))
 }
 
 async fn uninstall(
@@ -169,10 +176,18 @@ async fn uninstall(
         service: request.service,
         skip_lost_agents: request.skip_lost_agents,
     };
-    submit(&state, by, command).await?;
-    Ok(answer::ok(&Message {
-        message: "Received cmd: uninstall".to_owned(),
-    }))
+    submit_or_try(&state, by, command, request.dry_run).await?;
+    let message = if request.dry_run {
+        "All members would stop, and their data and reservations would be deleted."
+    } else {
+        "Received cmd: uninstall"
+    };
+    Ok(answer::result(
+        &Message {
+            message: message.to_owned(),
+        },
+        request.dry_run,
+    ))
 }
 
 async fn submit_for_pod(
@@ -206,7 +221,7 @@ async fn submit_for_agent(
     ))
 }
 
-async fn submit_or_try(
+pub(super) async fn submit_or_try(
     state: &ApiState,
     by: Actor,
     command: Command,

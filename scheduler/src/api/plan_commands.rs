@@ -44,6 +44,7 @@ pub(crate) async fn control_deploy_plan(
         phase: request.phase,
         step: request.step,
         discard_unsaved: false,
+        dry_run: false,
     };
     control(state, by, scope, &request, &body).await
 }
@@ -73,6 +74,9 @@ async fn control(
         let why = "Nothing is released: the backup of a retained volume has just been found missing or damaged. See `status`";
         return Err(Refused::in_words(StatusCode::CONFLICT, why.to_owned()));
     }
+    if request.dry_run {
+        return dry_run(&state, by, command).await;
+    }
     let mut fetched = None;
     if let Command::Restore { backup, .. } = &mut command
         && backup.contains("://")
@@ -84,7 +88,7 @@ async fn control(
         let begun = state.backups.full.fetch(url, &by.to_string())?;
         backup.replace_range(..url.len(), fetched.insert(begun.id));
     }
-    let answer = send(&state, by, command).await;
+    let answer = send(&state, by, command, false).await;
     if let Some(id) = fetched.filter(|_| answer.is_err()) {
         // If this fails, there is only a backup more.
         let _ = state.backups.delete(&id).await;
@@ -97,14 +101,29 @@ async fn control(
     })
 }
 
+async fn dry_run(state: &ApiState, by: Actor, command: Command) -> Answer {
+    // The planner alone would accept a backup that is damaged, or does not exist.
+    if matches!(command, Command::Restore { .. }) {
+        return Err(Refused::bad_request(
+            "A restore is previewed by POST /v1/backups/check. Nothing was changed.",
+        ));
+    }
+    let mut message = format!("This would be accepted: {command}.");
+    if let Some(remarks) = send(state, by, command, true).await? {
+        message = format!("{message} {remarks}");
+    }
+    Ok(answer::result(&Message { message }, true))
+}
+
 /// A command to `deploy` may go to two plans, and succeeds if either accepts it.
 async fn send(
     state: &ApiState,
     by: Actor,
     command: Command,
+    is_dry_run: bool,
 ) -> Result<Option<String>, Refusal> {
     let Command::TellPlan { verb, part } = command else {
-        return commands::submit(state, by, command).await;
+        return commands::submit_or_try(state, by, command, is_dry_run).await;
     };
     let mut result = Err(CommandRefusal::Plan(PlanRefusal::NothingToDo).into());
     for plan in deploy_plan::recipients(&state.published(), part.plan) {
@@ -112,7 +131,13 @@ async fn send(
             plan,
             ..part.clone()
         };
-        match commands::submit(state, by.clone(), Command::TellPlan { verb, part }).await
+        match commands::submit_or_try(
+            state,
+            by.clone(),
+            Command::TellPlan { verb, part },
+            is_dry_run,
+        )
+        .await
         {
             Ok(remarks) => result = Ok(remarks),
             Err(Refusal::Command(CommandRefusal::Plan(PlanRefusal::NothingToDo))) => {}

@@ -282,6 +282,13 @@ impl Published {
         }
     }
 
+    /// Whether the member in this slot is the leader.
+    pub(crate) fn leads(&self, pod: SlotName) -> bool {
+        let slot = self.state.slots().get(pod);
+        self.leader.is_some()
+            && slot.and_then(|slot| slot.membership().member_id()) == self.leader
+    }
+
     /// Every pod that is wanted or recorded, by number.
     pub(crate) fn pods(&self) -> BTreeSet<SlotName> {
         let is_kept = self.state.uninstall().is_none();

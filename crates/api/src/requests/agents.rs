@@ -35,7 +35,7 @@ pub struct MarkAgentGone {
     #[arg(value_parser = parse_name)]
     pub host: String,
     /// Show what would be done, and change nothing.
-    #[arg(skip)]
+    #[arg(long)]
     #[serde(default)]
     pub dry_run: bool,
 }

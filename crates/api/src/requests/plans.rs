@@ -46,6 +46,9 @@ pub struct ControlPlan {
     /// they have the only copy of a write.
     #[serde(default)]
     pub discard_unsaved: bool,
+    /// Show what would be done, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for ControlPlan {

@@ -77,6 +77,10 @@ pub struct RestartPod {
     #[arg(long)]
     #[serde(default)]
     pub force: bool,
+    /// Show what would be done, and change nothing.
+    #[arg(long, conflicts_with = "wait")]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for RestartPod {
@@ -123,6 +127,9 @@ impl ApiRequest for ReplacePod {
 pub struct CancelReplacement {
     /// A pod, for example etcd-0.
     pub pod: String,
+    /// Show what would be done, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for CancelReplacement {
@@ -141,6 +148,10 @@ pub struct ResetPod {
     /// A pod, for example etcd-0.
     #[arg(value_parser = parse_name)]
     pub pod: String,
+    /// Show what would be done, and change nothing.
+    #[arg(long, conflicts_with = "wait")]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for ResetPod {
@@ -154,6 +165,10 @@ pub struct PausePod {
     /// A pod, for example etcd-0.
     #[arg(value_parser = parse_name)]
     pub pod: String,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for PausePod {
@@ -167,6 +182,10 @@ pub struct ResumePod {
     /// A pod, for example etcd-0.
     #[arg(value_parser = parse_name)]
     pub pod: String,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for ResumePod {

@@ -52,7 +52,12 @@ impl ApiRequest for CheckRestore {
 ///
 /// The data from before the restore is permanently lost.
 #[derive(Clone, Debug, Args, Serialize, Deserialize, JsonSchema)]
-pub struct DiscardKeptData {}
+pub struct DiscardKeptData {
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
+}
 
 impl ApiRequest for DiscardKeptData {
     const ROUTE: Route = Route::delete(

@@ -196,6 +196,10 @@ pub struct Uninstall {
     #[arg(long)]
     #[serde(default)]
     pub skip_lost_agents: bool,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for Uninstall {

@@ -20,6 +20,13 @@ pub(crate) struct Yes {
     pub(crate) is_set: bool,
 }
 
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct DryRun {
+    /// Show what would be done, and change nothing.
+    #[arg(id = "dry_run", long = "dry-run")]
+    pub(crate) is_set: bool,
+}
+
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OutputFile {
     /// The file to write.

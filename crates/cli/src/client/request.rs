@@ -11,6 +11,8 @@ use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, IF_MATCH, RANGE};
 use reqwest::{Method, Url};
 use serde_json::json;
 
+use crate::arguments::flags::DryRun;
+
 /// A request: what is asked for, and not yet of whom.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
@@ -53,6 +55,13 @@ impl Request {
             }
         }
         http
+    }
+
+    /// Makes a command to a plan its dry run, if the operator has asked for that.
+    pub(crate) fn or_dry_run(mut self, DryRun { is_set }: DryRun) -> Self {
+        self.query
+            .extend(is_set.then(|| (DRY_RUN.to_owned(), "true".to_owned())));
+        self
     }
 
     /// The start of a plan with these parameters.

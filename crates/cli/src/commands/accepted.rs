@@ -67,6 +67,13 @@ fn format(
     })
 }
 
+/// For the dry run of a command whose answer has only a message.
+pub(super) fn print_dry_run(output: &Output, answer: &Answer) -> Result<(), Failure> {
+    output.answer(answer, |Message { message }| {
+        format!("{}\n{}", one_line(&message), Hint::DryRun.text())
+    })
+}
+
 /// For `plan start` and `plan stop`, whose message only repeats the command. A pipe gets the JSON.
 pub(super) fn print_for_plan(
     output: &Output,

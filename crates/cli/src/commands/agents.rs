@@ -48,6 +48,10 @@ pub(super) async fn run(
                 .show(&request, |agents| drawn(&agents, output.paint))
                 .await
         }
+        AgentCommand::Gone { request, .. } if request.dry_run => {
+            let sentence = format!("{} would be marked as gone.", request.host);
+            pods::dry_run(&Request::of(&request), &sentence, context).await
+        }
         AgentCommand::Gone { request, yes } => {
             gone(&context.client()?, &request, yes, output).await
         }

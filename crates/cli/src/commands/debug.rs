@@ -72,6 +72,14 @@ pub(super) async fn run(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     match command {
+        DebugCommand::Pod(PodCommand::Pause { request, tasks }) if request.dry_run => {
+            let sentence = format!("{} would be paused.", request.pod);
+            submit(&request, tasks, &sentence, Hint::DryRun, context).await
+        }
+        DebugCommand::Pod(PodCommand::Resume { request, tasks }) if request.dry_run => {
+            let sentence = format!("{} would start again.", request.pod);
+            submit(&request, tasks, &sentence, Hint::DryRun, context).await
+        }
         DebugCommand::Pod(PodCommand::Pause { request, tasks }) => {
             let sentence = format!(
                 "{0} is being paused: its etcd stops, and its container stays.\n\

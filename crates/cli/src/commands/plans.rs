@@ -9,6 +9,7 @@ use etcd_api::requests::plans::{ControlPlan, GetPlan, ListPlans};
 
 use super::accepted::{self, Hint};
 use super::{Context, deployment, status, wait, watch};
+use crate::arguments::flags::DryRun;
 use crate::arguments::{parse_variable, seconds};
 use crate::client::request::Request;
 use crate::client::{Answer, Client, NOTHING_TO_DO, refusal};
@@ -40,9 +41,16 @@ pub(crate) enum PlanCommand {
         /// A parameter of the plan. Repeat the option for several parameters.
         #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_variable)]
         params: Vec<(String, String)>,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Stop a plan. `plan start` begins it again from its first step.
-    Stop(Plan),
+    Stop {
+        #[command(flatten)]
+        plan: Plan,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
     /// Pause a plan, a phase or a step. Steps that have begun are finished.
     #[command(visible_alias = "interrupt")]
     Pause(PlanPart),
@@ -79,6 +87,8 @@ pub(crate) struct Part {
     /// A step of that phase or its id, for example etcd-0:[node].
     #[arg(value_parser = parse_name)]
     step: Option<String>,
+    #[command(flatten)]
+    dry_run: DryRun,
 }
 
 #[derive(Debug, Args)]
@@ -117,9 +127,17 @@ pub(super) async fn run(
             }
             return watch::plan(&context.client()?, &plan.name, limit, output).await;
         }
-        PlanCommand::Start { plan, params } => {
-            let request = Request::start_plan(&plan.name, &BTreeMap::from_iter(params));
+        PlanCommand::Start {
+            plan,
+            params,
+            dry_run,
+        } => {
+            let request = Request::start_plan(&plan.name, &BTreeMap::from_iter(params))
+                .or_dry_run(dry_run);
             let answer = send(&context.client()?, &plan.name, &request).await?;
+            if dry_run.is_set {
+                return accepted::print_dry_run(output, &answer);
+            }
             let sentence = format!("\"{}\" plan has been started.", plan.name);
             return accepted::print_for_plan(
                 output,
@@ -128,13 +146,20 @@ pub(super) async fn run(
                 Hint::Watch(&plan.name),
             );
         }
-        PlanCommand::Stop(Plan { name }) => {
+        PlanCommand::Stop {
+            plan: Plan { name },
+            dry_run,
+        } => {
             let request = ControlPlan {
                 plan: name.clone(),
                 command: "stop".to_owned(),
+                dry_run: dry_run.is_set,
                 ..ControlPlan::default()
             };
             let answer = send(&context.client()?, &name, &Request::of(&request)).await?;
+            if dry_run.is_set {
+                return accepted::print_dry_run(output, &answer);
+            }
             let sentence = format!("\"{name}\" plan has been stopped.");
             return accepted::print_for_plan(output, &answer, &sentence, Hint::None);
         }
@@ -174,6 +199,7 @@ pub(super) async fn control(
         command: command.to_owned(),
         phase: part.phase,
         step: part.step,
+        dry_run: part.dry_run.is_set,
         discard_unsaved: matches!(
             verb,
             Verb::Resume {
@@ -182,6 +208,9 @@ pub(super) async fn control(
         ),
     };
     let answer = send(&context.client()?, plan, &Request::of(&request)).await?;
+    if request.dry_run {
+        return accepted::print_dry_run(context.output, &answer);
+    }
     accepted::print_sentence(context.output, &answer, &sentence)
 }
 
@@ -229,6 +258,7 @@ mod tests {
             let part = Part {
                 phase: phase.map(Into::into),
                 step: step.map(Into::into),
+                ..Part::default()
             };
             part.describe("deploy")
         };

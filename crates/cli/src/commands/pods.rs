@@ -58,7 +58,7 @@ pub(crate) struct ReplaceArgs {
     #[command(flatten)]
     wait: Wait,
     /// Keep the old member. Possible until it is being removed.
-    #[arg(long, conflicts_with_all = ["in_place", "elsewhere", "to", "force", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["in_place", "elsewhere", "to", "force"])]
     cancel: bool,
 }
 
@@ -80,6 +80,14 @@ pub(super) async fn run(
                 .await
         }
         PodCommand::Info(request) => context.show_as_is(&request).await,
+        PodCommand::Restart { request, .. } if request.dry_run => {
+            dry_run(
+                &Request::of(&request),
+                &format!("{} would be restarted.", request.pod),
+                context,
+            )
+            .await
+        }
         PodCommand::Restart { request, wait } => {
             let change = Change::Restarted {
                 is_forced: request.force,
@@ -96,6 +104,14 @@ pub(super) async fn run(
             .await
         }
         PodCommand::Replace(args) => replace(args, context).await,
+        PodCommand::Reset { request, .. } if request.dry_run => {
+            dry_run(
+                &Request::of(&request),
+                &format!("{} would be reset.", request.pod),
+                context,
+            )
+            .await
+        }
         PodCommand::Reset { request, wait } => {
             let sentence = format!("{} is being reset.", request.pod);
             submit(
@@ -117,7 +133,18 @@ async fn replace(args: ReplaceArgs, context: &Context<'_>) -> Result<(), Failure
     } = args;
     let pod = request.pod.clone();
     if args.cancel {
-        let request = Request::of(&CancelReplacement { pod: pod.clone() });
+        let request = Request::of(&CancelReplacement {
+            pod: pod.clone(),
+            dry_run: request.dry_run,
+        });
+        if request.changes_nothing() {
+            return dry_run(
+                &request,
+                &format!("{pod} would keep its old member."),
+                context,
+            )
+            .await;
+        }
         let sentence = format!("{pod} keeps its old member.");
         return submit(&request, &pod, Change::Kept, &sentence, wait, context).await;
     }
@@ -127,9 +154,12 @@ async fn replace(args: ReplaceArgs, context: &Context<'_>) -> Result<(), Failure
         request.place = Some(Place::Elsewhere);
     }
     if request.dry_run {
-        let answer = context.client()?.ask(&Request::of(&request)).await?;
-        let sentence = format!("{pod} would be replaced.");
-        return accepted::print(context.output, &answer, &sentence, Hint::DryRun);
+        return dry_run(
+            &Request::of(&request),
+            &format!("{pod} would be replaced."),
+            context,
+        )
+        .await;
     }
     let sentence = format!("{pod} is being replaced.");
     submit(
@@ -168,6 +198,15 @@ async fn confirm_host(
     Err(Failure::NotDone(format!(
         "{pod} has a new member on {actual}, and not on {host}. `events --pod {pod}` says why"
     )))
+}
+
+pub(super) async fn dry_run(
+    request: &Request,
+    sentence: &str,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let answer = context.client()?.ask(request).await?;
+    accepted::print(context.output, &answer, sentence, Hint::DryRun)
 }
 
 /// Sends a command, confirms it with `sentence`, and with `--wait` stays until the pod has changed.

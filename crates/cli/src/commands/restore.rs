@@ -17,6 +17,7 @@ use etcd_api::{Message, ServiceStatus, What};
 use etcd_keys::rewriting::UNKNOWN_TTL_SECONDS;
 
 pub(crate) use self::arguments::{RestoreArgs, run};
+use super::accepted;
 use super::backup::{open, resolve_for_restore};
 use crate::arguments::flags::Yes;
 use crate::client::Client;
@@ -242,6 +243,12 @@ pub(crate) async fn discard(
     yes: Yes,
     output: &Output,
 ) -> Result<(), Failure> {
+    if request.dry_run {
+        return accepted::print_dry_run(
+            output,
+            &client.ask(&Request::of(request)).await?,
+        );
+    }
     if !yes.is_set {
         confirm(
             "The data from before the restore is permanently lost.",

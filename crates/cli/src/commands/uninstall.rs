@@ -21,6 +21,10 @@ pub(super) async fn run(
     args: &UninstallArgs,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
+    if args.request.dry_run {
+        let answer = context.client()?.ask(&Request::of(&args.request)).await?;
+        return accepted::print_dry_run(context.output, &answer);
+    }
     let service = &args.request.service;
     if !args.yes && terminal::can_ask() {
         let loses = format!(

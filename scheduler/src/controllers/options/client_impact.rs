@@ -44,13 +44,11 @@ pub(crate) async fn of(
         ));
     }
     impact.extend(of_stops(rollout));
-    let leader = published.leader;
-    let leads = |pod: &SlotName| {
-        let slot = published.state.slots().get(*pod);
-        leader.is_some() && slot.and_then(|slot| slot.membership().member_id()) == leader
-    };
     let stopped = rollout.members.iter().map(|member| &member.pod);
-    if stopped.chain(&rollout.removed).any(leads) {
+    if stopped
+        .chain(&rollout.removed)
+        .any(|pod| published.leads(*pod))
+    {
         impact.push(RENEWS_LEASES.to_owned());
     }
     impact

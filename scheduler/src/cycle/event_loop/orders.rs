@@ -71,7 +71,11 @@ impl EventLoop {
         }
         let about = command.pod();
         let is_of_plan = matches!(command, Command::TellPlan { .. });
-        let said = self.note_wish(command, &by, is_dry_run);
+        let said = if is_dry_run {
+            self.dry_run(command, &by)
+        } else {
+            self.note_wish(command, &by)
+        };
         self.answers.push(Answer {
             said,
             by,
@@ -129,40 +133,34 @@ impl EventLoop {
         }
     }
 
-    fn note_wish(&mut self, command: Command, by: &Actor, is_dry_run: bool) -> Taken {
-        let (event, said) = self.accept(command, by)?;
-        if !is_dry_run {
-            match &event {
-                Event::Command {
-                    command:
-                        Command::ReplacePod { pod, .. } | Command::ReplacePodOn { pod, .. },
-                    ..
-                } => {
-                    self.cancelled_replacements.remove(&pod.current());
-                }
-                Event::Command {
-                    command: Command::CancelReplace { pod },
-                    ..
-                } => {
-                    self.cancelled_replacements
-                        .insert(pod.current(), by.clone());
-                }
-                _ => {}
-            }
-            self.apply(event);
+    /// A command that has no text of its own gets that of its preview.
+    fn dry_run(&self, command: Command, by: &Actor) -> Taken {
+        let (event, said) = self.judge(command.clone(), by)?;
+        // For a plan, that could create a CA.
+        if !matches!(command, Command::TellPlan { .. }) {
+            self.open_for(&event)?;
         }
-        Ok(said)
+        match said {
+            Some(said) => Ok(Some(said)),
+            None => self.preview(command, by),
+        }
     }
 
-    /// Judges a command, and gets ready what it needs.
-    fn accept(
-        &self,
-        command: Command,
-        by: &Actor,
-    ) -> Result<(Event, Option<String>), CommandRefusal> {
-        let accepted = self.judge(command, by)?;
-        self.open_for(&accepted.0)?;
-        Ok(accepted)
+    fn note_wish(&mut self, command: Command, by: &Actor) -> Taken {
+        let (event, said) = self.judge(command.clone(), by)?;
+        self.open_for(&event)?;
+        match command {
+            Command::ReplacePod { pod, .. } | Command::ReplacePodOn { pod, .. } => {
+                self.cancelled_replacements.remove(&pod.current());
+            }
+            Command::CancelReplace { pod } => {
+                self.cancelled_replacements
+                    .insert(pod.current(), by.clone());
+            }
+            _ => {}
+        }
+        self.apply(event);
+        Ok(said)
     }
 
     pub(super) fn judge(

@@ -1,6 +1,7 @@
 //! What would come of a command. Nothing is changed or stored.
 
 use etcd_launch::SlotName;
+use etcd_planner::words::RENEWS_LEASES;
 use etcd_planner::{Event, Model, WaitingReason, plan};
 
 use super::{EventLoop, turn_at};
@@ -11,7 +12,7 @@ impl EventLoop {
     /// Judges a command. If it is accepted, the answer also has what its pod would wait for first.
     pub(super) fn preview(&self, command: Command, by: &Actor) -> Taken {
         let pod = command.pod();
-        let awaited = match &command {
+        let impact = match &command {
             // What clients must have done before the plan continues.
             Command::TellPlan { part, .. } => {
                 let published = self.wiring.published.borrow();
@@ -22,13 +23,19 @@ impl EventLoop {
                     .filter(|it| it.code().starts_with("clients_"))
                     .map(|it| format!("Before you continue: {it}."))
             }
+            Command::RestartPod { pod }
+            | Command::ForceRestartPod { pod }
+            | Command::PausePod { pod } => {
+                let published = self.wiring.published.borrow();
+                published.leads(*pod).then(|| RENEWS_LEASES.to_owned())
+            }
             _ => None,
         };
         let (event, said) = self.judge(command, by)?;
         let first = pod.and_then(|pod| first_reason(&self.model, event, pod));
         let first = first.map(|reason| format!("What comes first: {reason}."));
         let sentences: Vec<String> =
-            said.into_iter().chain(awaited).chain(first).collect();
+            said.into_iter().chain(impact).chain(first).collect();
         Ok((!sentences.is_empty()).then(|| sentences.join(" ")))
     }
 }

@@ -1,6 +1,9 @@
 //! No request with a parameter that its operation does not know reaches a handler.
 
+use std::time::Duration;
+
 use super::*;
+use crate::state::commands::Mode;
 
 /// The method, a path and the query parameters of each operation of the OpenAPI document that is no read.
 fn mutating_operations() -> Vec<(String, String, Vec<Value>)> {
@@ -65,7 +68,7 @@ async fn an_unknown_parameter_is_refused_by_every_operation_that_changes_somethi
         }
     }
     // The trailing slash is removed before the check.
-    let target = "/v1/kept-data/?dry_run=true";
+    let target = "/v1/migration/?dry_run=true";
     assert_refused(&mut service, "DELETE", target, "takes none").await;
 }
 
@@ -95,4 +98,51 @@ async fn a_switch_is_true_or_false_and_given_once() {
 #[tokio::test]
 async fn a_read_ignores_unknown_parameters() {
     assert_eq!(healthy().get("/v1/status?_=17").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_dry_run_reaches_the_event_loop_only_as_one() {
+    let mut service = healthy();
+    for (method, target) in [
+        ("POST", "/v1/pod/etcd-0/restart?"),
+        ("POST", "/v1/pod/etcd-0/replace?to=h&"),
+        ("DELETE", "/v1/pod/etcd-0/replace?"),
+        ("POST", "/v1/pod/etcd-0/reset?"),
+        ("POST", "/v1/pod/etcd-0/pause?"),
+        ("POST", "/v1/pod/etcd-0/resume?"),
+        ("POST", "/v1/agents/h/gone?"),
+        ("POST", "/v1/agents/h/drain?"),
+        ("DELETE", "/v1/kept-data?"),
+        ("POST", "/v1/uninstall?service=etcd&"),
+        ("POST", "/v1/plans/maintenance/start?"),
+        ("POST", "/v1/plans/rolling-restart/start?"),
+        ("POST", "/v1/plans/recovery/interrupt?"),
+        (
+            "POST",
+            "/v1/plans/decommission/continue?phase=etcd-3&discard_unsaved=true&",
+        ),
+    ] {
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{target}dry_run=true"));
+        let request = request
+            .header(header::AUTHORIZATION, WRITE)
+            .body(Body::empty());
+        let response = router(service.state.clone()).oneshot(request.unwrap());
+        let answer = async {
+            let order =
+                tokio::time::timeout(Duration::from_secs(30), service.commands.recv());
+            let order = order.await.expect(target).unwrap();
+            assert_eq!(order.mode, Mode::DryRun, "{target}");
+            order.reply.send(Ok(None)).unwrap();
+        };
+        let (response, ()) = tokio::join!(response, answer);
+        let body = to_bytes(response.unwrap().into_body(), usize::MAX)
+            .await
+            .unwrap();
+        let body: Value = serde_json::from_slice(&body).unwrap();
+        assert_eq!(body["dry_run"], true, "{target}: {body}");
+    }
+    let restore = "/v1/plans/restore/start?dry_run=true";
+    assert_refused(&mut service, "POST", restore, "/v1/backups/check").await;
 }

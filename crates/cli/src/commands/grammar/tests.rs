@@ -37,7 +37,7 @@ fn what_cannot_be_meant_is_refused() {
         "cannot be used",
     );
     check(
-        &["pod", "replace", "x", "--cancel", "--dry-run"],
+        &["pod", "replace", "x", "--cancel", "--force"],
         "cannot be used",
     );
     check(
