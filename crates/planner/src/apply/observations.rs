@@ -28,9 +28,14 @@ impl Model {
             Observation::Probe(..)
             | Observation::SlowRead(..)
             | Observation::ClientCheck(..)
+            | Observation::Overload
+            | Observation::ProbeDiscarded(_)
                 if spans_pause => {}
             Observation::Pause => history::record_pause(self, began),
             Observation::Overload => self.observed.host.overloaded_at = Some(self.clock),
+            Observation::ProbeDiscarded(pod) => {
+                history::record_discarded_probe(self, pod, began)
+            }
             Observation::HostError(cause) => {
                 self.observed.host.error = Some((began, cause))
             }

@@ -127,7 +127,9 @@ fn client_check(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
         return None;
     }
     let is_new = model.seen(pod).healthy_since().is_none_or(is_current);
-    if is_new || is_current(model.observed.host.resumed_at()) {
+    let was_discarded = evidence.client_check_error.is_none()
+        && model.observed.host.overloaded_at.is_some_and(is_current);
+    if is_new || was_discarded || is_current(model.observed.host.resumed_at()) {
         return Some(not_checked_yet(pod));
     }
     let placement = model.placement(pod)?;

@@ -10,6 +10,7 @@ use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::interruptions::{MIN_DOWNTIME, QUIET_PERIOD};
+use crate::model::member_status::Gap;
 
 /// Each member gets a new connection within this time, so an error that lasts has been seen again.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(15);
@@ -116,11 +117,13 @@ fn lacks_resources(model: &Model) -> Option<Condition> {
     Some(condition(cause, remedy))
 }
 
-/// One discarded probe has no effect, so the overload is named only once a member's last answer has expired.
+/// One discarded probe is no fault, so the overload is named only once a member has been unchecked for long.
 fn is_overloaded(model: &Assessment<'_>) -> Option<Condition> {
     let is_recent =
         model.clock.since(model.observed.host.overloaded_at?) <= ERROR_EXPIRES_AFTER;
-    let has_gap = model.pods().any(|pod| model.status(pod).gap().is_some());
+    let has_gap = model
+        .pods()
+        .any(|pod| model.status(pod).gap() == Some(Gap::NoAnswer));
     let remedy = Remedy::manual(
         "Reduce the requests to the scheduler's API, or give the scheduler more CPU. The members keep running",
     );

@@ -60,6 +60,22 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     }
 }
 
+/// The member may have hung, so its last answer proves nothing any more. It is unknown until its next probe.
+pub(crate) fn record_discarded_probe(model: &mut Model, pod: SlotName, at: Timestamp) {
+    let now = model.clock;
+    if !model.runs(pod) {
+        return;
+    }
+    model.see(pod, |seen| {
+        let probes = &mut seen.probes;
+        (probes.last, probes.answering_since) = (None, None);
+        let silent_since = *probes.silent_since.get_or_insert(at);
+        if now.since(silent_since) >= member_status::MISSED_PROBE {
+            probes.healthy_since = None;
+        }
+    });
+}
+
 /// Keeps the time since which something has held without a break.
 fn track(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
     *since = holds.then(|| since.unwrap_or(now));

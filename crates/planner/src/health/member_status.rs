@@ -17,7 +17,7 @@ use crate::model::state::Slot;
 use crate::model::time::Timestamp;
 
 /// One lost answer means nothing.
-const MISSED_PROBE: Duration = Duration::from_secs(5);
+pub(super) const MISSED_PROBE: Duration = Duration::from_secs(5);
 
 /// With a split vote or two, and the probe that sees the result.
 const ELECTION: Duration = Duration::from_secs(8);

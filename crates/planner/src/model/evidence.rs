@@ -46,7 +46,7 @@ pub(crate) struct HostHistory {
     pub(crate) pauses: Vec<Range<Timestamp>>,
     /// When a connection has last failed for lack of a local resource, and why.
     pub(crate) error: Option<(Timestamp, String)>,
-    /// When a probe was last discarded because the scheduler was overloaded.
+    /// When a check was last discarded because the scheduler was overloaded.
     pub(crate) overloaded_at: Option<Timestamp>,
 }
 

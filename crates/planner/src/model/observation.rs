@@ -61,8 +61,10 @@ pub enum Observation {
     Hashes(i64, BTreeMap<SlotName, HashSeen>),
     /// The scheduler's host lacks what a connection needs, such as file descriptors. The text is for operators.
     HostError(String),
-    /// A probe was discarded, because the scheduler was too busy to run it in time.
+    /// A failed check was discarded, because the scheduler was too busy to run it in time.
     Overload,
+    /// That check was this member's probe, so nothing current is known of it.
+    ProbeDiscarded(SlotName),
     /// The scheduler has not run since the time of this observation.
     Pause,
     /// What the backup store has of the service's clusters.

@@ -122,6 +122,38 @@ fn a_probe_that_spans_a_pause_is_discarded() {
     assert_eq!(service.faults(), []);
 }
 
+fn pass_overloaded(service: &mut Service, seconds: u64) {
+    for _ in 0..seconds {
+        service.observe(Observation::Overload);
+        service.observe(Observation::ProbeDiscarded(ONE));
+        service.pass(1, only(ONE, |sources| sources.answer = None));
+    }
+}
+
+#[test]
+fn a_member_whose_probe_was_discarded_does_not_count_for_the_quorum() {
+    let mut service = Service::healthy(3);
+    pass_overloaded(&mut service, 1);
+    let pod = SlotName::of(2);
+    service.apply(Command::RestartPod { pod }.by("alice"));
+    pass_overloaded(&mut service, 3);
+    assert_eq!(service.count("kill"), 0);
+    assert_eq!(service.faults(), []);
+    service.pass(15, |_, _| {});
+    assert_eq!(service.count("kill"), 1);
+}
+
+#[test]
+fn a_long_overload_is_named_and_ends_the_proof_of_health() {
+    let mut service = Service::healthy(3);
+    service.pass(15, |_, _| {});
+    pass_overloaded(&mut service, 2);
+    assert!(service.model.seen(ONE).healthy_since().is_some());
+    pass_overloaded(&mut service, 15);
+    assert_eq!(service.model.seen(ONE).healthy_since(), None);
+    assert_eq!(service.faults(), [Code::SchedulerHost]);
+}
+
 /// The kernel of a frozen host keeps the Raft streams open. Only the leader notices that its heartbeats get no answer.
 #[test]
 fn an_open_stream_is_no_proof_of_life_if_requests_get_no_answer() {

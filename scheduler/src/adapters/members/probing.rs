@@ -210,7 +210,7 @@ impl Round {
         }
         observations.push(Observation::Probe(self.pod, self.probe.answer.clone()));
         if self.was_overloaded {
-            observations = without_failures(observations);
+            observations = without_failures(self.pod, observations);
         }
         for observation in observations {
             client.report(self.at, observation).await;
@@ -218,8 +218,12 @@ impl Round {
     }
 }
 
-/// Drops what would count against a member. If that leaves the member unchecked, the planner learns why.
-fn without_failures(mut observations: Vec<Observation>) -> Vec<Observation> {
+/// Drops what would count against a member, and tells the planner so.
+fn without_failures(
+    pod: SlotName,
+    mut observations: Vec<Observation>,
+) -> Vec<Observation> {
+    let before = observations.len();
     observations.retain(|observation| match observation {
         Observation::Probe(_, answer) => answer.as_ref().is_ok_and(|answer| {
             answer.linearizable || answer.is_learner || answer.leader.is_none()
@@ -231,8 +235,11 @@ fn without_failures(mut observations: Vec<Observation>) -> Vec<Observation> {
     let has_probe = observations
         .iter()
         .any(|seen| matches!(seen, Observation::Probe(..)));
-    if !has_probe {
+    if observations.len() < before {
         observations.push(Observation::Overload);
+    }
+    if !has_probe {
+        observations.push(Observation::ProbeDiscarded(pod));
     }
     observations
 }
@@ -417,12 +424,22 @@ mod tests {
         let mut model = crate::samples::healthy_model();
         let answer = model.observed.probes_mut().next().unwrap().answer.clone();
         let slow = Observation::SlowRead(pod, STALL);
-        let kept = without_failures(vec![slow, Observation::Probe(pod, answer)]);
+        let kept = without_failures(pod, vec![slow, Observation::Probe(pod, answer)]);
         assert!(
-            matches!(kept[..], [Observation::Probe(_, Ok(_))]),
+            matches!(
+                kept[..],
+                [Observation::Probe(_, Ok(_)), Observation::Overload]
+            ),
             "{kept:?}"
         );
-        let kept = without_failures(vec![Observation::Probe(pod, Err("timeout".into()))]);
-        assert!(matches!(kept[..], [Observation::Overload]), "{kept:?}");
+        let kept =
+            without_failures(pod, vec![Observation::Probe(pod, Err("timeout".into()))]);
+        assert!(
+            matches!(
+                kept[..],
+                [Observation::Overload, Observation::ProbeDiscarded(_)]
+            ),
+            "{kept:?}"
+        );
     }
 }
