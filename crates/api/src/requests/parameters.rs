@@ -113,6 +113,7 @@ pub fn decode<T: JsonSchema + DeserializeOwned>(
             0 => continue,
             _ if parameter.is_repeated => Value::Array(parsed),
             1 => parsed.remove(0),
+            count if parameter.kind == Kind::LenientBoolean => parsed.remove(count - 1),
             _ => return Err(ParameterError::Repeated(parameter.name)),
         };
         fields.insert(parameter.name.to_owned(), value);
