@@ -402,9 +402,6 @@ impl Journal {
         answer: &Taken,
         at: Timestamp,
     ) -> u64 {
-        if let (Some(pod), Ok(_)) = (pod, answer) {
-            self.narrator.note_asker(pod, by.clone());
-        }
         let told = NewEvent {
             pod,
             what: What::OperatorRequest {
@@ -467,7 +464,10 @@ impl Journal {
     }
 
     /// Takes in that the request with this sequence is carried out from now on.
-    pub(crate) fn note_begun(&mut self, request: u64, pod: Option<SlotName>) {
+    pub(crate) fn note_begun(&mut self, request: u64, pod: Option<SlotName>, by: Actor) {
+        if let Some(pod) = pod {
+            self.narrator.note_asker(pod, by);
+        }
         self.requests.begin(request, pod);
     }
 }

@@ -127,7 +127,7 @@ impl EventLoop {
             let journal = &mut self.wiring.journal;
             let noted = journal.note_request(&by, &request, about, &said, clock::now());
             if said.is_ok() && !is_dry_run {
-                journal.note_begun(noted, about);
+                journal.note_begun(noted, about, by);
             }
             let _ = reply.send(said);
         }

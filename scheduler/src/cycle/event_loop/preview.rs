@@ -1,6 +1,8 @@
 //! What would come of a command. Nothing is changed or stored.
 
 use etcd_launch::SlotName;
+use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::words::RENEWS_LEASES;
 use etcd_planner::{Event, Model, WaitingReason, plan};
 
@@ -14,6 +16,12 @@ impl EventLoop {
         let pod = command.pod();
         let impact = match &command {
             // What clients must have done before the plan continues.
+            Command::TellPlan {
+                part,
+                verb: PlanVerb::Start,
+            } if part.plan == PlanName::RotateCa => Some(
+                "Only the command itself checks that the next CA can be used.".to_owned(),
+            ),
             Command::TellPlan { part, .. } => {
                 let published = self.wiring.published.borrow();
                 let waiting = published

@@ -296,7 +296,8 @@ fn a_restart_and_who_asked_for_it() {
         samples::NOW,
     );
     let request = "restart etcd-1 in place";
-    journal.note_request(&alice, request, Some(ONE), &Ok(None), samples::NOW);
+    let noted = journal.note_request(&alice, request, Some(ONE), &Ok(None), samples::NOW);
+    journal.note_begun(noted, Some(ONE), alice.clone());
     *pod(&mut model).edit_restart() = Some(RestartRequest::Normal);
     turn(&mut journal, &model);
     *pod(&mut model).edit_restart() = None;
