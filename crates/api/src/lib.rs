@@ -31,6 +31,7 @@ pub mod logs;
 pub mod message;
 pub mod next_step;
 pub mod openapi;
+pub mod operations;
 pub mod plans;
 pub mod pods;
 pub mod requests;

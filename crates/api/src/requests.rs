@@ -10,6 +10,7 @@ pub mod catalog;
 pub mod configurations;
 pub mod debug;
 pub mod keys;
+pub mod operations;
 pub mod parameters;
 pub mod plan_starts;
 pub mod plans;

@@ -518,8 +518,14 @@ impl Client {
             let why = format!("it is a web page.\n- {}", refusal::WRONG_ADDRESS);
             return Err(Failure::NotUnderstood { url, why });
         }
+        let operation = response.headers().get(etcd_api::operations::OPERATION_ID);
+        let operation = operation.and_then(|id| Some(id.to_str().ok()?.to_owned()));
         let body = whole_body(response).await?;
-        Ok(Answer { url, body })
+        Ok(Answer {
+            url,
+            body,
+            operation,
+        })
     }
 
     async fn refusal(&self, request: &Request, response: Response) -> Failure {

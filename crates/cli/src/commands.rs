@@ -23,7 +23,7 @@ mod key_lines;
 mod keys;
 mod logs;
 mod migrate;
-mod operation;
+mod operations;
 mod output_file;
 mod partial_restore;
 mod plans;
@@ -42,7 +42,6 @@ mod version;
 mod volumes;
 mod wait;
 mod watch;
-mod wish;
 
 use std::fs;
 use std::path::PathBuf;
@@ -86,6 +85,9 @@ pub(crate) enum Command {
     /// Show the service's volumes and the data on them.
     #[command(subcommand, alias = "volumes")]
     Volume(VolumeCommand),
+    /// Show the changes that were accepted, with their progress and results.
+    #[command(subcommand, alias = "operations")]
+    Operation(operations::OperationCommand),
     /// Show the members of the cluster.
     #[command(subcommand, alias = "members")]
     Member(MemberCommand),
@@ -180,6 +182,7 @@ pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), F
                 .show(&request, |list| volumes::format(&list, output.paint))
                 .await
         }
+        Command::Operation(command) => operations::run(command, context).await,
         Command::Member(MemberCommand::List) => {
             let status = context.client()?.call(&GetStatus {}).await?;
             let table = |_: &_| overview::members(&status, output.paint);
@@ -199,7 +202,7 @@ pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), F
             Box::pin(migrate::run(&context.client()?, &args, waiting, output)).await
         }
         Command::PartialRestore(command) => partial_restore::run(command, context).await,
-        Command::Reseed(args) => reseed::run(&context.client()?, &args, output).await,
+        Command::Reseed(args) => reseed::run(&args, context).await,
         Command::Snapshot(SnapshotCommand::Save(to)) => {
             interruptible("snapshot", Box::pin(snapshot::save(&to, context))).await
         }

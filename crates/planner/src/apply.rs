@@ -80,7 +80,9 @@ impl Model {
                 executor_id,
             } => self.doubt_tasks(&agent_id, executor_id.as_ref()),
             Event::MasterHeard => self.observed.master_heard_at = Some(now),
-            Event::FrameworkRemoved => uninstall::note_framework_removed(&mut self.state),
+            Event::FrameworkRemoved => {
+                uninstall::note_framework_removed(&mut self.state, self.clock)
+            }
 
             // What members, their executors and the scheduler's other parts say.
             Event::Tried(answer) => trial::note_answer(self, answer),
@@ -137,7 +139,7 @@ impl Model {
             }
             Event::Tick => {}
 
-            Event::Command { command, by } => self.apply_command(command, by, now),
+            Event::Command { command, by } => self.apply_command(command, &by, now),
         }
         self.update_derived_state(now);
     }
@@ -272,7 +274,7 @@ impl Model {
         defragment::note_outcome(&mut self.state, &in_flight.effect, &outcome, now);
         let Outcome::Failed { why } = outcome else {
             if in_flight.effect == Effect::TearDown {
-                uninstall::note_framework_removed(&mut self.state);
+                uninstall::note_framework_removed(&mut self.state, self.clock);
             }
             if let Effect::SwitchAuthentication {
                 on,

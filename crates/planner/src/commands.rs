@@ -3,4 +3,5 @@
 pub(crate) mod client_impact;
 pub(crate) mod finished;
 pub mod judging;
+pub mod operations;
 pub mod plan_commands;

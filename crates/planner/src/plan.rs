@@ -10,7 +10,7 @@ use crate::changes::{
     planned_maintenance, replacement, restart, rotate_ca, uninstall, update,
     verification,
 };
-use crate::commands::finished;
+use crate::commands::{finished, operations};
 use crate::floor::stopping;
 use crate::health::{alarms, assess, history, newer_members};
 use crate::members::{
@@ -40,39 +40,45 @@ pub fn plan(model: &Model, turn: &Turn) -> Decision {
     let model = &assess(model);
     let mut draft = Draft::new(model, turn);
     draft.wake_in(PLAN_AT_LEAST_EVERY);
-    if uninstall::is_complete(&mut draft) {
-        return draft.finish();
+    decide(&mut draft);
+    operations::settle(&mut draft);
+    draft.finish()
+}
+
+fn decide(draft: &mut Draft<'_>) {
+    let model = draft.model;
+    if uninstall::is_complete(draft) {
+        return;
     }
     let is_uninstalled = uninstall::is_asked(model);
     for index in draft.wanted_pods().filter(|_| !is_uninstalled) {
         draft.slot_mut(index);
     }
-    by_hand::note_unmanaged(&mut draft);
+    by_hand::note_unmanaged(draft);
     if let MesosLink::Disconnected { why } = &model.observed.mesos {
-        report_without_master(&mut draft, why);
-        return draft.finish();
+        report_without_master(draft, why);
+        return;
     }
-    reconciling::ask_about_tasks(&mut draft);
+    reconciling::ask_about_tasks(draft);
     if let Some(reason) = outdated_state(model) {
-        hold(&mut draft, reason);
-        return draft.finish();
+        hold(draft, reason);
+        return;
     }
-    stopping::kill_strays(&mut draft);
+    stopping::kill_strays(draft);
     if is_uninstalled {
-        uninstall::remove_service(&mut draft);
+        uninstall::remove_service(draft);
     } else {
-        update_state(&mut draft);
-        release_resources(&mut draft);
-        recover_cluster(&mut draft);
-        continue_started_work(&mut draft);
-        replace_members(&mut draft);
-        restart_members(&mut draft);
-        maintain_databases(&mut draft);
-        use_offers(&mut draft);
-        explain::explain(&mut draft);
+        update_state(draft);
+        release_resources(draft);
+        recover_cluster(draft);
+        continue_started_work(draft);
+        replace_members(draft);
+        restart_members(draft);
+        maintain_databases(draft);
+        use_offers(draft);
+        explain::explain(draft);
     }
-    offers::settle(&mut draft);
-    draft.finish()
+    offers::settle(draft);
 }
 
 /// Without the master it is not known which tasks run, so the planner only reports.

@@ -4,6 +4,8 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use etcd_api::DryRun;
+use etcd_api::operations::OPERATION_ID;
+use etcd_planner::model::state::OperationId;
 use serde::Serialize;
 
 const JSON: &str = "application/json";
@@ -44,6 +46,17 @@ pub(crate) fn result<T: Serialize>(value: &T, is_dry_run: bool) -> Response {
     } else {
         ok(value)
     }
+}
+
+/// Names the operation that the request has started, if it has.
+pub(crate) fn with_operation(
+    mut response: Response,
+    id: Option<OperationId>,
+) -> Response {
+    if let Some(id) = id {
+        response.headers_mut().insert(OPERATION_ID, id.0.into());
+    }
+    response
 }
 
 /// An answer with more headers.

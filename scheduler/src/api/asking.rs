@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::ApiState;
 use super::refusal::Refusal;
-use crate::state::commands::{Actor, Command, Mode, Order, SaveOrder};
+use crate::state::commands::{Accepted, Actor, Command, Mode, Order, SaveOrder};
 use crate::state::freshness;
 
 /// The loop takes a command within milliseconds, storing included.
@@ -21,7 +21,7 @@ pub(crate) async fn ask_loop(
     state: &ApiState,
     by: Actor,
     command: Command,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Accepted, Refusal> {
     send(state, by, command, Mode::Run).await
 }
 
@@ -30,7 +30,7 @@ pub(crate) async fn dry_run(
     state: &ApiState,
     by: Actor,
     command: Command,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Accepted, Refusal> {
     send(state, by, command, Mode::DryRun).await
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn preview(
     by: Actor,
     command: Command,
 ) -> Result<Option<String>, Refusal> {
-    send(state, by, command, Mode::Preview).await
+    Ok(send(state, by, command, Mode::Preview).await?.remarks)
 }
 
 async fn send(
@@ -48,7 +48,7 @@ async fn send(
     by: Actor,
     command: Command,
     mode: Mode,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Accepted, Refusal> {
     freshness::wait_for_probes(&state.published).await;
     state.agent_list.renew().await;
     let (reply, answered) = oneshot::channel();
@@ -66,7 +66,7 @@ pub(crate) async fn save_volumes(
     state: &ApiState,
     by: Actor,
     pod: SlotName,
-) -> Result<Result<String, SaveError>, Refusal> {
+) -> Result<Result<Accepted, SaveError>, Refusal> {
     state.agent_list.renew().await;
     let (reply, answered) = oneshot::channel();
     let order = SaveOrder { by, pod, reply };

@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, StatusCode, Version, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use etcd_api::backups::RestoreCheck;
+use etcd_api::backups::{Backup, BackupVerified};
 use etcd_api::requests::backups::{
     AcceptBackup, ArchiveFormat, CreateBackup, DeleteBackup, DownloadBackup, GetBackup,
     ImportBackup, ListBackups, PinBackup, UnpinBackup, VerifyBackup,
@@ -25,6 +26,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::info;
 
+use super::jobs;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, asking, download, plan_starts};
@@ -69,9 +71,18 @@ async fn create(
     if let Some(label) = &label {
         validate_label(label).map_err(Refused::bad_request)?;
     }
-    let backup = state.backups.begin(&by.to_string(), label).await?;
+    let running = state.backups.begin(&by.to_string(), label).await?;
     state.backups.persist().await;
-    Ok(answer::json(StatusCode::ACCEPTED, &backup))
+    let response = answer::json(StatusCode::ACCEPTED, &running.backup);
+    let request = format!("take backup {}", running.backup.id);
+    let work = async {
+        running
+            .result()
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
+    };
+    Ok(jobs::track(&state, by, request, work, response).await)
 }
 
 async fn show(
@@ -88,15 +99,41 @@ async fn delete(
 ) -> Answer {
     let backup = state.backups.delete(&id).await?;
     info!(%by, id = backup.id, "deleted a backup");
-    Ok(answer::ok(&backup))
+    let request = format!("delete backup {}", backup.id);
+    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
 }
 
 async fn verify(
     Authorized(VerifyBackup { id }): Authorized<VerifyBackup>,
     State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
 ) -> Answer {
     let backup = state.backups.verifier.begin_verification(&id).await?;
-    Ok(answer::json(StatusCode::ACCEPTED, &backup))
+    let response = answer::json(StatusCode::ACCEPTED, &backup);
+    let request = format!("verify backup {}", backup.id);
+    let work = verification_result(state.clone(), backup);
+    Ok(jobs::track(&state, by, request, work, response).await)
+}
+
+/// The verification's own deadlines bound this wait.
+async fn verification_result(state: ApiState, begun: Backup) -> Result<(), String> {
+    loop {
+        let shown = state.backups.monitor.show(&begun.id).await;
+        let backup = shown.map_err(|error| error.to_string())?;
+        if !backup.is_being_verified {
+            return match backup.verified {
+                Some(BackupVerified {
+                    error: Some(damage),
+                    ..
+                }) => Err(damage),
+                Some(_) if backup.verified != begun.verified => Ok(()),
+                _ => Err(backup
+                    .verification_failure
+                    .unwrap_or_else(|| "it has ended without a result".to_owned())),
+            };
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 async fn accept(
@@ -106,7 +143,8 @@ async fn accept(
 ) -> Answer {
     let backup = state.backups.repository.accept(&id).await?;
     info!(%by, id = backup.id, "accepted a backup");
-    Ok(answer::ok(&backup))
+    let request = format!("accept backup {}", backup.id);
+    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
 }
 
 fn parse_pin_duration(text: &str) -> Result<Duration, String> {
@@ -134,7 +172,8 @@ async fn pin(
         .pin_for_operator(&id, duration)
         .await?;
     info!(%by, id = backup.id, "pinned a backup");
-    Ok(answer::ok(&backup))
+    let request = format!("pin backup {}", backup.id);
+    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
 }
 
 async fn unpin(
@@ -144,7 +183,8 @@ async fn unpin(
 ) -> Answer {
     let backup = state.backups.repository.unpin(&id).await?;
     info!(%by, id = backup.id, "unpinned a backup");
-    Ok(answer::ok(&backup))
+    let request = format!("unpin backup {}", backup.id);
+    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
 }
 
 /// The checks of a restore, with its parameters. Without `backup`, the body is the snapshot.
@@ -216,11 +256,12 @@ async fn import(
     Extension(by): Extension<Actor>,
     body: Body,
 ) -> Answer {
-    let by = by.to_string();
+    let name = by.to_string();
     let import =
-        |upload| Box::pin(state.backups.full.import(upload, &by, request.plain_copy));
+        |upload| Box::pin(state.backups.full.import(upload, &name, request.plain_copy));
     let backup = upload::receive(body, request.bytes, import).await?;
-    Ok(answer::ok(&backup))
+    let request = format!("import backup {}", backup.id);
+    Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
 }
 
 async fn download_backup(

@@ -19,7 +19,7 @@ use super::pods::known_pod;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, asking};
-use crate::state::commands::{Actor, Command, CommandRefusal};
+use crate::state::commands::{Accepted, Actor, Command, CommandRefusal};
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -161,10 +161,12 @@ async fn discard_kept_data(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let message = submit_or_try(&state, by, Command::DiscardKeptData, dry_run)
-        .await?
-        .unwrap_or_default();
-    Ok(answer::result(&Message { message }, dry_run))
+    let accepted = submit_or_try(&state, by, Command::DiscardKeptData, dry_run).await?;
+    let message = accepted.remarks.unwrap_or_default();
+    Ok(answer::with_operation(
+        answer::result(&Message { message }, dry_run),
+        accepted.operation,
+    ))
 }
 
 async fn uninstall(
@@ -176,18 +178,15 @@ async fn uninstall(
         service: request.service,
         skip_lost_agents: request.skip_lost_agents,
     };
-    submit_or_try(&state, by, command, request.dry_run).await?;
+    let accepted = submit_or_try(&state, by, command, request.dry_run).await?;
     let message = if request.dry_run {
         "All members would stop, and their data and reservations would be deleted."
     } else {
         "Received cmd: uninstall"
     };
-    Ok(answer::result(
-        &Message {
-            message: message.to_owned(),
-        },
-        request.dry_run,
-    ))
+    let message = message.to_owned();
+    let response = answer::result(&Message { message }, request.dry_run);
+    Ok(answer::with_operation(response, accepted.operation))
 }
 
 async fn submit_for_pod(
@@ -197,12 +196,16 @@ async fn submit_for_pod(
     command: Command,
     is_dry_run: bool,
 ) -> Answer {
+    let accepted = submit_or_try(state, by, command, is_dry_run).await?;
     let result = PodCommandResult {
         pod: pod.to_string(),
         tasks: vec![pod.task_name()],
-        message: submit_or_try(state, by, command, is_dry_run).await?,
+        message: accepted.remarks,
     };
-    Ok(answer::result(&result, is_dry_run))
+    Ok(answer::with_operation(
+        answer::result(&result, is_dry_run),
+        accepted.operation,
+    ))
 }
 
 async fn submit_for_agent(
@@ -212,13 +215,10 @@ async fn submit_for_agent(
     command: Command,
     is_dry_run: bool,
 ) -> Answer {
-    let message = submit_or_try(state, by, command, is_dry_run)
-        .await?
-        .unwrap_or_default();
-    Ok(answer::result(
-        &AgentCommandResult { host, message },
-        is_dry_run,
-    ))
+    let accepted = submit_or_try(state, by, command, is_dry_run).await?;
+    let message = accepted.remarks.unwrap_or_default();
+    let response = answer::result(&AgentCommandResult { host, message }, is_dry_run);
+    Ok(answer::with_operation(response, accepted.operation))
 }
 
 pub(super) async fn submit_or_try(
@@ -226,7 +226,7 @@ pub(super) async fn submit_or_try(
     by: Actor,
     command: Command,
     is_dry_run: bool,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Accepted, Refusal> {
     if is_dry_run {
         asking::dry_run(state, by, command).await
     } else {
@@ -239,7 +239,7 @@ pub(crate) async fn submit(
     state: &ApiState,
     by: Actor,
     command: Command,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Accepted, Refusal> {
     // A CA rotation may need files that the operator has only just provided.
     if let Command::TellPlan { part, .. } = &command
         && part.plan == PlanName::RotateCa

@@ -62,7 +62,7 @@ async fn show(
 
 /// The id that was written. Ids are always written like this one; other spellings
 /// of a UUID would find nothing.
-fn understood(id: &str) -> Result<TargetId, Refused> {
+pub(super) fn understood(id: &str) -> Result<TargetId, Refused> {
     if uuid::Uuid::try_parse(id).is_err() {
         return Err(Refused::bad_request(format!(
             "{id:?} is not a configuration id. /v1/configurations lists the ids."

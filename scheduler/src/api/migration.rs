@@ -1,6 +1,6 @@
 //! `/v1/migration`: the CLI runs a migration, and may be interrupted after the data has been replaced.
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use etcd_api::Message;
 use etcd_api::requests::restores::{
     BeginMigration, DismissMigration, EndMigrationHeartbeat, SendMigrationHeartbeat,
@@ -9,7 +9,8 @@ use etcd_conditions::{Code, Condition, Remedy};
 
 use super::refusal::Answer;
 use super::routes::Routes;
-use super::{ApiState, Authorized, answer};
+use super::{ApiState, Authorized, answer, jobs};
+use crate::state::commands::Actor;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -48,12 +49,17 @@ fn heartbeat(state: &ApiState, is_running: bool) -> Answer {
     }))
 }
 
-async fn dismiss(_: Authorized<DismissMigration>, state: State<ApiState>) -> Answer {
+async fn dismiss(
+    _: Authorized<DismissMigration>,
+    state: State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
     if state.backups.restore.users.is_migration_running() {
         let why = "`migrate` is still running. If it was killed, try again in 15 s.";
         return Err(super::refusal::Refusal::NotNow(why.to_owned()).into());
     }
-    record(&state, false).await
+    let response = record(&state, false).await?;
+    Ok(jobs::record(&state, by, "dismiss the migration".to_owned(), response).await)
 }
 
 async fn record(state: &ApiState, is_incomplete: bool) -> Answer {

@@ -39,11 +39,13 @@ pub(crate) mod endpoints;
 pub(crate) mod events;
 pub(crate) mod fault_events;
 mod health;
+mod jobs;
 mod keys;
 pub(crate) mod logs;
 pub(crate) mod metrics;
 mod migration;
 mod openapi;
+mod operations;
 mod plan_commands;
 pub(crate) mod plan_starts;
 mod plans;
@@ -168,6 +170,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .merge(migration::routes())
         .merge(state_copies::routes())
         .merge(keys::routes())
+        .merge(operations::routes())
         .merge(web_ui)
         .add(endpoints::list)
         .add(endpoints::scraped)

@@ -18,7 +18,7 @@ use super::access::judge_scope;
 use super::plans::{DEPLOY, plan_info};
 use super::refusal::{Answer, Refusal, Refused};
 use super::{ApiState, Authorized, answer, asking, commands, deploy_plan, plan_starts};
-use crate::state::commands::{Actor, Command, CommandRefusal};
+use crate::state::commands::{Accepted, Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 
 pub(crate) async fn control_plan(
@@ -93,12 +93,14 @@ async fn control(
         // If this fails, there is only a backup more.
         let _ = state.backups.delete(&id).await;
     }
-    Ok(match answer? {
+    let accepted = answer?;
+    let response = match accepted.remarks {
         Some(remarks) => {
             answer::ok(&serde_json::json!({"message": message, "remarks": remarks}))
         }
         None => answer::ok(&Message { message }),
-    })
+    };
+    Ok(answer::with_operation(response, accepted.operation))
 }
 
 async fn dry_run(state: &ApiState, by: Actor, command: Command) -> Answer {
@@ -109,7 +111,7 @@ async fn dry_run(state: &ApiState, by: Actor, command: Command) -> Answer {
         ));
     }
     let mut message = format!("This would be accepted: {command}.");
-    if let Some(remarks) = send(state, by, command, true).await? {
+    if let Some(remarks) = send(state, by, command, true).await?.remarks {
         message = format!("{message} {remarks}");
     }
     Ok(answer::result(&Message { message }, true))
@@ -121,7 +123,7 @@ async fn send(
     by: Actor,
     command: Command,
     is_dry_run: bool,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Accepted, Refusal> {
     let Command::TellPlan { verb, part } = command else {
         return commands::submit_or_try(state, by, command, is_dry_run).await;
     };
@@ -139,7 +141,7 @@ async fn send(
         )
         .await
         {
-            Ok(remarks) => result = Ok(remarks),
+            Ok(accepted) => result = Ok(accepted),
             Err(Refusal::Command(CommandRefusal::Plan(PlanRefusal::NothingToDo))) => {}
             Err(refusal) => return Err(refusal),
         }

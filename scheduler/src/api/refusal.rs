@@ -159,6 +159,10 @@ pub(crate) enum Refusal {
     NoMaster(String),
     #[error("Reservation {0} does not exist, or a service may need it.")]
     NotUnused(String),
+    #[error(
+        "There is no operation {0}. Only the last 50 are kept, and a loss of the scheduler's state ends all. See `status`."
+    )]
+    UnknownOperation(String),
 
     #[error(transparent)]
     Log(#[from] NoLog),
@@ -222,6 +226,7 @@ impl Refusal {
             | Self::NoSuchPath(_)
             | Self::NoSuchPlanCommand(..)
             | Self::NotUnused(_)
+            | Self::UnknownOperation(_)
             | Self::NoSuchProgram => (StatusCode::NOT_FOUND, "not_found"),
             Self::NoMaster(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_master"),
             Self::NoSuchMethod => (StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed"),

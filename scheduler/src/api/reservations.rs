@@ -68,8 +68,9 @@ async fn free(
         id: left.id.clone(),
         host: left.host.clone(),
     };
-    asking::ask_loop(&state, by, command).await?;
+    let request = command.to_string();
+    asking::ask_loop(&state, by.clone(), command).await?;
     let freed = unused::free(master, &unused).await;
     freed.map_err(|error| no_master(&error))?;
-    Ok(answer::ok(&shown(left)))
+    Ok(super::jobs::record(&state, by, request, answer::ok(&shown(left))).await)
 }

@@ -22,7 +22,13 @@ pub(super) async fn save(
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
     state.backups.monitor.confirm_saved_volumes().await;
     match asking::save_volumes(&state, by, pod).await? {
-        Ok(message) => Ok(answer::ok(&Message { message })),
+        Ok(accepted) => {
+            let message = accepted.remarks.unwrap_or_default();
+            Ok(answer::with_operation(
+                answer::ok(&Message { message }),
+                accepted.operation,
+            ))
+        }
         Err(error) => {
             let status = match error {
                 SaveError::NoVolume(_) => StatusCode::NOT_FOUND,

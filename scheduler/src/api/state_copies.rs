@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Extension, State};
+use axum::response::Response;
 use etcd_api::requests::state::{ConfirmCredentialsKept, IgnoreStateCopy, RestoreState};
 use etcd_api::state_copy::StateRestore;
 use etcd_api::{Message, What};
@@ -11,7 +12,7 @@ use etcd_config::{OptionRow, hide_url_passwords};
 use super::configurations::changing;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
-use super::{ApiState, Authorized, answer, from_store};
+use super::{ApiState, Authorized, answer, from_store, jobs};
 use crate::controllers::options::options_in_use::{Proposal, propose_restored};
 use crate::controllers::options::{binaries, brought};
 use crate::controllers::secrets::SecretWatcher;
@@ -48,15 +49,21 @@ fn copies(owners: &Owners) -> Result<&StateCopies, StateCopyError> {
     Ok(&owners.as_ref().ok_or(StateCopyError::NotConfigured)?.copies)
 }
 
-fn announce(state: &ApiState, by: Actor, request: String) {
+async fn announce(
+    state: &ApiState,
+    by: Actor,
+    request: String,
+    response: Response,
+) -> Answer {
     let event = NewEvent {
-        asked_by: Some(by),
+        asked_by: Some(by.clone()),
         ..NewEvent::of_service(What::OperatorRequest {
-            request,
+            request: request.clone(),
             taken: true,
         })
     };
     state.events.add(vec![event], clock::now());
+    Ok(jobs::record(state, by, request, response).await)
 }
 
 async fn restore(
@@ -95,11 +102,8 @@ async fn restore(
             }
         };
         Box::pin(copies.restore(&copy, set_options)).await?;
-        announce(
-            &state,
-            by,
-            format!("restore the CAs and options of copy {}", copy.id),
-        );
+        let request = format!("restore the CAs and options of copy {}", copy.id);
+        return announce(&state, by, request, answer::ok(&report)).await;
     }
     Ok(answer::result(&report, is_dry_run))
 }
@@ -160,11 +164,12 @@ async fn ignore(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     copies(&owners)?.ignore().await?;
-    announce(&state, by, "start without a copy of the state".to_owned());
-    Ok(answer::ok(&Message {
+    let response = answer::ok(&Message {
         message: "The scheduler continues with the CAs and options that it has."
             .to_owned(),
-    }))
+    });
+    let request = "start without a copy of the state".to_owned();
+    announce(&state, by, request, response).await
 }
 
 async fn kept(
@@ -178,12 +183,9 @@ async fn kept(
         from_store(&state, move |_| watcher.read_files()).await?;
         secrets.mark_kept().await;
     }
-    announce(
-        &state,
-        by,
-        "count the kept copy of the credential files as current".to_owned(),
-    );
-    Ok(answer::ok(&Message {
+    let response = answer::ok(&Message {
         message: "`doctor` says when a credential file changes again.".to_owned(),
-    }))
+    });
+    let request = "count the kept copy of the credential files as current".to_owned();
+    announce(&state, by, request, response).await
 }

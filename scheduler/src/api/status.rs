@@ -228,10 +228,7 @@ fn member_health(member: &PublishedMember, launch: Option<&Phase>) -> MemberHeal
         restarts: member.restarts.count,
         last_restart_ms: member.restarts.last_at.map(|at| at.0),
         lag_entries: member.lag,
-        replacement_cancelled_by: member
-            .replacement_cancelled_by
-            .as_ref()
-            .map(ToString::to_string),
+        replacement_cancelled_by: member.replacement_cancelled_by.clone(),
         restore_phase: super::progress::restore_phase(
             launch,
             member.stage.as_ref(),

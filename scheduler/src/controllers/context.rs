@@ -31,7 +31,7 @@ use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::{Job, Jobs};
 use crate::controllers::options::marathon::Sandbox;
 use crate::state::clock::Clock;
-use crate::state::commands::SaveOrder;
+use crate::state::commands::{JobReport, SaveOrder};
 use crate::state::published::PublishedReceiver;
 use crate::told::events::{EventLog, NewEvent};
 use crate::told::metrics::Metrics;
@@ -92,6 +92,7 @@ pub(crate) struct Context {
     pub(crate) save_requests: watch::Sender<mpsc::Sender<oneshot::Sender<()>>>,
     /// To the event loop. It is closed unless the start has connected it.
     pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
+    pub(crate) job_reports: mpsc::Sender<JobReport>,
     /// Only the event loop writes them.
     pub(crate) volumes: watch::Sender<Vec<Row>>,
     /// Whether the planner needs the master's list of tasks. Only the event loop writes it.
@@ -133,6 +134,7 @@ impl Context {
             task_faults: watch::Sender::default(),
             save_requests: watch::Sender::new(mpsc::channel(1).0),
             volume_orders: mpsc::channel(1).0,
+            job_reports: mpsc::channel(1).0,
             volumes: watch::Sender::default(),
             needs_task_list: watch::Sender::default(),
             fetch_errors: watch::Sender::default(),

@@ -23,7 +23,7 @@ pub(crate) use super::context::Context;
 pub(crate) use super::errors::{NoBackup, NoKeys};
 pub(crate) use super::keyspace::aside;
 use crate::adapters::store::{Entry, Store, option_keys};
-use crate::controllers::backups::full::{BackupRequest, FullBackups};
+use crate::controllers::backups::full::{BackupRequest, FullBackups, RunningBackup};
 use crate::controllers::backups::monitor::Monitor;
 use crate::controllers::backups::pins;
 use crate::controllers::backups::recorder::{Progress, Recorder};
@@ -195,7 +195,7 @@ impl Backups {
         self: &Arc<Self>,
         by: &str,
         label: Option<String>,
-    ) -> Result<Backup, NoBackup> {
+    ) -> Result<RunningBackup, NoBackup> {
         self.full.preempt().await;
         self.context.members.breaker.reset();
         self.context.jobs.cancel_overdue();
@@ -204,7 +204,7 @@ impl Backups {
             label,
             ..BackupRequest::regular(by)
         };
-        Ok(self.full.submit(request)?.backup)
+        self.full.submit(request)
     }
 
     /// Takes a backup before members get another etcd.

@@ -35,13 +35,14 @@ use crate::controllers::jobs::JobKind;
 use crate::controllers::workers::Backups;
 use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
 use crate::state::clock;
-use crate::state::commands::{Actor, Order, SaveOrder};
+use crate::state::commands::{JobReport, Order, SaveOrder};
 use crate::state::observer::ObservationReceiver;
 use crate::state::published::Published;
 use crate::state::task::spawn_detached;
 use crate::told::events::Journal;
 use crate::told::metrics::Metrics;
 use crate::told::offer_history::OfferHistory;
+use etcd_planner::model::state::OperationId;
 
 /// How long a compaction waits for the continuous backup, which needs the history.
 const COMPACTION_WAITS_FOR: Duration = Duration::from_secs(30);
@@ -71,6 +72,9 @@ const REFUSES_EARLY_OFFERS_FOR: Duration = Duration::from_secs(10);
 
 /// Results that may wait for the event loop. Whoever has one more waits with it.
 pub(crate) const RESULTS_AT_MOST: usize = 1024;
+
+/// The pause before the pass that looks for the results of operations.
+const SETTLES_AFTER: Duration = Duration::from_millis(20);
 
 /// The loop reads its clock at least this often, so that it notices a pause of the process.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -158,8 +162,7 @@ pub(crate) struct EventLoop {
     /// To be given once the state is stored.
     answers: Vec<Answer>,
     save_answers: Vec<SaveAnswer>,
-    /// Who has cancelled each pod's last replacement. The persisted state has no trace of a cancellation.
-    cancelled_replacements: BTreeMap<SlotName, Actor>,
+    started_jobs: Vec<(tokio::sync::oneshot::Sender<OperationId>, OperationId)>,
     /// Offers that came before the master's list of agents.
     early_offers: Vec<Offer>,
     inverse_offers: InverseOffers,
@@ -172,6 +175,7 @@ pub(crate) struct EventLoop {
     has_left: bool,
     observations: ObservationReceiver,
     save_orders: mpsc::Receiver<SaveOrder>,
+    job_reports: mpsc::Receiver<JobReport>,
     /// When the loop has last read its clock.
     awake_at: MonotonicTime,
 }
@@ -194,7 +198,7 @@ impl EventLoop {
             launch_errors: BTreeMap::new(),
             answers: Vec::new(),
             save_answers: Vec::new(),
-            cancelled_replacements: BTreeMap::new(),
+            started_jobs: Vec::new(),
             early_offers: Vec::new(),
             inverse_offers: InverseOffers::default(),
             refused_certificates: Refusals::default(),
@@ -204,6 +208,7 @@ impl EventLoop {
             has_left: false,
             observations: mpsc::channel(1).1,
             save_orders: mpsc::channel(1).1,
+            job_reports: mpsc::channel(1).1,
             awake_at: clock::monotonic_time(),
         }
     }
@@ -229,6 +234,13 @@ impl EventLoop {
         }
     }
 
+    pub(crate) fn with_job_reports(self, job_reports: mpsc::Receiver<JobReport>) -> Self {
+        EventLoop {
+            job_reports,
+            ..self
+        }
+    }
+
     /// Runs until `shutdown` says so, or until it cannot go on.
     pub(crate) async fn run(
         mut self,
@@ -247,6 +259,7 @@ impl EventLoop {
                     needs_plan = self.take_order(order);
                 }
                 Some(order) = self.save_orders.recv() => self.take_save_order(order),
+                Some(report) = self.job_reports.recv() => self.take_job_report(report),
                 () = tokio::time::sleep_until(wake_at) => self.apply(Event::Tick),
                 () = tokio::time::sleep(HEARTBEAT) => {
                     if !self.detect_pause() {
@@ -410,10 +423,6 @@ impl EventLoop {
             Published::of(&self.model, waiting, service_waiting.or(early), now)
                 .expiring(&self.model, assessed_at);
         published.conditions.extend(self.inverse_offers.condition());
-        for (pod, member) in &mut published.members {
-            member.replacement_cancelled_by =
-                self.cancelled_replacements.get(pod).cloned();
-        }
         let published = Arc::new(published);
         let before = self.wiring.published.send_replace(Arc::clone(&published));
         let context = &self.wiring.backups.context;
@@ -517,10 +526,14 @@ impl Shell for EventLoop {
 
     async fn store(&mut self, decision: &Decision) -> Result<(), LoopError> {
         let effects: Vec<_> = decision.effects.iter().map(Effect::name).collect();
+        // An operation gets its result in the first pass that changes nothing else.
+        let is_result_due = decision.state.operations().running().next().is_some()
+            && decision.state != self.model.state;
         self.persist(&decision.state, &effects).await?;
-        let pause = decision
-            .wake_at
-            .map(|moment| moment.since(clock::monotonic()));
+        let pause = match decision.wake_at {
+            _ if is_result_due => Some(SETTLES_AFTER),
+            moment => moment.map(|moment| moment.since(clock::monotonic())),
+        };
         self.wake_at = Instant::now() + pause.unwrap_or(Duration::from_secs(1));
         self.wiring
             .offer_history

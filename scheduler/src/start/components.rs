@@ -34,7 +34,7 @@ use crate::cycle::event_loop::RESULTS_AT_MOST;
 use crate::http::ApiState;
 use crate::start::credentials::Credentials;
 use crate::state::clock;
-use crate::state::commands::{Order, QUEUE_LENGTH, SaveOrder};
+use crate::state::commands::{JobReport, Order, QUEUE_LENGTH, SaveOrder};
 use crate::state::observer::{ObservationReceiver, Observer};
 use crate::state::published::Published;
 use crate::told::metrics::Metrics;
@@ -57,6 +57,7 @@ pub(super) struct LoopChannels {
     pub(super) results: mpsc::Receiver<Event>,
     pub(super) observations: ObservationReceiver,
     pub(super) save_orders: mpsc::Receiver<SaveOrder>,
+    pub(super) job_reports: mpsc::Receiver<JobReport>,
     pub(super) published: watch::Sender<Arc<Published>>,
 }
 
@@ -70,6 +71,7 @@ pub(super) async fn build(
     let (results, result_receiver) = mpsc::channel(RESULTS_AT_MOST);
     let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
     let (volume_orders, save_orders) = mpsc::channel(QUEUE_LENGTH);
+    let (job_reporter, job_reports) = mpsc::channel(QUEUE_LENGTH);
 
     let marathon = &started.marathon;
     let past = Past::read(&store);
@@ -137,6 +139,7 @@ pub(super) async fn build(
     );
     context.secrets = secrets;
     context.volume_orders = volume_orders;
+    context.job_reports = job_reporter;
     context.task_faults = task_faults;
     context.mesos_credential.clone_from(&credentials.mesos);
     context.sandbox = marathon.sandbox_with_state(options);
@@ -176,6 +179,7 @@ pub(super) async fn build(
             results: result_receiver,
             observations,
             save_orders,
+            job_reports,
             published: publisher,
         },
     })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save::SaveError;
 pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};
+use etcd_planner::model::state::OperationId;
 use tokio::sync::oneshot;
 
 /// Commands that may wait for the event loop. It takes one within milliseconds, so a full
@@ -41,7 +42,20 @@ pub(crate) enum Mode {
 pub(crate) struct SaveOrder {
     pub(crate) by: Actor,
     pub(crate) pod: SlotName,
-    pub(crate) reply: oneshot::Sender<Result<String, SaveError>>,
+    pub(crate) reply: oneshot::Sender<Result<Accepted, SaveError>>,
+}
+
+/// Tells the event loop of a change that a controller makes, so that it is stored as an operation.
+#[derive(Debug)]
+pub(crate) enum JobReport {
+    Started {
+        by: Actor,
+        request: String,
+        /// Whether it has succeeded already.
+        is_done: bool,
+        reply: oneshot::Sender<OperationId>,
+    },
+    Ended(OperationId, Result<(), String>),
 }
 
 /// Who asks through the API: the name of a token, never the token itself.
@@ -67,7 +81,25 @@ impl fmt::Display for Actor {
 }
 
 /// Where the answer goes: after the command is stored, and before it is carried out.
-pub(crate) type Reply = oneshot::Sender<Taken>;
+pub(crate) type Reply = oneshot::Sender<Result<Accepted, CommandRefusal>>;
+
+/// The answer to a command that the event loop accepts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Accepted {
+    /// What the operator should know.
+    pub(crate) remarks: Option<String>,
+    /// `None` if nothing has changed, as in a dry run.
+    pub(crate) operation: Option<OperationId>,
+}
+
+impl Accepted {
+    pub(crate) fn without_operation(remarks: Option<String>) -> Self {
+        Accepted {
+            remarks,
+            operation: None,
+        }
+    }
+}
 
 /// An accepted command, perhaps with a text for the operator, or a refusal.
 pub(crate) type Taken = Result<Option<String>, CommandRefusal>;

@@ -12,6 +12,7 @@ use etcd_launch::volume_jobs::JobState;
 use etcd_launch::{MemberId, SlotName};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::commands::judging::refused_advice;
+use etcd_planner::commands::operations::{self, Progress};
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::health::{member_status, planned, quorum, tolerance};
 use etcd_planner::model::member_status::MemberStatus;
@@ -20,7 +21,7 @@ use etcd_planner::model::observed::{
 };
 use etcd_planner::model::offer::{AgentFacts, AgentId};
 use etcd_planner::model::seen::Restarts;
-use etcd_planner::model::state::{EndKind, Slot, TargetId};
+use etcd_planner::model::state::{EndKind, OperationId, Slot, TargetId};
 use etcd_planner::view::plans::{PlanView, plans};
 use etcd_planner::{Model, PersistedState, Target, Timestamp, WaitingReason};
 use tokio::sync::watch;
@@ -83,6 +84,8 @@ pub(crate) struct Published {
     pub(crate) service_waiting: Option<WaitingReason>,
     /// The plans, `deploy` first.
     pub(crate) plans: Vec<PlanView>,
+    /// How far each running operation is.
+    pub(crate) operations: BTreeMap<OperationId, Progress>,
     /// The size in bytes of the largest backup that can be staged, or why none can.
     pub(crate) staging: Result<u64, String>,
     /// For each waiting pod, the commands that must not be advised, and why.
@@ -106,7 +109,7 @@ pub(crate) struct PublishedMember {
     /// When `service.replace_after` ends for it.
     pub(crate) replaced_at: Option<Timestamp>,
     /// Who has cancelled the pod's last replacement.
-    pub(crate) replacement_cancelled_by: Option<super::commands::Actor>,
+    pub(crate) replacement_cancelled_by: Option<String>,
     /// The states of its current executor's staging and export jobs.
     pub(crate) stage: Option<JobState>,
     pub(crate) export: Option<JobState>,
@@ -156,7 +159,10 @@ impl Published {
                 export: volume.and_then(|report| Some(report.export.clone()?.state)),
                 restarts,
                 lag: member_status::lag(model, pod),
-                replacement_cancelled_by: None,
+                replacement_cancelled_by: operations::replacement_cancelled_by(
+                    model, pod,
+                )
+                .map(str::to_owned),
                 freshness: None,
                 fault_since: status.fault_since().map(calendar),
                 replaced_at: replacement::due_at(model, &model.state.slots()[pod])
@@ -190,6 +196,12 @@ impl Published {
                 .slots()
                 .names()
                 .filter(|pod| planned::is_being_removed(model, *pod))
+                .collect(),
+            operations: model
+                .state
+                .operations()
+                .running()
+                .map(|operation| (operation.id, operations::progress(model, operation)))
                 .collect(),
             at: calendar(at),
             taken: Instant::now(),

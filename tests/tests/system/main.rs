@@ -56,6 +56,7 @@ mod older_data;
 mod oldest_versions;
 mod on_the_wire;
 mod one_machine;
+mod operations;
 mod ordered_commands;
 mod page;
 mod pause;

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use super::parameters::{self, Parameter};
 use super::route::{Method, Route};
 use super::{
-    ApiRequest, agents, artifacts, backups, configurations, debug, keys, plans, pods,
-    restores, service, state, tls, web_ui,
+    ApiRequest, agents, artifacts, backups, configurations, debug, keys, operations,
+    plans, pods, restores, service, state, tls, web_ui,
 };
 
 /// What a request's type says about it.
@@ -83,6 +83,11 @@ fn list() -> Vec<RequestInfo> {
         RequestInfo::of::<agents::DrainAgent>(),
         RequestInfo::of::<agents::MayDeleteAgent>(),
         RequestInfo::of::<agents::ListVolumes>(),
+        RequestInfo::of::<operations::ListOperations>(),
+        RequestInfo::of::<operations::GetOperation>(),
+        RequestInfo::of::<operations::ListUpdates>(),
+        RequestInfo::of::<operations::AwaitTarget>(),
+        RequestInfo::of::<operations::AnnounceTarget>(),
         RequestInfo::of::<agents::SaveRetainedVolumes>(),
         RequestInfo::of::<agents::ListRetainedVolumes>(),
         RequestInfo::of::<tls::GetTlsStatus>(),

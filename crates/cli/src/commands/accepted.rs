@@ -123,6 +123,7 @@ mod tests {
     fn people_read_sentences_and_programs_read_json() {
         let answer = Answer {
             url: String::new(),
+            operation: None,
             body: r#"{"dry_run":true,"message":"The old member leaves first."}"#
                 .to_owned(),
         };

@@ -190,7 +190,7 @@ pub(crate) async fn drain(
                 let mut rows = vec![Row::working(host, "draining", &why.text)];
                 rows.extend(phases::rows(
                     &client.read(&status_request()).await?,
-                    waiting.plan,
+                    &waiting.plan,
                 ));
                 Look::Waits(rows)
             }

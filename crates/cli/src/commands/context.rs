@@ -44,14 +44,12 @@ impl Context<'_> {
     }
 
     /// The settings for a wait that follows this plan.
-    pub(super) fn waiting(&self, plan: &'static str) -> Waiting {
+    pub(super) fn waiting(&self, plan: &str) -> Waiting {
         Waiting {
-            plan,
+            plan: plan.to_owned(),
             at_most: self.common.timeout,
             json: self.output.json,
             verbose: self.output.verbose,
-            restart: None,
-            operation: None,
         }
     }
 

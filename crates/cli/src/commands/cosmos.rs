@@ -5,6 +5,7 @@ mod description;
 use etcd_api::ServiceStatus;
 use etcd_api::configurations::ChangePreview;
 use etcd_api::requests::configurations::GetOptions;
+use etcd_api::requests::operations::AnnounceTarget;
 use etcd_conditions::Code;
 use etcd_config::load::Origin;
 use etcd_config::{GivenOptions, Options, PROTECTIONS, merged, option_table};
@@ -15,9 +16,8 @@ use crate::client::Client;
 use crate::client::marathon::Deployment;
 use crate::client::request::{Request, status_request};
 use crate::commands::deployment::Restart;
-use crate::commands::operation::Operation;
 use crate::commands::update::UpdateArgs;
-use crate::commands::wait::Waiting;
+use crate::commands::update::rollout::Accepted;
 use crate::commands::{deployment, update};
 use crate::failure::Failure;
 use crate::output::tree;
@@ -74,8 +74,7 @@ struct Plan {
 }
 
 /// `update start` and `update cancel`. The scheduler first tells what would change, and refuses
-/// what it could not carry out. Then Cosmos starts it again with the new options. `waiting` learns what
-/// `--wait` has to wait for.
+/// what it could not carry out. Then Cosmos starts it again with the new options.
 ///
 /// # Errors
 ///
@@ -86,8 +85,8 @@ pub(crate) async fn update(
     args: &UpdateArgs,
     typed: &str,
     output: &Output,
-    waiting: &mut Waiting,
-) -> Result<(), Failure> {
+    timeout: Option<std::time::Duration>,
+) -> Result<Accepted, Failure> {
     let (is_cancel, is_dry_run) = (args.is_cancel, args.dry_run);
     let version = args.package_version.as_deref();
     let mut options = match is_cancel {
@@ -99,10 +98,7 @@ pub(crate) async fn update(
     }
     let deployment = match is_dry_run {
         true => client.deployment().await,
-        false => {
-            deployment::wait_until_replaceable(client, waiting.at_most, output.json)
-                .await?
-        }
+        false => deployment::wait_until_replaceable(client, timeout, output.json).await?,
     };
     let update = Update {
         client,
@@ -129,30 +125,49 @@ pub(crate) async fn update(
         && output.json
         && let Some(preview) = &preview
     {
-        return output.print(&pretty(preview)?);
+        return output
+            .print(&pretty(preview)?)
+            .map(|()| Accepted::Unchanged);
     }
     if version.is_some() && !is_in_force {
         text = format!("{text}\n\n{OTHER_PACKAGE}");
     }
     if is_dry_run {
         let result = etcd_api::Message { message: text };
-        return output.dry_run(&result, |result| result.message.clone());
+        return output
+            .dry_run(&result, |result| result.message.clone())
+            .map(|()| Accepted::Unchanged);
     }
     if is_in_force && !output.json {
-        return output.prose(&text);
+        return output.prose(&text).map(|()| Accepted::Unchanged);
     }
     if is_in_force {
         // Scripts get the fields of Cosmos' answer to an update.
         let mut answer: Value =
             client.at_cluster().read(&describe_request(service)).await?;
         answer = merged(answer, &json!({"marathonDeploymentId": null}));
-        return output.print(&pretty(&answer)?);
+        return output
+            .print(&pretty(&answer)?)
+            .map(|()| Accepted::Unchanged);
     }
     let restarts = preview
         .as_ref()
         .is_none_or(|preview| preview.restarts_scheduler);
+    let mut restart = None;
     if restarts && args.wait.is_set {
-        waiting.restart = Restart::prepare(client, update.deployment.as_ref()).await;
+        restart = Restart::prepare(client, update.deployment.as_ref()).await;
+    }
+    // Some options, such as the permission to scale in, are not part of a target.
+    let change = preview.map(|preview| preview.change).filter(|change| {
+        !change.changes.is_empty() && change.target_id != change.previous_id
+    });
+    if let Some(change) = change.as_ref().filter(|_| version.is_none()) {
+        // Without it, the history names DC/OS as the author. The update does not depend on it.
+        let _ = client
+            .ask(&Request::of(&AnnounceTarget {
+                id: change.target_id.clone(),
+            }))
+            .await;
     }
     let body = json!({
         "appId": service, "options": options, "replace": args.replace,
@@ -162,20 +177,11 @@ pub(crate) async fn update(
         .at_cluster()
         .ask(&Request::cosmos("update", body.to_string()))
         .await?;
-    let change = preview
-        .map(|preview| preview.change)
-        .filter(|change| !change.changes.is_empty());
-    waiting.operation = Some(Operation::CosmosUpdate {
-        options: change
-            .as_ref()
-            .map(update::changed_options)
-            .unwrap_or_default(),
-        // Some options, such as the permission to scale in, are not part of a target.
-        old_target_id: change
-            .filter(|change| change.target_id != change.previous_id)
-            .map(|change| change.previous_id),
-    });
-    output.prose(&if output.json { laid_out(&answer) } else { text })
+    output.prose(&if output.json { laid_out(&answer) } else { text })?;
+    Ok(Accepted::ByCosmos {
+        restart,
+        old_target_id: change.map(|change| change.previous_id),
+    })
 }
 
 /// One run of `update start` or `update cancel`.

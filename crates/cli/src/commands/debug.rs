@@ -9,7 +9,8 @@ use etcd_api::requests::state::{GetFrameworkId, GetProperty, ListProperties};
 use serde_json::json;
 
 use super::accepted::{self, Hint};
-use super::{Context, config, pods, reservations};
+use super::{Context, config, operations, pods, reservations};
+use crate::arguments::flags::Wait;
 use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::pretty;
@@ -40,12 +41,16 @@ pub(crate) enum PodCommand {
         request: PausePod,
         #[command(flatten)]
         tasks: Tasks,
+        #[command(flatten)]
+        wait: Wait,
     },
     Resume {
         #[command(flatten)]
         request: ResumePod,
         #[command(flatten)]
         tasks: Tasks,
+        #[command(flatten)]
+        wait: Wait,
     },
 }
 
@@ -72,25 +77,61 @@ pub(super) async fn run(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     match command {
-        DebugCommand::Pod(PodCommand::Pause { request, tasks }) if request.dry_run => {
+        DebugCommand::Pod(PodCommand::Pause { request, tasks, .. })
+            if request.dry_run =>
+        {
             let sentence = format!("{} would be paused.", request.pod);
-            submit(&request, tasks, &sentence, Hint::DryRun, context).await
+            submit(
+                &request,
+                tasks,
+                &sentence,
+                Hint::DryRun,
+                Wait::default(),
+                context,
+            )
+            .await
         }
-        DebugCommand::Pod(PodCommand::Resume { request, tasks }) if request.dry_run => {
+        DebugCommand::Pod(PodCommand::Resume { request, tasks, .. })
+            if request.dry_run =>
+        {
             let sentence = format!("{} would start again.", request.pod);
-            submit(&request, tasks, &sentence, Hint::DryRun, context).await
+            submit(
+                &request,
+                tasks,
+                &sentence,
+                Hint::DryRun,
+                Wait::default(),
+                context,
+            )
+            .await
         }
-        DebugCommand::Pod(PodCommand::Pause { request, tasks }) => {
+        DebugCommand::Pod(PodCommand::Pause {
+            request,
+            tasks,
+            wait,
+        }) => {
             let sentence = format!(
                 "{0} is being paused: its etcd stops, and its container stays.\n\
                  `pod status {0}` says PAUSED when etcd has stopped.",
                 request.pod
             );
-            submit(&request, tasks, &sentence, Hint::None, context).await
+            submit(&request, tasks, &sentence, Hint::None, wait, context).await
         }
-        DebugCommand::Pod(PodCommand::Resume { request, tasks }) => {
+        DebugCommand::Pod(PodCommand::Resume {
+            request,
+            tasks,
+            wait,
+        }) => {
             let sentence = format!("{} starts again.", request.pod);
-            submit(&request, tasks, &sentence, Hint::Watch(pods::PLAN), context).await
+            submit(
+                &request,
+                tasks,
+                &sentence,
+                Hint::watch_unless(wait.is_set, pods::PLAN),
+                wait,
+                context,
+            )
+            .await
         }
         DebugCommand::Config(command) => config::run(command, context).await,
         DebugCommand::State(StateCommand::FrameworkId(request)) => {
@@ -124,6 +165,7 @@ async fn submit(
     Tasks { tasks }: Tasks,
     sentence: &str,
     hint: Hint<'_>,
+    wait: Wait,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     let mut request = Request::of(request);
@@ -131,5 +173,6 @@ async fn submit(
         request = request.with_body(json!(tasks));
     }
     let answer = context.client()?.ask(&request).await?;
-    accepted::print(context.output, &answer, sentence, hint)
+    accepted::print(context.output, &answer, sentence, hint)?;
+    operations::wait_if(wait, &answer, pods::PLAN, context).await
 }

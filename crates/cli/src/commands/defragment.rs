@@ -3,8 +3,8 @@
 use clap::Args;
 use etcd_api::requests::plan_starts::{Defragment, PlanStart};
 
-use super::{Context, accepted, plans};
-use crate::arguments::flags::DryRun;
+use super::{Context, accepted, operations, plans};
+use crate::arguments::flags::{DryRun, Wait};
 use crate::client::request::Request;
 use crate::failure::Failure;
 
@@ -14,6 +14,8 @@ pub(crate) struct DefragmentArgs {
     request: Defragment,
     #[command(flatten)]
     dry_run: DryRun,
+    #[command(flatten)]
+    wait: Wait,
 }
 
 pub(super) async fn run(
@@ -29,5 +31,6 @@ pub(super) async fn run(
         context.output,
         &answer,
         "\"maintenance\" plan has been started.",
-    )
+    )?;
+    operations::wait_if(args.wait, &answer, Defragment::PLAN, context).await
 }

@@ -28,7 +28,7 @@ use serde_json::Value;
 pub(crate) use self::arguments::MigrateArgs;
 use self::members::Members;
 use self::preview::{Contents, Destination};
-use super::wait::{self, Waiting};
+use super::wait::Waiting;
 use super::{keys, restore};
 use crate::client::Client;
 use crate::client::request::{Request, status_request};
@@ -103,7 +103,7 @@ pub(crate) async fn run(
         _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(INTERRUPTED.to_owned())),
         never = send_heartbeats(client) => match never {},
         migrated = async {
-            restore(client, &snapshot.import.id, &destination.service, waiting, output).await?;
+            restore(client, &snapshot.import.id, &destination.service, &waiting).await?;
             Box::pin(compare(client, &members, &destination, snapshot, args)).await
         } => migrated,
     };
@@ -248,15 +248,14 @@ async fn restore(
     client: &Client,
     import: &str,
     before: &ServiceStatus,
-    mut waiting: Waiting,
-    output: &Output,
+    waiting: &Waiting,
 ) -> Result<(), Failure> {
     client.ask(&Request::of(&BeginMigration {})).await?;
     let command = Restore {
         backup: import.to_owned(),
         ..Restore::default()
     };
-    let started = restore::start(client, &command, false, &mut waiting, output).await;
+    let started = restore::start(client, &command, false, waiting).await;
     let was_incomplete = before
         .conditions
         .iter()
@@ -268,9 +267,9 @@ async fn restore(
         end_heartbeats(client).await;
         client.ask(&Request::of(&DismissMigration {})).await?;
     }
-    started?;
+    let (_, operation) = started?;
     restore::print_restored_users(client).await;
-    wait::until_complete(client, &waiting).await
+    super::operations::until_succeeded(client, &operation, waiting).await
 }
 
 /// Also copies the v2 keys, once the copy has been read without them.

@@ -8,8 +8,8 @@ use etcd_api::requests::parse_name;
 use etcd_api::requests::plans::{ControlPlan, GetPlan, ListPlans};
 
 use super::accepted::{self, Hint};
-use super::{Context, deployment, status, wait, watch};
-use crate::arguments::flags::DryRun;
+use super::{Context, deployment, operations, status, watch};
+use crate::arguments::flags::{DryRun, Wait};
 use crate::arguments::{parse_variable, seconds};
 use crate::client::request::Request;
 use crate::client::{Answer, Client, NOTHING_TO_DO, refusal};
@@ -43,6 +43,8 @@ pub(crate) enum PlanCommand {
         params: Vec<(String, String)>,
         #[command(flatten)]
         dry_run: DryRun,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Stop a plan. `plan start` begins it again from its first step.
     Stop {
@@ -66,7 +68,12 @@ pub(crate) enum PlanCommand {
     },
     /// Repeat a plan, a phase or a step. Running members are restarted one at a time, and the cluster keeps its quorum.
     #[command(visible_alias = "restart")]
-    ForceRestart(PlanPart),
+    ForceRestart {
+        #[command(flatten)]
+        target: PlanPart,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Mark a plan, a phase or a step as complete. Members are not changed.
     #[command(visible_alias = "force")]
     ForceComplete(PlanPart),
@@ -104,7 +111,7 @@ pub(crate) struct PlanPart {
 pub(super) enum Verb {
     Pause,
     Resume { discard_unsaved: bool },
-    Restart,
+    Restart(Wait),
     Complete,
 }
 
@@ -131,6 +138,7 @@ pub(super) async fn run(
             plan,
             params,
             dry_run,
+            wait,
         } => {
             let request = Request::start_plan(&plan.name, &BTreeMap::from_iter(params))
                 .or_dry_run(dry_run);
@@ -139,12 +147,9 @@ pub(super) async fn run(
                 return accepted::print_dry_run(output, &answer);
             }
             let sentence = format!("\"{}\" plan has been started.", plan.name);
-            return accepted::print_for_plan(
-                output,
-                &answer,
-                &sentence,
-                Hint::Watch(&plan.name),
-            );
+            let hint = Hint::watch_unless(wait.is_set, &plan.name);
+            accepted::print_for_plan(output, &answer, &sentence, hint)?;
+            return operations::wait_if(wait, &answer, &plan.name, context).await;
         }
         PlanCommand::Stop {
             plan: Plan { name },
@@ -168,7 +173,7 @@ pub(super) async fn run(
             target,
             discard_unsaved,
         } => (target, Verb::Resume { discard_unsaved }),
-        PlanCommand::ForceRestart(target) => (target, Verb::Restart),
+        PlanCommand::ForceRestart { target, wait } => (target, Verb::Restart(wait)),
         PlanCommand::ForceComplete(target) => (target, Verb::Complete),
     };
     control(&target.plan.name, target.part, verb, context).await
@@ -190,7 +195,7 @@ pub(super) async fn control(
     let (command, done) = match verb {
         Verb::Pause => ("interrupt", "paused"),
         Verb::Resume { .. } => ("continue", "resumed"),
-        Verb::Restart => ("restart", "restarted"),
+        Verb::Restart(_) => ("restart", "restarted"),
         Verb::Complete => ("forceComplete", "forced to complete"),
     };
     let sentence = format!("{} has been {done}.", part.describe(plan));
@@ -211,7 +216,11 @@ pub(super) async fn control(
     if request.dry_run {
         return accepted::print_dry_run(context.output, &answer);
     }
-    accepted::print_sentence(context.output, &answer, &sentence)
+    accepted::print_sentence(context.output, &answer, &sentence)?;
+    match verb {
+        Verb::Restart(wait) => operations::wait_if(wait, &answer, plan, context).await,
+        _ => Ok(()),
+    }
 }
 
 /// Sends a command to a plan. If it changes nothing, the error says why.
@@ -230,7 +239,7 @@ pub(super) async fn send(
         })
         .await
     {
-        let is_idle = wait::was_not_started(client, plan).await;
+        let is_idle = watch::was_not_started(client, plan).await;
         refusal.text = refusal::nothing_to_do(request, &info, is_idle);
     }
     Err(Failure::Refused(refusal))

@@ -6,11 +6,9 @@ use etcd_api::requests::pods::{
     CancelReplacement, GetPodInfo, GetPodStatus, ListPodStatuses, ListPods, Place,
     ReplacePod, ResetPod, RestartPod,
 };
-use etcd_api::requests::service::GetStatus;
 
 use super::accepted::{self, Hint};
-use super::wish::{Change, Wish};
-use super::{Context, wait};
+use super::{Context, operations};
 use crate::arguments::flags::Wait;
 use crate::client::request::Request;
 use crate::failure::Failure;
@@ -89,19 +87,8 @@ pub(super) async fn run(
             .await
         }
         PodCommand::Restart { request, wait } => {
-            let change = Change::Restarted {
-                is_forced: request.force,
-            };
             let sentence = format!("{} is being restarted.", request.pod);
-            submit(
-                &Request::of(&request),
-                &request.pod,
-                change,
-                &sentence,
-                wait,
-                context,
-            )
-            .await
+            submit(&Request::of(&request), &sentence, wait, context).await
         }
         PodCommand::Replace(args) => replace(args, context).await,
         PodCommand::Reset { request, .. } if request.dry_run => {
@@ -114,15 +101,7 @@ pub(super) async fn run(
         }
         PodCommand::Reset { request, wait } => {
             let sentence = format!("{} is being reset.", request.pod);
-            submit(
-                &Request::of(&request),
-                &request.pod,
-                Change::Replaced,
-                &sentence,
-                wait,
-                context,
-            )
-            .await
+            submit(&Request::of(&request), &sentence, wait, context).await
         }
     }
 }
@@ -146,7 +125,7 @@ async fn replace(args: ReplaceArgs, context: &Context<'_>) -> Result<(), Failure
             .await;
         }
         let sentence = format!("{pod} keeps its old member.");
-        return submit(&request, &pod, Change::Kept, &sentence, wait, context).await;
+        return submit(&request, &sentence, wait, context).await;
     }
     if args.in_place {
         request.place = Some(Place::InPlace);
@@ -162,42 +141,7 @@ async fn replace(args: ReplaceArgs, context: &Context<'_>) -> Result<(), Failure
         .await;
     }
     let sentence = format!("{pod} is being replaced.");
-    submit(
-        &Request::of(&request),
-        &pod,
-        Change::Replaced,
-        &sentence,
-        wait,
-        context,
-    )
-    .await?;
-    match &request.to {
-        Some(host) if wait.is_set => confirm_host(&pod, host, context).await,
-        _ => Ok(()),
-    }
-}
-
-/// The scheduler takes another agent if the chosen one loses its capacity after the old member has left.
-async fn confirm_host(
-    pod: &str,
-    host: &str,
-    context: &Context<'_>,
-) -> Result<(), Failure> {
-    let status = context.client()?.call(&GetStatus {}).await?;
-    let Some(found) = status.pods.iter().find(|other| other.name == pod) else {
-        return Ok(());
-    };
-    let actual = found.host.as_deref().unwrap_or_default();
-    let has_address = found
-        .client_url
-        .as_ref()
-        .is_some_and(|url| url.contains(&format!("//{host}:")));
-    if actual == host || has_address {
-        return Ok(());
-    }
-    Err(Failure::NotDone(format!(
-        "{pod} has a new member on {actual}, and not on {host}. `events --pod {pod}` says why"
-    )))
+    submit(&Request::of(&request), &sentence, wait, context).await
 }
 
 pub(super) async fn dry_run(
@@ -212,26 +156,16 @@ pub(super) async fn dry_run(
 /// Sends a command, confirms it with `sentence`, and with `--wait` stays until the pod has changed.
 async fn submit(
     request: &Request,
-    pod: &str,
-    change: Change,
     sentence: &str,
     wait: Wait,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
-    let client = context.client()?;
-    let mut wish = None;
-    if wait.is_set {
-        wish = Some(Wish::note(&client, pod, change).await?);
-    }
-    let answer = client.ask(request).await?;
+    let answer = context.client()?.ask(request).await?;
     accepted::print(
         context.output,
         &answer,
         sentence,
         Hint::watch_unless(wait.is_set, PLAN),
     )?;
-    if wait.is_set {
-        wait::until_so(&client, &context.waiting(PLAN), wish.as_ref()).await?;
-    }
-    Ok(())
+    operations::wait_if(wait, &answer, PLAN, context).await
 }

@@ -7,12 +7,12 @@ use etcd_api::{Message, ServiceStatus};
 use etcd_conditions::Candidate;
 use serde::Serialize;
 
-use crate::arguments::flags::Yes;
-use crate::client::Client;
+use super::{Context, operations};
+use crate::arguments::flags::{Wait, Yes};
 use crate::client::request::{Request, status_request};
 use crate::failure::Failure;
 use crate::output::terminal::confirm;
-use crate::output::{Output, Paint, candidates};
+use crate::output::{Paint, candidates};
 
 #[derive(Debug, Args)]
 pub(crate) struct ReseedArgs {
@@ -20,6 +20,8 @@ pub(crate) struct ReseedArgs {
     request: Reseed,
     #[command(flatten)]
     yes: Yes,
+    #[command(flatten)]
+    wait: Wait,
 }
 
 /// What `--dry-run --json` prints.
@@ -29,11 +31,8 @@ struct Preview<'a> {
     candidates: &'a [Candidate],
 }
 
-pub(crate) async fn run(
-    client: &Client,
-    args: &ReseedArgs,
-    output: &Output,
-) -> Result<(), Failure> {
+pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), Failure> {
+    let (client, output) = (context.client()?, context.output);
     let pod = &args.request.pod;
     let status: ServiceStatus = client.read(&status_request()).await?;
     let conditions = &status.conditions;
@@ -69,10 +68,16 @@ pub(crate) async fn run(
     } else if let Some(warning) = newer {
         eprintln!("warning: {warning}");
     }
-    let started: Message = client.read(&Request::start(&args.request)).await?;
-    output.data(&started, |_| {
-        "The restore has started. See the progress with `plan watch restore`.".into()
-    })
+    let answer = client.ask(&Request::start(&args.request)).await?;
+    output.data(&answer.parse::<Message>()?, |_| {
+        let hint = if args.wait.is_set {
+            ""
+        } else {
+            " See the progress with `plan watch restore`."
+        };
+        format!("The restore has started.{hint}")
+    })?;
+    operations::wait_if(args.wait, &answer, "restore", context).await
 }
 
 /// The warning if a readable copy ranks before the best one of this pod.

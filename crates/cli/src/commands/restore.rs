@@ -2,15 +2,12 @@
 
 mod arguments;
 
-use std::time::Instant;
-
 use etcd_api::backup_id::{UserChoice, is_moment};
 use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck, name_some};
 use etcd_api::diagnostic::Diagnostic;
 use etcd_api::keys::{KeyCounts, KeyLine};
 use etcd_api::requests::backups::ListBackups;
 use etcd_api::requests::plan_starts::Restore;
-use etcd_api::requests::plans::GetPlan;
 use etcd_api::requests::restores::{CheckRestore, DiscardKeptData};
 use etcd_api::requests::service::{GetDiagnostic, ListEvents};
 use etcd_api::{Message, ServiceStatus, What};
@@ -25,14 +22,12 @@ use crate::client::request::Request;
 use crate::client::request::status_request;
 use crate::commands::backup::{count_request, get, import, is_elsewhere};
 use crate::commands::key_lines;
-use crate::commands::operation::Operation;
-use crate::commands::wait::{self, Waiting};
-use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS};
+use crate::commands::operations;
+use crate::commands::wait::Waiting;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::output::progress::{Progress, Row};
 use crate::output::terminal::{confirm, progress};
-use crate::output::{phases, utc};
+use crate::output::utc;
 
 /// The plan that restores data.
 const PLAN: &str = "restore";
@@ -41,7 +36,7 @@ const PLAN: &str = "restore";
 async fn restore(
     client: &Client,
     args: &RestoreArgs,
-    mut waiting: Waiting,
+    waiting: Waiting,
     output: &Output,
 ) -> Result<(), Failure> {
     let request = &args.request;
@@ -138,15 +133,14 @@ async fn restore(
         true => import(client, wanted, false).await?.id,
         false => id,
     };
-    let told = start(
+    let (told, operation) = start(
         client,
         &Restore {
             backup: id.clone(),
             ..request.clone()
         },
         args.yes.is_set,
-        &mut waiting,
-        output,
+        &waiting,
     )
     .await?;
     let begun = format!("The members are being restored from backup {id}.");
@@ -160,7 +154,7 @@ async fn restore(
         })?;
     }
     if waits {
-        wait::until_complete(client, &waiting).await?;
+        operations::until_succeeded(client, &operation, &waiting).await?;
         let status: ServiceStatus = client.read(&status_request()).await?;
         for unsaved in status
             .conditions
@@ -217,23 +211,22 @@ fn current_data(checked: Option<RestoreCheck>, without_saving: bool) -> String {
     }
 }
 
-/// Starts the restore of a stored backup, and returns once the members stop for it. `warns` prints the scheduler's remarks,
+/// Starts the restore of a stored backup, and returns the answer and its operation once the members stop for it. `warns` prints the scheduler's remarks,
 /// for an operator who has not seen them in a preview.
 pub(crate) async fn start(
     client: &Client,
     request: &Restore,
     warns: bool,
-    waiting: &mut Waiting,
-    output: &Output,
-) -> Result<Message, Failure> {
-    waiting.operation = Operation::next_restore(&client.read(&status_request()).await?);
+    waiting: &Waiting,
+) -> Result<(Message, String), Failure> {
     let answer = client.ask(&Request::start(request)).await?;
     let (told, fields): (Message, serde_json::Value) = (answer.parse()?, answer.parse()?);
     if let Some(remarks) = fields["remarks"].as_str().filter(|_| warns) {
         eprintln!("warning: {remarks}");
     }
-    until_members_stop(client, waiting.operation.clone(), output).await?;
-    Ok(told)
+    let operation = answer.operation_id()?;
+    operations::until_members_stop(client, operation, waiting).await?;
+    Ok((told, operation.to_owned()))
 }
 
 /// Deletes the data that could not be saved after a restore, after a confirmation.
@@ -343,74 +336,6 @@ fn leased_keys(counts: Option<&KeyCounts>, drops: bool) -> String {
     }
 }
 
-/// Waits until the scheduler has checked and staged the backup. If it cannot, nothing has
-/// changed, and the command has failed.
-async fn until_members_stop(
-    client: &Client,
-    mut operation: Option<Operation>,
-    output: &Output,
-) -> Result<(), Failure> {
-    let (mut heard, mut progress) = (Instant::now(), Progress::for_output(output));
-    let mut looks = 0;
-    let status = loop {
-        let rows = match client.read::<ServiceStatus>(&status_request()).await {
-            Ok(status) => {
-                heard = Instant::now();
-                if let Some(operation) = &mut operation {
-                    operation.check(client, &status).await?;
-                }
-                let prepares = preparing(&status);
-                // The request shows some milliseconds after its answer.
-                looks = if prepares { 0 } else { looks + 1 };
-                if looks >= SAME_LOOKS {
-                    break status;
-                }
-                if prepares {
-                    phases::rows(&status, PLAN)
-                } else {
-                    Vec::new()
-                }
-            }
-            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => {
-                vec![Row::scheduler_away(&why.to_string())]
-            }
-            Err(why) => return Err(why),
-        };
-        progress.show(rows);
-        tokio::time::sleep(LOOK_AGAIN).await;
-    };
-    if wait::is_idle(&status, PLAN) {
-        return Err(Failure::NotDone(
-            "plan restore was stopped before it was complete".to_owned(),
-        ));
-    }
-    // A restore that has failed leaves nothing to be done, so its plan is complete. It has errors.
-    let plan = client
-        .call(&GetPlan {
-            plan: PLAN.to_owned(),
-        })
-        .await?;
-    if !plan.errors.is_empty() {
-        return Err(Failure::NotRestored(plan.errors.join("; ")));
-    }
-    let Some(operation) = operation else {
-        return Ok(());
-    };
-    if let Some((why, _)) = operation.not_received(&status) {
-        return Err(Failure::NotDone(why.to_owned()));
-    }
-    operation.check_old_cluster_is_gone(&status)
-}
-
-/// Whether the backup is still checked or staged.
-fn preparing(status: &ServiceStatus) -> bool {
-    let plan = status.plans.iter().find(|plan| plan.name == PLAN);
-    let waiting = plan.and_then(|plan| plan.waiting.as_ref());
-    // A scheduler that has just started shows no plan.
-    let prepares = waiting.is_some_and(|it| it.code == "preparing_restore");
-    plan.is_none() || prepares
-}
-
 /// What a backup has, and what the service has now.
 fn preview(backup: &Backup, left: &Diagnostic) -> String {
     let tested = backup.verified.as_ref().and_then(|it| it.error.as_ref());
@@ -449,24 +374,6 @@ mod tests {
     use etcd_api::diagnostic::EndpointStatus;
 
     use super::*;
-
-    #[test]
-    fn how_far_a_restore_is() {
-        let mut status = crate::samples::status();
-        let check = |status: &ServiceStatus, prepares: bool| {
-            assert_eq!(preparing(status), prepares);
-        };
-        check(&status, true);
-        let plan = &mut status.plans[0];
-        plan.name = PLAN.to_owned();
-        plan.waiting = Some(etcd_api::status::Waiting {
-            code: "preparing_restore".to_owned(),
-            text: "checking backup 1".to_owned(),
-        });
-        check(&status, true);
-        status.plans[0].waiting = None;
-        check(&status, false);
-    }
 
     #[test]
     fn what_a_restore_loses() {

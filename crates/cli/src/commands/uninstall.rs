@@ -3,7 +3,8 @@
 use clap::Args;
 use etcd_api::requests::service::Uninstall;
 
-use super::{Context, accepted};
+use super::{Context, accepted, operations};
+use crate::arguments::flags::Wait;
 use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::terminal;
@@ -15,6 +16,8 @@ pub(crate) struct UninstallArgs {
     /// Do not ask for confirmation. Without a terminal, nothing is asked.
     #[arg(long, short)]
     yes: bool,
+    #[command(flatten)]
+    wait: Wait,
 }
 
 pub(super) async fn run(
@@ -38,5 +41,6 @@ pub(super) async fn run(
         context.output,
         &answer,
         &format!("Uninstalling {service} has been started."),
-    )
+    )?;
+    operations::wait_if(args.wait, &answer, "deploy", context).await
 }

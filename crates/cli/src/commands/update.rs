@@ -1,6 +1,8 @@
 //! `update start` and `update cancel`: other options, and what changes with them.
 
 mod arguments;
+mod history;
+pub(crate) mod rollout;
 
 use std::fs;
 use std::path::Path;
@@ -194,14 +196,6 @@ pub(crate) fn started(args: &UpdateArgs, typed: &str) -> String {
         return "Update started.".to_owned();
     }
     format!("Update started. Please use `{typed} update status` to view progress.")
-}
-
-pub(crate) fn changed_options(change: &TargetChange) -> Vec<String> {
-    change
-        .changes
-        .iter()
-        .map(|change| change.option.clone())
-        .collect()
 }
 
 /// The table of changes.

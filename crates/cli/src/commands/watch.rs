@@ -2,17 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::PlanInfo;
+use etcd_api::{PlanInfo, ServiceStatus};
 
 use crate::client::Client;
 use crate::client::refusal::COMPLETE;
 use crate::client::request::status_request;
 use crate::commands::deployment;
-use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN, SAME_LOOKS, is_all_done};
+use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN};
 use crate::failure::Failure;
 use crate::output::news::{News, without_routine_reasons};
 use crate::output::progress::{Progress, Row, SLOW_AFTER};
 use crate::output::{Output, phases, tree, utc};
+
+/// A plan is watched without a command whose operation could be asked. So it counts as complete, or as not started,
+/// only when it was seen so this many times.
+const SAME_LOOKS: u32 = 2;
 
 /// Shows a plan until it is complete: with a row for each member on a terminal, else with one line for
 /// each change.
@@ -46,8 +50,8 @@ pub(crate) async fn plan(
         let exceeded = at_most.filter(|limit| started.elapsed() >= *limit);
         match answer {
             Ok(plan) => {
-                let is_idle = plan.waiting.is_some()
-                    && super::wait::was_not_started(client, name).await;
+                let is_idle =
+                    plan.waiting.is_some() && was_not_started(client, name).await;
                 let counted = |looks: u32, is_so: bool| if is_so { looks + 1 } else { 0 };
                 complete = counted(complete, plan.status == COMPLETE);
                 idle = counted(idle, is_idle);
@@ -106,6 +110,28 @@ pub(crate) async fn plan(
             )));
         }
         tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// Whether a plan runs only on request, and has none.
+pub(super) async fn was_not_started(client: &Client, name: &str) -> bool {
+    let Ok(status) = client.read::<ServiceStatus>(&status_request()).await else {
+        return false;
+    };
+    let plan = status.plans.iter().find(|plan| plan.name == name);
+    let waiting = plan.and_then(|plan| plan.waiting.as_ref());
+    waiting.is_some_and(|waiting| waiting.code == "not_started")
+}
+
+/// Whether a complete plan has left nothing undone.
+///
+/// # Errors
+///
+/// With the sentences of the scheduler.
+fn is_all_done(plan: &PlanInfo) -> Result<(), Failure> {
+    match plan.left_undone.join("; ") {
+        undone if undone.is_empty() => Ok(()),
+        undone => Err(Failure::NotDone(undone)),
     }
 }
 

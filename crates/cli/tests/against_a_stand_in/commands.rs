@@ -77,19 +77,14 @@ fn a_command_waits_for_a_scheduler_that_starts() {
 
 /// A status in which this plan has one step. The scheduler has been connected since then.
 pub(crate) fn status(plan: &str, complete: u32, since_ms: u32) -> String {
-    status_with("a0", plan, complete, since_ms)
-}
-
-/// The same with this member, which also has a task of this name.
-fn status_with(member: &str, plan: &str, complete: u32, since_ms: u32) -> String {
     let body = format!(
         r#"{{"service": "etcd", "version": "1", "at_ms": 0,
         "mesos": {{"state": "connected", "since_ms": {since_ms}}},
         "cluster": {{"state": "formed"}}, "warnings": [],
         "conditions": [], "verdict": "healthy", "tolerated_failures": 1, "pods": [{{"name": "etcd-0",
         "role": "voter", "healthy": true, "leader": true, "probed_at_ms": 0, "alarms": [],
-        "member_id": "{member}", "task_id": "{member}", "failures": {{"in_a_row": 0}}}}], "plans": [{{"name": "{plan}",
-        "status": "STARTING", "complete_steps": {complete}, "total_steps": 1}}]}}"#
+        "member_id": "a0", "task_id": "a0", "failures": {{"in_a_row": 0}}}}], "plans": [{{"name": "{plan}",
+        "operation": "b", "status": "STARTING", "complete_steps": {complete}, "total_steps": 1}}]}}"#
     );
     response("200 OK", JSON, &body)
 }
@@ -110,14 +105,29 @@ pub(crate) fn plan(errors: &str) -> String {
     response("200 OK", JSON, &plan)
 }
 
+/// The reply to a command that has started operation 7.
+pub(crate) fn started(reply: &str) -> String {
+    reply.replacen("\r\n", "\r\noperation-id: 7\r\n", 1)
+}
+
+/// Operation 7 with these further fields.
+pub(crate) fn operation(state: &str, fields: &str) -> String {
+    let body = format!(
+        r#"{{"id": "7", "request": "", "author": "", "started_at_ms": 1, "state": "{state}"{fields}}}"#
+    );
+    response("200 OK", JSON, &body)
+}
+
 #[test]
-fn a_command_stays_until_its_plan_is_complete() {
-    let taken = response("200 OK", JSON, r#"{"pod":"etcd-0","tasks":[]}"#);
-    let before = status("recovery", 1, 1);
-    let [busy, done] = [0, 1].map(|complete| status_with("b0", "recovery", complete, 1));
+fn a_command_stays_until_its_operation_has_succeeded() {
+    let taken = started(&response("200 OK", JSON, r#"{"pod":"etcd-0","tasks":[]}"#));
+    // A complete plan does not end the wait, and neither does a restart of the scheduler.
+    let done = status("recovery", 1, 1).replace("STARTING", "COMPLETE");
+    let [running, succeeded] = ["running", "succeeded"].map(|state| operation(state, ""));
     let away = response("503 Service Unavailable", TEXT, "");
-    let plan = plan("");
-    let answers = [&before, &taken, &busy, &away, &busy, &done, &done, &plan];
+    let answers = [
+        &taken, &running, &done, &away, &running, &done, &succeeded, &done,
+    ];
     let stand_in = StandIn::answering(&answers);
     let words = format!("pod replace etcd-0 --wait --url {}", stand_in.url());
     let ended = run(&words, &[]);
@@ -127,30 +137,31 @@ fn a_command_stays_until_its_plan_is_complete() {
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].ends_with("scheduler: reconnecting"), "{lines:?}");
     assert!(lines[1].starts_with("Plan recovery is complete. 1 of 1 voters"));
-    assert_eq!(stand_in.asked().len(), answers.len());
+    let asked = stand_in.asked();
+    assert_eq!(asked.len(), answers.len());
+    assert!(asked[1].starts_with("GET /v1/operations/7 "), "{asked:?}");
 
-    let stand_in = StandIn::answering(&[&before, &taken, &busy]);
+    let stand_in = StandIn::answering(&[&taken, &running, &done]);
     let words = "pod restart etcd-0 --wait --json --timeout 1 --url";
     let ended = run(&format!("{words} {}", stand_in.url()), &[]);
     let error: serde_json::Value = serde_json::from_str(&ended.error).unwrap();
     assert_eq!((ended.code, &error["code"]), (75, &"gave_up".into()));
-
-    let (changed, file) = change();
-    let done = status("update", 1, 1);
-    let stand_in = StandIn::answering(&[&changed, &done, &done, &plan]);
-    let options = file.path().display();
-    let words = format!("update start --options {options} --wait --url");
-    let ended = run(&format!("{words} {}", stand_in.url()), &[]);
-    assert_eq!(ended.code, 0, "{}", ended.error);
-    assert_eq!(stand_in.asked().len(), 4);
 }
 
+/// The scheduler has the options already, so the CLI asks for the operation that rolls them out.
 #[test]
-fn an_update_follows_the_first_deployment() {
-    let (changed, file) = change();
-    let (formed, plan) = (status("update", 1, 1), plan(""));
-    let unborn = formed.replace("formed", "unborn");
-    let answers = [&changed, &unborn, &unborn, &plan, &formed, &plan];
+fn an_update_without_changes_follows_the_first_deployment() {
+    let (unchanged, file) = change();
+    let formed = status("update", 1, 1);
+    let deploying = operation("running", r#", "progress": {"stage": "deploying"}"#);
+    let answers = [
+        &unchanged,
+        &deploying,
+        &deploying,
+        &formed,
+        &operation("succeeded", ""),
+        &formed,
+    ];
     let stand_in = StandIn::answering(&answers);
     let (options, url) = (file.path().display(), stand_in.url());
     let ended = run(
@@ -163,69 +174,32 @@ fn an_update_follows_the_first_deployment() {
         "{}",
         ended.error
     );
-    assert_eq!(stand_in.asked().len(), answers.len());
-}
-
-/// A plan that has given up, or was forced, has nothing left to do.
-#[test]
-fn a_complete_plan_is_not_enough() {
-    let taken = response("200 OK", JSON, r#"{"pod":"etcd-0","tasks":[]}"#);
-    let same = status("recovery", 1, 1);
-    for (words, expected) in [
-        ("pod replace etcd-0 --elsewhere", "etcd-0 was not replaced"),
-        ("pod reset etcd-0", "etcd-0 was not replaced"),
-        ("pod restart etcd-0", "etcd-0 was not restarted"),
-    ] {
-        let answers = [&same, &taken, &same, &same, &plan("")];
-        let stand_in = StandIn::answering(&answers);
-        let ended = run(&format!("{words} --wait --url {}", stand_in.url()), &[]);
-        assert!(ended.error.contains(expected), "{words}: {}", ended.error);
-        assert_eq!(ended.code, 1, "{words}");
-    }
-    let (changed, file) = change();
-    let done = status("update", 1, 1);
-    let answers = [&changed, &done, &done, &plan("\"it was stopped\"")];
-    let stand_in = StandIn::answering(&answers);
-    let options = file.path().display();
-    let words = format!("update start --options {options} --wait --url");
-    let ended = run(&format!("{words} {}", stand_in.url()), &[]);
-    assert_eq!(ended.code, 1, "{}", ended.error);
-
-    // Somebody else has forced a step.
-    let why = "etcd-0 runs with older options";
-    let undone = PLAN.replace("STATUS", "COMPLETE").replace(
-        r#""errors": []"#,
-        &format!(r#""errors": [], "left_undone": ["{why}"]"#),
+    let asked = stand_in.asked();
+    assert_eq!(asked.len(), answers.len());
+    assert!(
+        asked[1].starts_with("POST /v1/configurations/target/operation "),
+        "{asked:?}"
     );
-    let undone = response("200 OK", JSON, &undone);
-    let waits = [&changed, &done, &done, &undone];
-    for (words, answers) in [
-        (&*words, &waits[..]),
-        ("plan watch update --url", &[&undone, &undone]),
-    ] {
-        let stand_in = StandIn::answering(answers);
-        let ended = run(&format!("{words} {}", stand_in.url()), &[]);
-        assert!(ended.error.contains(why), "{words}: {}", ended.error);
-        assert_eq!(ended.code, 1, "{words}");
-    }
 }
 
 #[test]
-fn a_plan_that_was_stopped_is_not_complete() {
+fn an_update_ends_at_the_pause_of_a_tls_switch() {
     let (changed, file) = change();
-    let idle = status("update", 0, 1).replace(
-        r#""complete_steps": 0,"#,
-        r#""waiting":{"code":"not_started","text":""},"complete_steps":0,"#,
+    let paused = operation(
+        "running",
+        r#", "progress": {"stage": "awaiting_clients", "waiting": "use https"}"#,
     );
-    // The length of the body has changed.
-    let body = idle.split_once("\r\n\r\n").unwrap().1;
-    let idle = response("200 OK", JSON, body);
-    let stand_in = StandIn::answering(&[&changed, &idle, &idle]);
-    let options = file.path().display();
-    let words = format!("update start --options {options} --wait --url");
-    let ended = run(&format!("{words} {}", stand_in.url()), &[]);
-    assert!(ended.error.contains("was stopped"), "{}", ended.error);
-    assert_eq!(ended.code, 1);
+    let stand_in =
+        StandIn::answering(&[&started(&changed), &paused, &status("update", 1, 1)]);
+    let (options, url) = (file.path().display(), stand_in.url());
+    let ended = run(
+        &format!("update start --options {options} --wait --url {url}"),
+        &[],
+    );
+    assert_eq!(
+        (ended.code, ended.error.as_str()),
+        (1, "dcos-etcd: paused: use https\n")
+    );
 }
 
 fn refused(code: &str, why: &str) -> String {
@@ -366,40 +340,4 @@ fn backup_create_joins_the_schedulers_own_verification() {
         asked[3..].iter().all(|request| request.starts_with("GET ")),
         "{asked:?}"
     );
-}
-
-/// A status in which the plan has completed this operation.
-fn completed(plan: &str, operation: &str) -> String {
-    let status = status(plan, 1, 1);
-    let (_, body) = status.split_once("\r\n\r\n").unwrap();
-    let mut body: serde_json::Value = serde_json::from_str(body).unwrap();
-    body["plans"][0]["operation"] = operation.into();
-    response("200 OK", JSON, &body.to_string())
-}
-
-#[test]
-fn an_update_fails_if_a_later_one_has_undone_it() {
-    for (option, code) in [("etcd.heartbeat_interval", 1), ("etcd.quota", 0)] {
-        let diff = serde_json::json!({"from": "b", "to": "c", "restarts_members": false, "changes": [
-            {"option": option, "from": 200, "to": 100, "class": "x", "meaning": "x"}]});
-        let diff = response("200 OK", JSON, &diff.to_string());
-        let ((changed, file), later) = (change(), completed("update", "c"));
-        let stand_in = StandIn::answering(&[
-            &changed,
-            &completed("update", "b"),
-            &later,
-            &diff,
-            &plan(""),
-        ]);
-        let (options, url) = (file.path().display(), stand_in.url());
-        let ended = run(
-            &format!("update start --options {options} --wait --url {url}"),
-            &[],
-        );
-        assert_eq!(ended.code, code, "{}", ended.error);
-        let names_it = ended
-            .error
-            .contains("a later update has set etcd.heartbeat_interval to 100");
-        assert_eq!(names_it, code == 1, "{}", ended.error);
-    }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::commands::{change, plan, status};
+use crate::commands::{change, operation, plan, status};
 use crate::stand_in::{Ended, StandIn, response, run};
 use crate::{JSON, TEXT};
 
@@ -60,19 +60,21 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
             &options,
             &changed,
             &taken,
+            &taken,
             &outdated,
             &starting,
             &no_route(),
             &starting,
             &busy,
+            &operation("running", ""),
+            &operation("succeeded", ""),
             &done,
-            &done,
-            &plan(""),
         ],
     );
     assert_eq!(ended.code, 0, "{}", ended.error);
     assert!(
-        asked[5].starts_with("POST /cosmos/service/update"),
+        asked[5].contains("/configurations/b/announcement ")
+            && asked[6].starts_with("POST /cosmos/service/update"),
         "{asked:#?}"
     );
     assert!(
@@ -100,6 +102,7 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
             &unavailable,
             &changed,
             &old,
+            &forbidden,
             &ok("{}"),
             &old,
             &old,
@@ -108,8 +111,9 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
             &forbidden,
             &described(),
             &new,
+            &operation("running", ""),
+            &operation("succeeded", ""),
             &new,
-            &plan(""),
         ],
     );
     assert_eq!(ended.code, 0, "{}", ended.error);
@@ -134,6 +138,7 @@ fn a_step_back_through_dcos() {
             &options,
             &changed,
             &taken,
+            &taken,
         ],
     );
     assert_eq!(ended.code, 0, "{}", ended.error);
@@ -143,7 +148,7 @@ fn a_step_back_through_dcos() {
     let whole = r#"{"etcd":{"heartbeat_interval":200},"node":{"count":5}}"#;
     assert!(asked[4].ends_with(whole), "{}", asked[4]);
     let sent = r#""options":{"etcd":{"heartbeat_interval":200}}"#;
-    assert!(asked[5].contains(sent), "{}", asked[5]);
+    assert!(asked[6].contains(sent), "{}", asked[6]);
 }
 
 #[test]
@@ -237,13 +242,14 @@ fn a_replacement_of_unreadable_options_goes_to_the_scheduler_first() {
         &changed,
         &changed,
         &ok("{}"),
+        &ok("{}"),
     ];
     let words = format!("update start --replace --options {}", file.path().display());
     let (ended, asked) = through_dcos(&words, &answers);
     assert_eq!(ended.code, 0, "{}", ended.error);
     assert!(asked[3].contains("target?replace=true "), "{asked:#?}");
     assert!(
-        asked[4].starts_with("POST /cosmos/service/update"),
+        asked[5].starts_with("POST /cosmos/service/update"),
         "{asked:#?}"
     );
     let (ended, _) = through_dcos(&format!("{words} --dry-run"), &answers[..3]);

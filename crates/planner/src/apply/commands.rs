@@ -5,7 +5,7 @@ use etcd_launch::SlotName;
 use crate::changes::lifecycle::{reseed, switching};
 use crate::changes::volumes::release;
 use crate::changes::{agents, defragment, pause, replacement, restart, uninstall};
-use crate::commands::plan_commands;
+use crate::commands::{operations, plan_commands};
 use crate::model::Model;
 use crate::model::command::Command;
 use crate::model::plan_command::PlanCommand;
@@ -18,7 +18,13 @@ use crate::model::target::Target;
 use crate::model::time::Timestamp;
 
 impl Model {
-    pub(super) fn apply_command(&mut self, command: Command, by: String, now: Timestamp) {
+    pub(super) fn apply_command(&mut self, command: Command, by: &str, now: Timestamp) {
+        let before = self.state.clone();
+        self.change_state(command.clone(), by.to_owned(), now);
+        operations::start(&mut self.state, &before, &command, by, now);
+    }
+
+    fn change_state(&mut self, command: Command, by: String, now: Timestamp) {
         match command {
             Command::RestartPod { pod } => {
                 restart::request(self, pod, RestartRequest::Normal)
@@ -84,7 +90,10 @@ impl Model {
                 ..
             } => self.change_target(id, *target, previous),
             // These only need to be accepted.
-            Command::MayDeleteHost { .. } | Command::FreeReservation { .. } => {}
+            Command::AwaitTarget
+            | Command::AnnounceTarget(_)
+            | Command::MayDeleteHost { .. }
+            | Command::FreeReservation { .. } => {}
         }
     }
 

@@ -13,7 +13,8 @@ use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname};
 use crate::model::retries::Call;
 use crate::model::state::{
-    Decision, PersistedState, Placement, StopCause, Uninstall, Volume,
+    Decision, Goal, OperationResult, PersistedState, Placement, StopCause, Uninstall,
+    Volume,
 };
 use crate::model::time::Timestamp;
 use crate::places::giving_back;
@@ -67,13 +68,21 @@ pub(crate) fn is_complete(draft: &mut Draft<'_>) -> bool {
 
 /// Notes that Mesos has removed the framework. Places that are left then cannot be given
 /// back any more.
-pub(crate) fn note_framework_removed(state: &mut PersistedState) {
+pub(crate) fn note_framework_removed(state: &mut PersistedState, now: Timestamp) {
     let hosts: Vec<_> = state.placements().map(|it| it.hostname.clone()).collect();
     let Some(uninstall) = state.uninstall_mut() else {
         return;
     };
     uninstall.left_behind.extend(hosts);
     uninstall.complete = true;
+    // On DC/OS the state is deleted next, and no pass follows.
+    for operation in state
+        .operations_mut()
+        .running_mut()
+        .filter(|operation| operation.goal == Goal::Uninstall)
+    {
+        operation.finish(OperationResult::Succeeded, now);
+    }
     state.slots_mut().clear();
     state.take_left_volumes(|_| true);
 }

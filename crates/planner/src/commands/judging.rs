@@ -55,7 +55,8 @@ impl Command {
             Command::FreeReservation { id, .. } if may_be_ours(model, id) => {
                 return Err(CommandRefusal::ReservationInUse(id.clone()));
             }
-            Command::FreeReservation { .. } => {}
+            // The master frees it afterwards, and may refuse.
+            Command::FreeReservation { .. } => return Ok((Event::Tick, None)),
             _ if model.state.uninstall().is_some() => {
                 return Err(CommandRefusal::Uninstalled);
             }

@@ -1,5 +1,6 @@
 //! What operators ask for. `commands/judging.rs` accepts or refuses it, and `apply/commands.rs` changes the state for it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use etcd_launch::SlotName;
@@ -131,7 +132,13 @@ pub enum Command {
         target: Box<Target>,
         /// What `update cancel` returns to from then on.
         previous: PreviousTargets,
+        /// The names of the options that differ.
+        options: BTreeSet<String>,
     },
+    /// Start an operation that lasts until the current target is rolled out. Nothing else changes.
+    AwaitTarget,
+    /// Record who is about to have DC/OS restart the scheduler with this target. Nothing else changes.
+    AnnounceTarget(TargetId),
     /// Restart a pod, even if only executors see the quorum.
     ForceRestartPod {
         /// Which.
@@ -180,6 +187,8 @@ impl Command {
             | Command::MayDeleteHost { .. }
             | Command::FreeReservation { .. }
             | Command::Uninstall { .. }
+            | Command::AwaitTarget
+            | Command::AnnounceTarget(_)
             | Command::ChangeTarget { .. } => None,
         }
     }
@@ -273,6 +282,12 @@ impl fmt::Display for Command {
             }
             Command::Uninstall { service, .. } => write!(f, "uninstall {service}"),
             Command::ChangeTarget { .. } => f.write_str("change options"),
+            Command::AnnounceTarget(_) => {
+                f.write_str("announce a change of options through DC/OS")
+            }
+            Command::AwaitTarget => {
+                f.write_str("wait for the rollout of the current options")
+            }
         }
     }
 }

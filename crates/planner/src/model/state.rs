@@ -28,6 +28,7 @@ mod launch;
 
 mod maintenance;
 mod membership;
+mod operations;
 mod placement;
 mod pods;
 mod previous_targets;
@@ -61,6 +62,9 @@ pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
 pub use membership::{Enrolled, LossCause, Membership, Reached, UnmanagedMember};
+pub use operations::{
+    Goal, Operation, OperationId, OperationResult, Operations, PodGoal, UpdateGoal,
+};
 pub use placement::{
     AvoidedAgent, Holds, PlaceNotes, Placement, PlacementStage, Resize, ResizeStage,
 };
@@ -129,6 +133,8 @@ pub struct PersistedState {
     client_addresses: BTreeSet<String>,
     #[serde(default)]
     unmanaged: Vec<UnmanagedMember>,
+    #[serde(default, skip_serializing_if = "Operations::is_empty")]
+    operations: Operations,
 }
 
 impl PersistedState {
@@ -160,6 +166,7 @@ impl PersistedState {
             shown_as_left: BTreeSet::new(),
             client_addresses: BTreeSet::new(),
             unmanaged: Vec::new(),
+            operations: Operations::default(),
         }
     }
 }

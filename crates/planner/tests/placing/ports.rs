@@ -137,6 +137,7 @@ fn other_ports_place_the_member() {
     let mut target = model.target.clone();
     (target.needs.client_port, target.needs.peer_port) = (31001, 31002);
     let changed = Command::ChangeTarget {
+        options: Default::default(),
         previous: Default::default(),
         id: TargetId("t2".into()),
         target: Box::new(target),

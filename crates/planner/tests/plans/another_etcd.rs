@@ -35,6 +35,7 @@ fn wanting(version: &str, running: [&str; 3]) -> Model {
         Command::ChangeTarget {
             id,
             target,
+            options: Default::default(),
             previous: Default::default(),
             from: None,
         }

@@ -39,6 +39,7 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
         Command::ChangeTarget {
             id,
             target,
+            options: Default::default(),
             previous: Default::default(),
             from: None,
         }
@@ -159,6 +160,7 @@ fn a_change_supersedes_the_last_one() {
         Command::ChangeTarget {
             id,
             target,
+            options: Default::default(),
             previous: Default::default(),
             from: None,
         }
@@ -451,6 +453,7 @@ fn members_that_are_not_wanted_leave_the_last_first() {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }

@@ -384,6 +384,7 @@ fn new_options_bring_another_executor_to_volumes_that_are_compared() {
         Command::ChangeTarget {
             id,
             target,
+            options: Default::default(),
             previous,
             from: None,
         }

@@ -34,6 +34,7 @@ mod next_step;
 mod observing;
 mod older_state;
 mod only_voter;
+mod operations;
 mod outage_messages;
 mod planned_maintenance;
 mod rebuild;

@@ -235,6 +235,7 @@ fn what_comes_first() {
                 Command::ChangeTarget {
                     id,
                     target,
+                    options: Default::default(),
                     previous: Default::default(),
                     from: None,
                 }
@@ -406,6 +407,7 @@ fn a_smaller_quota_waits_for_a_smaller_database() {
         Command::ChangeTarget {
             id,
             target,
+            options: Default::default(),
             previous: Default::default(),
             from: None,
         }

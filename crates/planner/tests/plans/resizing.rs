@@ -65,6 +65,7 @@ impl Run {
         let event = Command::ChangeTarget {
             id,
             target,
+            options: Default::default(),
             previous: Default::default(),
             from: None,
         }

@@ -22,6 +22,7 @@ fn members(stages: [TlsStage; 3], goal: TlsStage) -> Model {
         Command::ChangeTarget {
             id,
             target,
+            options: Default::default(),
             previous: Default::default(),
             from: None,
         }

@@ -113,6 +113,7 @@ fn is_at_rest(world: &mut World) -> Result<(), String> {
         return Err(format!("all is well, and still:\n{decision}"));
     }
     world.check_end_state()?;
+    world.check_operations_have_ended()?;
     // An agent that only now comes back is asked about, and its offers are declined.
     // More than that is no rest.
     let made = world.calls - calls;
@@ -712,6 +713,7 @@ fn rollouts_are_predicted() {
             let id = TargetId("t2".into());
             world.model.apply(
                 Command::ChangeTarget {
+                    options: Default::default(),
                     previous: Default::default(),
                     id,
                     target: Box::new(target),

@@ -60,6 +60,7 @@ mod lost_state;
 mod meeting_changes;
 mod mesos;
 mod new_images;
+mod operations;
 mod operator;
 mod past;
 mod permanent_faults;
@@ -490,6 +491,7 @@ impl Shell for World {
         let state = self.model.in_calendar_time(&decision.state);
         if self.stored != *state {
             self.check_choices(&state)?;
+            self.check_results(&state)?;
             self.note_replaced(&state);
             self.stored = state.into_owned();
             self.check_written()?;

@@ -33,6 +33,8 @@ use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 use crate::state::{clock, freshness};
 use crate::told::history::largest_database;
+use etcd_api::configurations::TargetChange;
+use etcd_planner::model::state::OperationId;
 
 /// How often a change without `If-Match` is tried again because another client changed
 /// the target first.
@@ -103,7 +105,24 @@ pub(crate) async fn put(
         false => &change.target_id,
     };
     let tag = etag(&TargetId(holds.clone()));
-    Ok(answer::with_headers(answer::ok(&preview), tag))
+    let response = answer::with_headers(answer::ok(&preview), tag);
+    Ok(answer::with_operation(
+        response,
+        operation_of(&state.published(), change),
+    ))
+}
+
+fn operation_of(published: &Published, change: &TargetChange) -> Option<OperationId> {
+    let mut operations = published.state.operations().all().iter();
+    let operation = operations.rfind(|operation| {
+        let update = operation.update();
+        update.is_some_and(|update| {
+            update.from.0 == change.previous_id && update.to.0 == change.target_id
+        })
+    });
+    operation
+        .filter(|_| !change.dry_run)
+        .map(|operation| operation.id)
 }
 
 /// Changes options, or says what would change.
@@ -462,6 +481,11 @@ pub(crate) async fn take(
         id,
         target,
         previous,
+        options: proposal
+            .changes
+            .iter()
+            .map(|change| change.option.to_owned())
+            .collect(),
     };
     match asking::ask_loop(state, by.clone(), command).await {
         Err(Refusal::Command(CommandRefusal::OtherTarget(present))) => {
@@ -488,7 +512,7 @@ fn restarts(changes: &[Change]) -> bool {
     changes.iter().any(|change| change.class.restarts_members())
 }
 
-pub(super) fn option_change(change: &Change) -> OptionChange {
+pub(crate) fn option_change(change: &Change) -> OptionChange {
     let schedule = match &change.to {
         Value::Text(text) if change.option == "backup.schedule" => {
             Schedule::new(text).ok()

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
 use self::attempt::Attempt;
-pub(crate) use self::procedure::{BackupRequest, RetentionMode};
+pub(crate) use self::procedure::{BackupRequest, RetentionMode, RunningBackup};
 use self::replaced_data::Origin;
 use super::recorder::Recorder;
 use super::repository::Repository;

@@ -18,9 +18,12 @@
 //! | how are options stored? | `stored.rs` |
 //! | what applies if the stored options cannot be read? | `unreadable.rs` |
 
+use crate::state::clock;
 use etcd_config::load::Loaded;
 use etcd_config::{Change, GivenOptions, Options, Refusal};
+use etcd_planner::commands::operations;
 use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::model::state::UpdateGoal;
 use etcd_planner::model::state::{PreviousTargets, TargetId};
 use etcd_planner::{Model, PersistedState};
 
@@ -157,13 +160,31 @@ pub(crate) fn begin(
         let before = new_model(state.target().clone(), target, state.clone());
         previous = rollback::previous_targets(store, &before, &id)?;
     }
+    let mut update = None;
     if is_as_before {
         state.rename_target(&id, previous);
     } else if *state.target() != id {
+        if let Some((old, _)) = so_far.as_ref().and_then(options_of) {
+            let changes = etcd_config::changes(&old, &held.options);
+            update = Some(UpdateGoal {
+                from: state.target().clone(),
+                to: id.clone(),
+                options: changes
+                    .iter()
+                    .map(|change| change.option.to_owned())
+                    .collect(),
+            });
+        }
         let tls_so_far = so_far.map(|it| it.target.tls);
         let switches_tls = tls_so_far != Some(wanted.target.tls);
         state.change_target(id.clone(), previous, switches_tls);
     }
+    let author = if started.marathon.app.is_some() {
+        "DC/OS"
+    } else {
+        "the scheduler's options file"
+    };
+    operations::record_start(&mut state, update, author, clock::monotonic());
     let user = &held.options.service.user;
     let is_unused = !state.has_begun() && state.placements().next().is_none();
     if is_unused && state.framework_id().is_some() && state.framework_user() != Some(user)

@@ -4,16 +4,18 @@
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, SaveError};
-use etcd_planner::commands::plan_commands;
+use etcd_planner::commands::{operations, plan_commands};
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanCommand;
+use etcd_planner::model::state::{Goal, OperationId};
 use tokio::sync::oneshot;
 use tracing::info;
 
 use super::EventLoop;
 use crate::state::clock;
 use crate::state::commands::{
-    Actor, Command, CommandRefusal, Mode, Order, Reply, SaveOrder, Taken,
+    Accepted, Actor, Command, CommandRefusal, JobReport, Mode, Order, Reply, SaveOrder,
+    Taken,
 };
 
 /// An answer that waits until the command is stored.
@@ -23,13 +25,14 @@ pub(super) struct Answer {
     about: Option<SlotName>,
     is_dry_run: bool,
     said: Taken,
+    operation: Option<OperationId>,
     reply: Reply,
 }
 
 /// The answer to a [`SaveOrder`], which waits until the volumes' protection is stored and their states are published.
 pub(super) struct SaveAnswer {
-    reply: oneshot::Sender<Result<String, SaveError>>,
-    message: String,
+    reply: oneshot::Sender<Result<Accepted, SaveError>>,
+    accepted: Accepted,
 }
 
 impl EventLoop {
@@ -51,7 +54,8 @@ impl EventLoop {
             {
                 self.request_health_reports(super::Epoch(session.epoch));
             }
-            let _ = reply.send(self.preview(command, &by));
+            let _ =
+                reply.send(self.preview(command, &by).map(Accepted::without_operation));
             return false;
         }
         let is_dry_run = mode == Mode::DryRun;
@@ -71,6 +75,7 @@ impl EventLoop {
         }
         let about = command.pod();
         let is_of_plan = matches!(command, Command::TellPlan { .. });
+        let newest = self.newest_operation();
         let said = if is_dry_run {
             self.dry_run(command, &by)
         } else {
@@ -78,6 +83,7 @@ impl EventLoop {
         };
         self.answers.push(Answer {
             said,
+            operation: self.newest_operation().filter(|id| Some(*id) != newest),
             by,
             request,
             about,
@@ -85,6 +91,10 @@ impl EventLoop {
             reply,
         });
         is_of_plan
+    }
+
+    fn newest_operation(&self) -> Option<OperationId> {
+        Some(self.model.state.operations().all().last()?.id)
     }
 
     /// Has the retained volumes of a pod saved.
@@ -103,17 +113,49 @@ impl EventLoop {
             Ok(message) => {
                 let journal = &mut self.wiring.journal;
                 journal.note_request(&by, &request, None, &Ok(None), clock::now());
-                self.save_answers.push(SaveAnswer { reply, message });
+                let goal = Goal::SaveVolumes(pod);
+                let accepted = Accepted {
+                    remarks: Some(message),
+                    operation: Some(operations::add(
+                        &mut self.model,
+                        request,
+                        &by.to_string(),
+                        goal,
+                    )),
+                };
+                self.save_answers.push(SaveAnswer { reply, accepted });
             }
             // The client may have disconnected.
             Err(refusal) => drop(reply.send(Err(refusal))),
         }
     }
 
+    pub(super) fn take_job_report(&mut self, report: JobReport) {
+        self.apply(Event::Tick);
+        match report {
+            JobReport::Started {
+                by,
+                request,
+                is_done,
+                reply,
+            } => {
+                let goal = if is_done { Goal::Stored } else { Goal::Job };
+                let id = operations::add(&mut self.model, request, &by.to_string(), goal);
+                self.started_jobs.push((reply, id));
+            }
+            JobReport::Ended(id, result) => {
+                operations::finish_job(&mut self.model, id, result)
+            }
+        }
+    }
+
     /// Answers the commands that are stored.
     pub(super) fn answer(&mut self) {
-        for SaveAnswer { reply, message } in self.save_answers.drain(..) {
-            let _ = reply.send(Ok(message));
+        for SaveAnswer { reply, accepted } in self.save_answers.drain(..) {
+            let _ = reply.send(Ok(accepted));
+        }
+        for (reply, id) in self.started_jobs.drain(..) {
+            let _ = reply.send(id);
         }
         for answer in std::mem::take(&mut self.answers) {
             let Answer {
@@ -122,6 +164,7 @@ impl EventLoop {
                 about,
                 is_dry_run,
                 said,
+                operation,
                 reply,
             } = answer;
             let journal = &mut self.wiring.journal;
@@ -129,7 +172,7 @@ impl EventLoop {
             if said.is_ok() && !is_dry_run {
                 journal.note_begun(noted, about, by);
             }
-            let _ = reply.send(said);
+            let _ = reply.send(said.map(|remarks| Accepted { remarks, operation }));
         }
     }
 
@@ -147,18 +190,8 @@ impl EventLoop {
     }
 
     fn note_wish(&mut self, command: Command, by: &Actor) -> Taken {
-        let (event, said) = self.judge(command.clone(), by)?;
+        let (event, said) = self.judge(command, by)?;
         self.open_for(&event)?;
-        match command {
-            Command::ReplacePod { pod, .. } | Command::ReplacePodOn { pod, .. } => {
-                self.cancelled_replacements.remove(&pod.current());
-            }
-            Command::CancelReplace { pod } => {
-                self.cancelled_replacements
-                    .insert(pod.current(), by.clone());
-            }
-            _ => {}
-        }
         self.apply(event);
         Ok(said)
     }

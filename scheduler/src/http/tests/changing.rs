@@ -74,7 +74,10 @@ impl Changing {
             while let Some(order) = commands.recv().await {
                 let answer = judge(&mut owned.lock().unwrap(), order.command);
                 sender.send_replace(Arc::new(samples::published(&owned.lock().unwrap())));
-                order.reply.send(answer.map(|()| None)).unwrap();
+                order
+                    .reply
+                    .send(answer.map(|()| Default::default()))
+                    .unwrap();
             }
         });
         Changing {
@@ -194,6 +197,7 @@ fn judge(model: &mut Model, command: Command) -> Result<(), CommandRefusal> {
         id,
         target,
         previous,
+        options,
     } = command
     else {
         panic!("not asked for here: {command}");
@@ -206,6 +210,7 @@ fn judge(model: &mut Model, command: Command) -> Result<(), CommandRefusal> {
             id,
             target,
             previous,
+            options,
             from: None,
         }
         .by("alice"),

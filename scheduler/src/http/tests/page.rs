@@ -254,7 +254,12 @@ fn taken(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
                 order.mode == Mode::Preview,
             );
             noted.lock().unwrap().push(note);
-            order.reply.send(Ok(Some(HTML.to_owned()))).unwrap();
+            order
+                .reply
+                .send(Ok(crate::state::commands::Accepted::without_operation(
+                    Some(HTML.to_owned()),
+                )))
+                .unwrap();
         }
     });
     notes

@@ -32,7 +32,11 @@ fn obeying(mut model: Model) -> Service {
             }
             order
                 .reply
-                .send(judged.map(|()| None).map_err(CommandRefusal::Plan))
+                .send(
+                    judged
+                        .map(|()| Default::default())
+                        .map_err(CommandRefusal::Plan),
+                )
                 .unwrap();
         }
     });

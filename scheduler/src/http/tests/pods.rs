@@ -131,7 +131,10 @@ async fn asked_of_the_loop(
     let asking = tokio::spawn(router(service.state.clone()).oneshot(request));
     let order = service.commands.recv().await.unwrap();
     assert_eq!(order.by, Actor::named("alice"));
-    order.reply.send(answer).unwrap();
+    order
+        .reply
+        .send(answer.map(crate::state::commands::Accepted::without_operation))
+        .unwrap();
     let response = asking.await.unwrap().unwrap();
     let status = response.status().as_u16();
     let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();

@@ -134,7 +134,7 @@ async fn a_dry_run_reaches_the_event_loop_only_as_one() {
                 tokio::time::timeout(Duration::from_secs(30), service.commands.recv());
             let order = order.await.expect(target).unwrap();
             assert_eq!(order.mode, Mode::DryRun, "{target}");
-            order.reply.send(Ok(None)).unwrap();
+            order.reply.send(Ok(Default::default())).unwrap();
         };
         let (response, ()) = tokio::join!(response, answer);
         let body = to_bytes(response.unwrap().into_body(), usize::MAX)

@@ -10,40 +10,16 @@ pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<
     if error.kind() == ErrorKind::UnknownArgument
         && error.get(ContextKind::InvalidArg)?.to_string() == "--wait"
     {
-        let plan = plan_of(words).unwrap_or("PLAN");
-        return Some(format!(
-            "this command has no --wait. To follow its plan, run `plan watch {plan}`."
-        ));
+        return Some(
+            "this command has no --wait. To follow its plan, run `plan watch PLAN`."
+                .to_owned(),
+        );
     }
     let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
     let position = words.iter().position(|typed| typed.as_ref() == word)?;
     let advice = foreign::here(&words[..position], &word).map(str::to_owned);
     let advice = advice.or_else(|| commands_named(&word, position == 0))?;
     Some(format!("unrecognized subcommand '{word}'. {advice}"))
-}
-
-/// The commands without `--wait` that always start the same plan.
-const PLANS: [(&str, &str); 4] = [
-    ("defragment", "maintenance"),
-    ("reseed", "restore"),
-    ("uninstall", "deploy"),
-    ("debug pod resume", "recovery"),
-];
-
-fn plan_of(words: &[impl AsRef<str>]) -> Option<&'static str> {
-    let lenient = grammar().no_binary_name(true).ignore_errors(true);
-    let matches = lenient
-        .try_get_matches_from(words.iter().map(AsRef::as_ref))
-        .ok()?;
-    let names: Vec<&str> =
-        std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand())
-            .map(|(name, _)| name)
-            .collect();
-    let typed = names.join(" ");
-    PLANS
-        .iter()
-        .find(|(command, _)| *command == typed)
-        .map(|(_, plan)| *plan)
 }
 
 /// The words of each command and group below `group`, which is typed as `words`.
@@ -94,12 +70,6 @@ mod tests {
             ("ui", "web UI"),
             ("plan resume switch-tls --wait", "`plan watch PLAN`"),
             ("plan stop restore --wait", "`plan watch PLAN`"),
-            (
-                "--url h defragment etcd-0 --wait",
-                "`plan watch maintenance`",
-            ),
-            ("reseed etcd-0 --wait", "`plan watch restore`"),
-            ("uninstall etcd --wait", "`plan watch deploy`"),
         ] {
             assert!(advice(line).unwrap().contains(expected), "{line}");
         }

@@ -8,7 +8,10 @@ const GROUPS: [(&str, &str); 6] = [
         "status health doctor member endpoints events logs usage",
     ),
     ("Configure", "update describe config tls"),
-    ("Operate", "pod agent volume plan defragment uninstall"),
+    (
+        "Operate",
+        "pod agent volume plan operation defragment uninstall",
+    ),
     (
         "Back up and recover",
         "backup restore partial-restore reseed snapshot state migrate",

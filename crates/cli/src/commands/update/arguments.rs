@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use etcd_api::configurations::TargetChange;
 use etcd_api::requests::configurations::ChangeOptions;
+use etcd_api::requests::operations::ListUpdates;
 use etcd_api::requests::parse_name;
 
+use super::{history, rollout};
 use crate::arguments::flags::Wait;
 use crate::arguments::parse_setting;
-use crate::commands::operation::Operation;
 use crate::commands::plans::{self, Part, Verb};
-use crate::commands::{Context, cosmos, wait};
+use crate::commands::{Context, cosmos};
 use crate::failure::Failure;
 
 const PLAN: &str = "update";
@@ -31,6 +31,7 @@ pub(crate) enum UpdateCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    History(ListUpdates),
     /// Show to which versions DC/OS can change the package.
     PackageVersions,
     /// Show the progress of the update.
@@ -51,7 +52,12 @@ pub(crate) enum UpdateCommand {
     ForceComplete(Part),
     /// Repeat a step, a phase or the whole update.
     #[command(visible_alias = "restart")]
-    ForceRestart(Part),
+    ForceRestart {
+        #[command(flatten)]
+        part: Part,
+        #[command(flatten)]
+        wait: Wait,
+    },
 }
 
 #[derive(Debug, Default, Args)]
@@ -107,6 +113,11 @@ pub(crate) async fn run(
             };
             return change_options(&args, context).await;
         }
+        UpdateCommand::History(request) => {
+            return context
+                .show(&request, |updates| history::format(&updates))
+                .await;
+        }
         UpdateCommand::PackageVersions => return package_versions(context).await,
         UpdateCommand::Status { plan } => return plans::show(&plan, context).await,
         UpdateCommand::Pause(part) => (part, Verb::Pause),
@@ -117,41 +128,36 @@ pub(crate) async fn run(
             },
         ),
         UpdateCommand::ForceComplete(part) => (part, Verb::Complete),
-        UpdateCommand::ForceRestart(part) => (part, Verb::Restart),
+        UpdateCommand::ForceRestart { part, wait } => (part, Verb::Restart(wait)),
     };
     plans::control(PLAN, part, verb, context).await
 }
 
 async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), Failure> {
     let (client, output) = (&context.client()?, context.output);
-    let mut waiting = context.waiting(PLAN);
-    if let Some(service) = client.dcos_service() {
+    let waiting = context.waiting(PLAN);
+    let accepted = if let Some(service) = client.dcos_service() {
         cosmos::update(
             client,
             service,
             args,
             &context.invocation(),
             output,
-            &mut waiting,
+            waiting.at_most,
         )
-        .await?;
+        .await?
     } else {
         let answer = client.ask(&super::request(args)?).await?;
-        waiting.operation =
-            answer
-                .parse()
-                .ok()
-                .map(|change: TargetChange| Operation::Update {
-                    options: super::changed_options(&change),
-                    target_id: change.target_id,
-                });
         let started = super::started(args, &context.call.typed());
         output.answer(&answer, |change| {
             super::told(&change, &started, output.paint)
         })?;
-    }
+        answer
+            .operation
+            .map_or(rollout::Accepted::Unchanged, rollout::Accepted::ByScheduler)
+    };
     if args.wait.is_set {
-        wait::until_complete(client, &waiting).await?;
+        rollout::wait(client, accepted, &waiting, output).await?;
     }
     Ok(())
 }

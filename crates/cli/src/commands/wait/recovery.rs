@@ -7,7 +7,7 @@ use etcd_api::next_step::most_urgent;
 use etcd_api::status::ClusterState;
 use etcd_conditions::{Code, Condition};
 
-use super::{Look, Waiting, is_complete, until};
+use super::{Look, Waiting, until};
 use crate::client::Client;
 use crate::client::request::status_request;
 use crate::commands::health;
@@ -31,7 +31,11 @@ pub(crate) async fn until_healthy(
     let headline = until(waiting, late, async || {
         let status: ServiceStatus = client.read(&status_request()).await?;
         let is_deployed = status.cluster.state == ClusterState::Formed
-            && matches!(is_complete(&status, waiting.plan), Ok(true));
+            && status.plans.iter().any(|plan| {
+                plan.name == waiting.plan
+                    && plan.status != "ERROR"
+                    && plan.complete_steps == plan.total_steps
+            });
         let is_serving = status.pods.iter().any(|pod| pod.healthy);
         if is_deployed && is_serving && health::judge(&status).healthy {
             return Ok(Look::Done(status.headline()));
@@ -56,7 +60,7 @@ pub(crate) async fn until_healthy(
                 }
             }
         }
-        let mut rows = phases::rows(&status, waiting.plan);
+        let mut rows = phases::rows(&status, &waiting.plan);
         rows.push(Row::working(
             "cluster",
             "waiting until it is healthy",

@@ -4,9 +4,8 @@ use etcd_api::backups::{Backup, BackupState};
 use etcd_api::configurations::{OptionChange, TargetChange};
 use etcd_api::keys::KeyLine;
 use etcd_api::retained_volumes::{RetainedVolume, RetainedVolumes, VolumeState};
-use etcd_api::status::{PlanSummary, Waiting};
+use etcd_api::status::PlanSummary;
 use etcd_api::{Message, PlanInfo, Problem, ServiceStatus};
-use etcd_conditions::Condition;
 use serde::Serialize;
 
 use crate::stand_in::response;
@@ -37,10 +36,6 @@ pub(super) fn status(change: impl FnOnce(&mut ServiceStatus)) -> String {
     ok(&status)
 }
 
-pub(super) fn status_with_condition(condition: Condition) -> String {
-    status(|status| status.conditions = vec![condition])
-}
-
 /// A plan whose steps are all complete.
 pub(super) fn summary(name: &str, state: &str, operation: &str) -> PlanSummary {
     PlanSummary {
@@ -52,19 +47,6 @@ pub(super) fn summary(name: &str, state: &str, operation: &str) -> PlanSummary {
         operation: Some(operation.to_owned()),
         waiting: None,
     }
-}
-
-pub(super) fn waiting(mut plan: PlanSummary, code: &str, text: &str) -> PlanSummary {
-    plan.complete_steps = 0;
-    plan.waiting = Some(Waiting {
-        code: code.to_owned(),
-        text: text.to_owned(),
-    });
-    plan
-}
-
-pub(super) fn status_with_plan(plan: PlanSummary) -> String {
-    status(|status| status.plans.push(plan))
 }
 
 pub(super) fn plan(state: &str, errors: &[&str], left_undone: &[&str]) -> String {

@@ -1,6 +1,5 @@
 //! The ways in which the work of each waiting command fails.
 
-use etcd_api::PodCommandResult;
 use etcd_api::agents::{AgentCommandResult, MAY_PASS};
 use etcd_api::backups::BackupState::{Complete, Failed, Running};
 use etcd_api::backups::{Backup, BackupContent, BackupVerified};
@@ -10,25 +9,26 @@ use etcd_api::keys::{
 };
 use etcd_api::retained_volumes::VolumeState;
 use etcd_api::state_copy::StateRestore;
-use etcd_api::status::MemberHealth;
-use etcd_conditions::{Code, Condition, Pod};
+use etcd_conditions::{Code, Condition};
 use serde_json::json;
 
 use super::Row;
 use super::replies::{
-    accepted, backup, key_lines, ok, plan, refused, retained_volume, status,
-    status_with_condition, status_with_plan, summary, target_change, waiting,
+    accepted, backup, key_lines, ok, plan, refused, retained_volume, status, summary,
+    target_change,
 };
+use crate::commands::{operation, started};
 use crate::stand_in::response;
 
 const STATUS: &str = "GET /v1/status";
+const OPERATION: &str = "GET /v1/operations/7";
 const STORE_IS_FULL: &str = "the store is full";
 
 pub(super) fn all() -> Vec<Row> {
     let groups = [
-        pods(),
+        operations(),
+        drains(),
         plans(),
-        updates(),
         updates_on_dcos(),
         backups(),
         retained_volumes(),
@@ -39,67 +39,84 @@ pub(super) fn all() -> Vec<Row> {
     groups.into_iter().flatten().collect()
 }
 
-fn of_first_pod(code: Code, cause: &str) -> Condition {
-    Condition::new(code, Pod::try_from("etcd-0".to_owned()).unwrap().0, cause)
-}
-
 fn options_refused() -> Condition {
     Condition::of_service(Code::OptionsRefused, "node.count is too low")
 }
 
-fn pods() -> Vec<Row> {
-    let row = |id: &'static str, arguments: &str, cause, after: &String| {
-        let method = if arguments.contains("--cancel") {
-            "DELETE"
+/// Each command whose `--wait` polls an operation, with each way in which that can end without success.
+fn operations() -> Vec<Row> {
+    let commands = [
+        ("pod restart", "etcd-0", "POST /v1/pod/etcd-0/restart"),
+        ("pod replace", "etcd-0", "POST /v1/pod/etcd-0/replace"),
+        (
+            "pod replace",
+            "etcd-0 --cancel",
+            "DELETE /v1/pod/etcd-0/replace",
+        ),
+        ("pod reset", "etcd-0", "POST /v1/pod/etcd-0/reset"),
+        ("debug pod pause", "etcd-0", "POST /v1/pod/etcd-0/pause"),
+        ("debug pod resume", "etcd-0", "POST /v1/pod/etcd-0/resume"),
+        (
+            "plan start",
+            "rolling-restart",
+            "POST /v1/plans/rolling-restart/start",
+        ),
+        (
+            "plan force-restart",
+            "deploy",
+            "POST /v1/plans/deploy/restart",
+        ),
+        ("update force-restart", "", "POST /v1/plans/update/restart"),
+        ("defragment", "", "POST /v1/plans/maintenance/start"),
+        ("reseed", "etcd-0 --yes", "POST /v1/plans/restore/start"),
+        ("restore", "b1 --yes", "POST /v1/plans/restore/start"),
+        ("uninstall", "etcd --yes", "POST /v1/uninstall"),
+        (
+            "update start",
+            "--set node.count=5",
+            "PUT /v1/configurations/target",
+        ),
+        ("update cancel", "", "PUT /v1/configurations/target"),
+        ("operation show", "7", "GET /unused"),
+    ];
+    let cause = "it has ended so";
+    let mut ends: Vec<(String, &str)> = ["failed", "cancelled", "superseded"]
+        .map(|state| (operation(state, &format!(r#", "cause": "{cause}""#)), cause))
+        .into();
+    // The scheduler was killed, and its state was lost.
+    ends.push((
+        refused("404 Not Found", "not_found", "There is no operation 7"),
+        "no operation 7",
+    ));
+    let mut rows = Vec::new();
+    for (command, arguments, route) in commands {
+        let reply = if route.starts_with("PUT") {
+            target_change()
         } else {
-            "POST"
+            accepted()
         };
-        let route = format!("{method} /v1/pod/etcd-0/{}", id.trim_start_matches("pod "));
-        let result = PodCommandResult {
-            pod: "etcd-0".to_owned(),
-            tasks: Vec::new(),
-            message: None,
-        };
-        Row::new(id, arguments, cause)
-            .on(&route, [ok(&result)])
-            .on(STATUS, [status(|_| {}), after.clone()])
-            .on("GET /v1/plans/recovery", [plan("COMPLETE", &[], &[])])
-    };
-    let unchanged = status(|_| {});
-    let given_up =
-        status_with_condition(of_first_pod(Code::NotReplaced, "no agent has capacity"));
-    let cancelled = status(|status| {
-        status.pods[0].member = Some(MemberHealth {
-            replacement_cancelled_by: Some("alice".to_owned()),
-            ..MemberHealth::default()
-        });
-    });
-    let replaced = status(|status| status.pods[0].member_id = Some("b0".to_owned()));
-    let restored = status(|status| {
-        status.pods[0].member_id = Some("b0".to_owned());
-        status.cluster.cluster_id = Some("c1".to_owned());
-    });
+        for (end, cause) in &ends {
+            let row = Row::new(command, &format!("{arguments} --wait"), cause)
+                .on("GET /v1/backups/b1", [ok(&backup(Complete, None))])
+                .on("GET /v1/diagnostic", [ok(&Diagnostic::default())])
+                .on(STATUS, [status(|_| {})])
+                .on(route, [started(&reply)])
+                .on(OPERATION, [operation("running", ""), end.clone()]);
+            rows.push(row);
+        }
+    }
+    rows
+}
+
+fn drains() -> Vec<Row> {
     let draining = AgentCommandResult {
         host: "h".to_owned(),
         message: "etcd-0 moves".to_owned(),
     };
-    let wait = "etcd-0 --wait";
     vec![
-        row("pod restart", wait, "etcd-0 was not restarted", &unchanged),
-        row("pod replace", wait, "no agent has capacity", &given_up),
-        row("pod replace", wait, "was cancelled by alice", &cancelled),
-        row("pod replace", wait, "etcd-0 was not replaced", &unchanged),
-        row("pod replace", wait, "the cluster was restored", &restored),
-        row("pod reset", wait, "was cancelled by alice", &cancelled),
-        row(
-            "pod replace",
-            "etcd-0 --cancel --wait",
-            "has another member already",
-            &replaced,
-        ),
         Row::new("agent drain", "h --wait", "etcd-0 is paused there")
             .on("POST /v1/agents/h/drain", [ok(&draining)])
-            .on(STATUS, [unchanged])
+            .on(STATUS, [status(|_| {})])
             .on(
                 "GET /v1/agents/h/may-delete",
                 [
@@ -110,7 +127,6 @@ fn pods() -> Vec<Row> {
     ]
 }
 
-/// `defragment`, `reseed` and `uninstall` are followed in this way too.
 fn plans() -> Vec<Row> {
     let row = |name: &str, cause, end: String| {
         Row::new("plan watch", name, cause).on(
@@ -126,51 +142,6 @@ fn plans() -> Vec<Row> {
             "deploy",
             "Plan deploy not found",
             refused("404 Not Found", "not_found", "Plan deploy not found"),
-        ),
-    ]
-}
-
-fn updates() -> Vec<Row> {
-    let row = |id, arguments: &str, cause, state, end: String| {
-        Row::new(id, arguments, cause)
-            .on("PUT /v1/configurations/target", [target_change()])
-            .on(STATUS, [status_with_plan(summary("update", state, "new"))])
-            .on("GET /v1/plans/update", [end])
-    };
-    let start = "--set node.count=5 --wait";
-    let (failed, forced) = (
-        "the update failed on etcd-0",
-        "etcd-0 runs with older options",
-    );
-    vec![
-        row(
-            "update start",
-            start,
-            failed,
-            "ERROR",
-            plan("ERROR", &[failed], &[]),
-        ),
-        row(
-            "update start",
-            start,
-            forced,
-            "COMPLETE",
-            plan("COMPLETE", &[], &[forced]),
-        ),
-        // All steps are complete, but the scheduler does not call the plan so.
-        row(
-            "update start",
-            &format!("{start} --timeout 5"),
-            "plan update is not complete",
-            "IN_PROGRESS",
-            plan("IN_PROGRESS", &[], &[]),
-        ),
-        row(
-            "update cancel",
-            "--wait",
-            failed,
-            "ERROR",
-            plan("ERROR", &[failed], &[]),
         ),
     ]
 }
@@ -196,6 +167,10 @@ fn updates_on_dcos() -> Vec<Row> {
             "POST /cosmos/service/describe",
             [ok(&json!({"package": {"version": "1"}}))],
         )
+        .on(
+            "POST /v1/configurations/new/announcement",
+            [operation("succeeded", "")],
+        )
         .on("POST /cosmos/service/update", [ok(&json!({}))])
         .on(
             "GET /v1/configurations/target/options",
@@ -203,7 +178,6 @@ fn updates_on_dcos() -> Vec<Row> {
         )
         .on("PUT /v1/configurations/target", [target_change()])
         .on(STATUS, [after])
-        .on("GET /v1/plans/update", [plan("COMPLETE", &[], &[])])
     };
     let refusal = "node.count is too low";
     vec![
@@ -315,66 +289,27 @@ fn reads() -> Vec<Row> {
     ]
 }
 
+/// Without `--wait`, the command stays until the members stop.
 fn restores() -> Vec<Row> {
-    let row = |arguments, cause, after: &[String], plans: &[String]| {
-        let before = status_with_plan(summary("restore", "COMPLETE", "1"));
-        Row::new("restore", arguments, cause)
+    let preparing = operation("running", r#", "progress": {"stage": "preparing"}"#);
+    let row = |state, cause| {
+        Row::new("restore", "b1 --yes", cause)
             .on("GET /v1/backups/b1", [ok(&backup(Complete, None))])
             .on("GET /v1/diagnostic", [ok(&Diagnostic::default())])
-            .on("POST /v1/plans/restore/start", [accepted()])
-            .on(STATUS, [&[before], after].concat())
-            .on("GET /v1/plans/restore", plans)
+            .on("POST /v1/plans/restore/start", [started(&accepted())])
+            .on(STATUS, [status(|_| {})])
+            .on(
+                OPERATION,
+                [
+                    preparing.clone(),
+                    operation(state, &format!(r#", "cause": "{cause}""#)),
+                ],
+            )
     };
-    let ended = |state, number| [status_with_plan(summary("restore", state, number))];
-    let stopped = [status_with_plan(waiting(
-        summary("restore", "WAITING", "2"),
-        "not_started",
-        "",
-    ))];
-    let joining = status(|status| {
-        status.cluster.cluster_id = Some("c1".to_owned());
-        status.plans.push(waiting(
-            summary("restore", "IN_PROGRESS", "2"),
-            "starting",
-            "",
-        ));
-    });
-    let after_joining = |state, number| {
-        let [end] = ended(state, number);
-        [joining.clone(), joining.clone(), end]
-    };
-    let (damaged, unknown, same_cluster) = (
-        "b1 is damaged",
-        "no record of this restore",
-        "nothing was restored",
-    );
-    let complete = [plan("COMPLETE", &[], &[])];
-    let failed = [plan("ERROR", &[damaged], &[])];
-    let (start, wait) = ("b1 --yes", "b1 --yes --wait");
     vec![
-        row(start, damaged, &ended("ERROR", "2"), &failed),
-        row(start, "was stopped", &stopped, &complete),
-        row(start, unknown, &ended("COMPLETE", "1"), &complete),
-        row(start, same_cluster, &ended("COMPLETE", "2"), &complete),
-        row(
-            wait,
-            damaged,
-            &after_joining("ERROR", "2"),
-            &[plan("IN_PROGRESS", &[], &[]), failed[0].clone()],
-        ),
-        row(
-            wait,
-            "a later restore",
-            &after_joining("COMPLETE", "3"),
-            &complete,
-        ),
-        row(wait, unknown, &after_joining("COMPLETE", "1"), &complete),
-        row(
-            wait,
-            same_cluster,
-            &after_joining("COMPLETE", "2"),
-            &complete,
-        ),
+        row("failed", "b1 is damaged"),
+        row("cancelled", "was stopped"),
+        row("superseded", "a later restore"),
     ]
 }
 

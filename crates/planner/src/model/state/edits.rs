@@ -55,7 +55,14 @@ impl PersistedState {
         let overrides = &mut self.overrides;
         let approved = overrides.update_approved.as_mut();
         let approved = approved.into_iter().chain(overrides.tls_approved.as_mut());
-        for target in failed.chain(snapshot).chain(approved) {
+        let updates =
+            self.operations
+                .iter_mut()
+                .flat_map(|operation| match &mut operation.goal {
+                    Goal::Update(update) => vec![&mut update.from, &mut update.to],
+                    _ => Vec::new(),
+                });
+        for target in failed.chain(snapshot).chain(approved).chain(updates) {
             if *target == from {
                 target.clone_from(to);
             }
@@ -77,12 +84,17 @@ impl PersistedState {
         state
     }
 
-    /// Takes over the state of a service that was found. The target and the CAs stay those of this scheduler.
+    pub(crate) fn operations_mut(&mut self) -> &mut Operations {
+        &mut self.operations
+    }
+
+    /// Takes over the state of a service that was found. The target, the CAs and the operations stay those of this scheduler.
     pub(crate) fn adopt(&mut self, found: PersistedState) {
         let own = std::mem::replace(self, found);
         self.target = own.target;
         self.previous_targets = own.previous_targets;
         self.authority = own.authority;
+        self.operations = own.operations;
     }
 
     /// See [`PersistedState::may_adopt_minority`].

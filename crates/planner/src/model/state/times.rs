@@ -59,6 +59,10 @@ impl PersistedState {
         for replaced in &mut self.replaced {
             of_failures(&mut replaced.failures, visit);
         }
+        for operation in self.operations.iter_mut() {
+            let ended_at = operation.end.as_mut().map(|(at, _)| at);
+            past([Some(&mut operation.started_at), ended_at], visit);
+        }
         of_maintenance(&mut self.maintenance, visit);
         of_cluster(&mut self.cluster, visit);
         past(

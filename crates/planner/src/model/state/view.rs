@@ -120,6 +120,11 @@ impl PersistedState {
         &self.unmanaged
     }
 
+    /// The changes that operators have asked for.
+    pub fn operations(&self) -> &Operations {
+        &self.operations
+    }
+
     pub(crate) fn unmanaged_voters(&self) -> impl Iterator<Item = &UnmanagedMember> {
         self.unmanaged.iter().filter(|member| member.is_voter)
     }

@@ -510,6 +510,7 @@ impl World {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }
@@ -528,6 +529,7 @@ impl World {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }
@@ -552,6 +554,7 @@ impl World {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }
@@ -600,6 +603,7 @@ impl World {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }
@@ -645,6 +649,7 @@ impl World {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }
@@ -662,6 +667,7 @@ impl World {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }

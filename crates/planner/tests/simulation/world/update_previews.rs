@@ -109,6 +109,7 @@ impl World {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }

@@ -109,7 +109,22 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
             }
         }
         let model = start(&store, &json!({})).unwrap().model;
-        assert_eq!(model.state, expected.state, "after {writes} writes");
+        // The update's operation has the time of its start.
+        let without_times = |state: &etcd_planner::PersistedState| {
+            let mut stored = json!(state);
+            stored["operations"] = state
+                .operations()
+                .all()
+                .iter()
+                .map(|operation| json!(operation.goal))
+                .collect();
+            stored
+        };
+        assert_eq!(
+            without_times(&model.state),
+            without_times(&expected.state),
+            "after {writes} writes"
+        );
         assert_eq!(model.target, expected.target, "after {writes} writes");
         let entries = entries(&store);
         for key in ["partial-restore", "secret-digests", "start-options"] {

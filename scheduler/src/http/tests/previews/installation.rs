@@ -193,7 +193,7 @@ impl Installation {
                 let (event, _) =
                     order.command.judge(&world.model, "alice".into()).unwrap();
                 world.model.apply(event, world.now);
-                order.reply.send(Ok(None)).unwrap();
+                order.reply.send(Ok(Default::default())).unwrap();
             }
         };
         tokio::select! {

@@ -155,6 +155,7 @@ impl Scenario {
             Command::ChangeTarget {
                 id,
                 target,
+                options: Default::default(),
                 previous: Default::default(),
                 from: None,
             }

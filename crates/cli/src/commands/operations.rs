@@ -1,0 +1,241 @@
+//! `operation`, and `--wait`, which polls the operation that its command has started.
+
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use etcd_api::ServiceStatus;
+use etcd_api::operations::{
+    Operation, OperationProgress, OperationStage, OperationState,
+};
+use etcd_api::requests::operations::{GetOperation, ListOperations};
+
+use super::Context;
+use super::wait::{self, Look, Waiting};
+use crate::arguments::flags::Wait;
+use crate::client::request::status_request;
+use crate::client::{Answer, Client};
+use crate::failure::Failure;
+use crate::output::progress::{Progress, Row};
+use crate::output::table::{self, Cell};
+use crate::output::{Paint, Tone, one_line, phases, utc};
+
+/// The first probes, a member's start and an election take less.
+const SERVES_WITHIN: Duration = Duration::from_secs(30);
+
+/// The limit for the first deployment.
+const DEPLOYED_WITHIN: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum OperationCommand {
+    List(ListOperations),
+    Show {
+        #[command(flatten)]
+        request: GetOperation,
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+pub(super) async fn run(
+    command: OperationCommand,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    let paint = context.output.paint;
+    match command {
+        OperationCommand::List(request) => {
+            context.show(&request, |all| format(&all, paint)).await
+        }
+        OperationCommand::Show { request, wait } => {
+            if wait.is_set {
+                until_succeeded(&context.client()?, &request.id, &context.waiting(""))
+                    .await?;
+            }
+            context.show(&request, |one| format(&[one], paint)).await
+        }
+    }
+}
+
+/// Causes and waiting reasons are too long for a cell, and follow the table.
+fn format(operations: &[Operation], paint: Paint) -> String {
+    if operations.is_empty() {
+        return "No change has been asked for yet.".to_owned();
+    }
+    let row = |operation: &Operation| {
+        [
+            Cell::plain(&operation.id),
+            Cell::plain(utc::text(operation.started_at_ms)),
+            Cell::plain(&operation.author),
+            state_cell(operation.state),
+            Cell::plain(&operation.request),
+        ]
+    };
+    let heads = ["ID", "STARTED", "AUTHOR", "STATE", "REQUEST"];
+    let mut text = table::drawn(heads, operations.iter().map(row), paint);
+    for operation in operations {
+        let waiting = operation
+            .progress
+            .as_ref()
+            .and_then(|progress| progress.waiting.as_ref());
+        if let Some(detail) = operation.cause.as_ref().or(waiting) {
+            text += &format!("\n{}: {}", operation.id, one_line(detail));
+        }
+    }
+    text
+}
+
+fn state_cell(state: OperationState) -> Cell {
+    match state {
+        OperationState::Failed => Cell::toned(Tone::Bad, state.as_str()),
+        _ => Cell::plain(state.as_str()),
+    }
+}
+
+/// With `--wait`, stays until the operation of an accepted command has succeeded.
+pub(super) async fn wait_if(
+    wait: Wait,
+    answer: &Answer,
+    plan: &str,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    if !wait.is_set {
+        return Ok(());
+    }
+    until_succeeded(
+        &context.client()?,
+        answer.operation_id()?,
+        &context.waiting(plan),
+    )
+    .await
+}
+
+/// # Errors
+///
+/// When the operation has another result, pauses for an operator, the time is over, or the scheduler stays away.
+pub(super) async fn until_succeeded(
+    client: &Client,
+    id: &str,
+    waiting: &Waiting,
+) -> Result<(), Failure> {
+    let client = &client.for_polling();
+    let mut stage = (OperationStage::Working, Instant::now());
+    let late = late(id, &waiting.plan);
+    wait::until(waiting, &late, async || {
+        let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
+        let progress = match progress(operation) {
+            Ok(Some(progress)) => progress,
+            Ok(None) => return Ok(Look::Done(())),
+            Err(failure) => return Ok(Look::Failed(failure)),
+        };
+        if stage.0 != progress.stage {
+            stage = (progress.stage, Instant::now());
+        }
+        let status: ServiceStatus = client.read(&status_request()).await?;
+        let limit = match progress.stage {
+            OperationStage::AwaitingClients => {
+                return Ok(Look::Failed(Failure::Paused(progress.waiting.unwrap_or_default())));
+            }
+            OperationStage::AwaitingQuorum => SERVES_WITHIN,
+            OperationStage::Deploying => DEPLOYED_WITHIN,
+            OperationStage::Working | OperationStage::Preparing => Duration::MAX,
+        };
+        if waiting.at_most.is_none() && stage.1.elapsed() >= limit {
+            return Ok(Look::Failed(Failure::GaveUp(format!(
+                "the options are accepted, but the members do not serve after {} s; see `status`. {}",
+                limit.as_secs(),
+                one_line(&status.headline())
+            ))));
+        }
+        Ok(Look::Waits(rows(&status, &progress)))
+    })
+    .await?;
+    if !waiting.json {
+        // The operation has succeeded, whether or not the status can be read.
+        let status = client.read(&status_request()).await.ok();
+        eprintln!("{}", conclusion(id, &waiting.plan, status.as_ref()));
+    }
+    Ok(())
+}
+
+/// Stays while a restore checks and stages its data. If that fails, nothing has changed.
+pub(super) async fn until_members_stop(
+    client: &Client,
+    id: &str,
+    waiting: &Waiting,
+) -> Result<(), Failure> {
+    let client = &client.for_polling();
+    // A large backup takes long to stage, and `--timeout` limits only `--wait`.
+    let mut display = Progress::new(waiting.json, waiting.verbose);
+    wait::look_again(&mut display, async || {
+        let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
+        Ok(match progress(operation) {
+            Ok(Some(progress)) if progress.stage == OperationStage::Preparing => {
+                Look::Waits(phases::rows(
+                    &client.read(&status_request()).await?,
+                    &waiting.plan,
+                ))
+            }
+            Ok(_) => Look::Done(()),
+            Err(Failure::PlanHasErrors(errors)) => {
+                Look::Failed(Failure::NotRestored(errors.join("; ")))
+            }
+            Err(failure) => Look::Failed(failure),
+        })
+    })
+    .await
+}
+
+/// `None` once the operation has succeeded.
+fn progress(operation: Operation) -> Result<Option<OperationProgress>, Failure> {
+    let (id, state) = (operation.id, operation.state);
+    let cause = operation
+        .cause
+        .unwrap_or_else(|| format!("operation {id} is {}", state.as_str()));
+    match state {
+        OperationState::Running => Ok(Some(operation.progress.unwrap_or_default())),
+        OperationState::Succeeded => Ok(None),
+        OperationState::Failed if operation.plan_has_errors => {
+            Err(Failure::PlanHasErrors(vec![cause]))
+        }
+        OperationState::Failed
+        | OperationState::Cancelled
+        | OperationState::Superseded => Err(Failure::NotDone(cause)),
+    }
+}
+
+fn rows(status: &ServiceStatus, progress: &OperationProgress) -> Vec<Row> {
+    let mut rows = phases::rows(status, progress.plan.as_deref().unwrap_or_default());
+    if matches!(
+        progress.stage,
+        OperationStage::Deploying | OperationStage::AwaitingQuorum
+    ) {
+        rows.push(Row::working(
+            "cluster",
+            "waiting for the members to serve",
+            &status.headline(),
+        ));
+    }
+    rows
+}
+
+/// What is left if the wait ends early.
+fn late(id: &str, plan: &str) -> String {
+    match plan {
+        "" => format!("operation {id} continues"),
+        _ => format!(
+            "plan {plan} is not complete, and continues. See the progress with `plan watch {plan}`, or the result with `operation show {id}`"
+        ),
+    }
+}
+
+/// Other pods may stay in the plan for much longer than the operation.
+fn conclusion(id: &str, plan: &str, status: Option<&ServiceStatus>) -> String {
+    let mut plans = status.iter().flat_map(|status| &status.plans);
+    let headline = status
+        .map(|status| one_line(&status.headline()))
+        .unwrap_or_default();
+    if plans.any(|summary| summary.name == plan && !summary.has_work()) {
+        format!("Plan {plan} is complete. {headline}")
+    } else {
+        format!("Operation {id} has succeeded. {headline}")
+    }
+}

@@ -1,0 +1,116 @@
+//! `update start --wait`: finds the operation that rolls out the accepted options.
+
+use std::time::Instant;
+
+use etcd_api::ServiceStatus;
+use etcd_api::requests::operations::AwaitTarget;
+use etcd_conditions::Code;
+
+use crate::client::Client;
+use crate::client::request::status_request;
+use crate::commands::deployment::{Restart, in_one_line};
+use crate::commands::wait::{self, AWAY_FOR, Look, Waiting};
+use crate::commands::{operations, watch};
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::output::progress::Row;
+
+/// Who has accepted the options.
+pub(crate) enum Accepted {
+    /// The scheduler, as this operation.
+    ByScheduler(String),
+    /// The scheduler has them already. Their rollout may still run.
+    Unchanged,
+    /// The scheduler validates them only at its next start.
+    ByCosmos {
+        /// Set if DC/OS restarts the scheduler. The answers of the old one do not count.
+        restart: Option<Restart>,
+        /// The target that has to change, if the preview has shown changes.
+        old_target_id: Option<String>,
+    },
+}
+
+pub(super) async fn wait(
+    client: &Client,
+    mut accepted: Accepted,
+    waiting: &Waiting,
+    output: &Output,
+) -> Result<(), Failure> {
+    let (polling, started) = (client.for_polling(), Instant::now());
+    let late = "the scheduler has not received the options yet. See the progress with `plan watch update`";
+    let id = wait::until(waiting, late, async || {
+        match &mut accepted {
+            Accepted::ByScheduler(id) => return Ok(Look::Done(id.clone())),
+            Accepted::Unchanged => {}
+            Accepted::ByCosmos {
+                restart,
+                old_target_id,
+            } => {
+                if let Some(look) =
+                    undelivered(&polling, restart, old_target_id.as_deref(), started)
+                        .await?
+                {
+                    return Ok(look);
+                }
+            }
+        }
+        Ok(Look::Done(polling.call(&AwaitTarget {}).await?.id))
+    });
+    let id = match id.await {
+        // `--package-version` is the one update that is sent to 1.7.0, which has no operations.
+        Err(Failure::SchedulerTooOld { .. }) => {
+            return watch::plan(client, &waiting.plan, waiting.at_most, output).await;
+        }
+        id => id?,
+    };
+    let rest = Waiting {
+        plan: waiting.plan.clone(),
+        at_most: waiting.at_most.map(|limit| {
+            limit.saturating_sub(std::time::Duration::from_secs(
+                started.elapsed().as_secs(),
+            ))
+        }),
+        ..*waiting
+    };
+    operations::until_succeeded(client, &id, &rest).await
+}
+
+/// `None` once a scheduler runs with the options that Cosmos has accepted.
+async fn undelivered(
+    client: &Client,
+    restart: &mut Option<Restart>,
+    old_target_id: Option<&str>,
+    started: Instant,
+) -> Result<Option<Look<String>>, Failure> {
+    let is_late = started.elapsed() > AWAY_FOR;
+    if let Some(awaited) = *restart
+        && let Some(why) = awaited.pending(client).await
+    {
+        return Ok(Some(if is_late {
+            Look::Failed(Failure::GaveUp(why))
+        } else {
+            Look::Waits(vec![Row::scheduler_away(&in_one_line(&why))])
+        }));
+    }
+    *restart = None;
+    let status: ServiceStatus = client.read(&status_request()).await?;
+    if let Some(refusal) = status
+        .conditions
+        .iter()
+        .find(|condition| condition.code == Code::OptionsRefused)
+    {
+        return Ok(Some(Look::Failed(Failure::NotDone(refusal.to_string()))));
+    }
+    // A scheduler that has just started shows no plan.
+    let plan = status.plans.iter().find(|plan| plan.name == "update");
+    let target_id = plan.and_then(|plan| plan.operation.as_deref());
+    if target_id.is_some() && target_id != old_target_id {
+        return Ok(None);
+    }
+    let why = "the scheduler still runs with the previous options. See `status`";
+    Ok(Some(if is_late {
+        Look::Failed(Failure::NotDone(why.to_owned()))
+    } else {
+        Look::Waits(vec![Row::scheduler_away(why)])
+    }))
+}

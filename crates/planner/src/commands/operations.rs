@@ -1,0 +1,295 @@
+//! Gives each accepted command an operation, and each operation its result.
+//!
+//! A command that cancels or supersedes an operation ends it in the same write. All other results follow from the
+//! state and the members' health, so a scheduler that takes over reaches the same ones.
+
+mod goals;
+
+use etcd_launch::SlotName;
+pub use goals::{Progress, Stage, progress};
+
+use crate::model::Model;
+use crate::model::command::Command;
+use crate::model::overrides::PlanName;
+use crate::model::plan_command::PlanVerb;
+use crate::model::state::{
+    Goal, Operation, OperationId, OperationResult, PersistedState, PodGoal, TargetId,
+    UpdateGoal,
+};
+use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
+
+/// Records the operation of a command that has been applied to `state`. `before` is the state that it has met.
+pub(crate) fn start(
+    state: &mut PersistedState,
+    before: &PersistedState,
+    command: &Command,
+    author: &str,
+    now: Timestamp,
+) {
+    let goal = goal_of(command, before, state);
+    let id = state.operations().next_id(now);
+    let is_restore_withdrawn = state.restore().is_none();
+    for earlier in state.operations_mut().running_mut() {
+        let result = match (command, &mut earlier.goal) {
+            (
+                Command::TellPlan {
+                    verb: PlanVerb::Stop,
+                    part,
+                },
+                Goal::Restore { stopped_by, .. },
+            ) if part.plan == PlanName::Restore => {
+                // A rollback takes time, and the operation lasts until it has ended.
+                *stopped_by = Some(author.to_owned());
+                is_restore_withdrawn.then(|| stopped(PlanName::Restore, author))
+            }
+            _ => interruption(earlier, command, &goal, author, id),
+        };
+        if let Some(result) = result {
+            earlier.finish(result, now);
+        }
+    }
+    state
+        .operations_mut()
+        .add(command.to_string(), author.to_owned(), goal, now);
+}
+
+fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -> Goal {
+    let member = |name: SlotName| before.slots().get(name)?.membership().member_id();
+    let replace = |pod: SlotName| PodGoal::Replace {
+        old_member: member(pod),
+        cluster: before.cluster().id(),
+        host: after
+            .slots()
+            .get(pod)
+            .and_then(|slot| slot.destination().cloned()),
+    };
+    let restart = |pod: SlotName, is_forced| {
+        let launch = before.slots().get(pod).and_then(|slot| slot.launch());
+        let old_task = launch.map(|launch| launch.task_id.clone());
+        PodGoal::Restart {
+            old_task,
+            is_forced,
+        }
+    };
+    let update = |options| {
+        let (from, to) = (before.target().clone(), after.target().clone());
+        Goal::Update(UpdateGoal { from, to, options })
+    };
+    match command {
+        Command::RestartPod { pod } => Goal::Pod(*pod, restart(*pod, false)),
+        Command::ForceRestartPod { pod } => Goal::Pod(*pod, restart(*pod, true)),
+        Command::ReplacePod { pod, .. } | Command::ReplacePodOn { pod, .. } => {
+            Goal::Pod(*pod, replace(*pod))
+        }
+        Command::CancelReplace { pod } => {
+            let kept = member(pod.leaving()).or(member(*pod));
+            Goal::Pod(pod.current(), PodGoal::Keep(kept))
+        }
+        Command::PausePod { pod } => Goal::Pod(*pod, PodGoal::Pause),
+        Command::ResumePod { pod } => Goal::Pod(*pod, PodGoal::Resume),
+        Command::DrainAgent { host } => Goal::Drain(host.clone()),
+        Command::Maintain { .. } => Goal::Plan(PlanName::Maintenance),
+        Command::TellPlan {
+            verb: PlanVerb::Start | PlanVerb::Restart,
+            part,
+        } => Goal::Plan(part.plan),
+        Command::Restore { .. } | Command::Reseed { .. } => Goal::Restore {
+            number: before.cluster().restores() + 1,
+            stopped_by: None,
+        },
+        Command::ChangeTarget { options, .. } => update(options.clone()),
+        Command::AwaitTarget => update(Default::default()),
+        Command::AnnounceTarget(target) => Goal::Announcement(target.clone()),
+        Command::Uninstall { .. } => Goal::Uninstall,
+        Command::TellPlan { .. }
+        | Command::AgentGone { .. }
+        | Command::DiscardKeptData
+        | Command::DiscardVolumes { .. }
+        | Command::MayDeleteHost { .. }
+        | Command::FreeReservation { .. } => Goal::Stored,
+    }
+}
+
+/// How a new command, which becomes the operation `id`, ends one that still runs.
+fn interruption(
+    earlier: &Operation,
+    command: &Command,
+    goal: &Goal,
+    author: &str,
+    id: OperationId,
+) -> Option<OperationResult> {
+    let by = author.to_owned();
+    let superseded = |cause: String| Some(OperationResult::Superseded { by: id, cause });
+    if let Command::TellPlan { verb, part } = command {
+        return match (verb, &earlier.goal) {
+            (PlanVerb::Stop, Goal::Plan(plan)) if *plan == part.plan => {
+                Some(stopped(*plan, author))
+            }
+            (PlanVerb::ForceComplete, Goal::Pod(pod, _))
+                if part.plan == PlanName::Recovery =>
+            {
+                let is_covered = part
+                    .phase
+                    .as_ref()
+                    .is_none_or(|phase| phase.0 == pod.to_string());
+                let cause =
+                    format!("{author} has forced the recovery step of {pod} to complete");
+                is_covered.then_some(OperationResult::Cancelled { by, cause })
+            }
+            _ => None,
+        };
+    }
+    match (&earlier.goal, goal) {
+        (Goal::Uninstall | Goal::Job, _) => None,
+        (_, Goal::Uninstall) => superseded("the service is being uninstalled".to_owned()),
+        (Goal::Restore { .. }, Goal::Restore { .. }) => {
+            superseded("a later restore has replaced this one".to_owned())
+        }
+        (Goal::Update(earlier), Goal::Update(later)) => {
+            interrupted_update(earlier, later, author, id)
+        }
+        (Goal::Pod(pod, earlier), Goal::Pod(other, later)) if pod == other => {
+            match (earlier, later) {
+                (PodGoal::Replace { .. }, PodGoal::Keep(_)) => {
+                    let cause = format!(
+                        "the replacement of {pod} was cancelled by {by}. The old member stays"
+                    );
+                    Some(OperationResult::Cancelled { by, cause })
+                }
+                (PodGoal::Keep(_), PodGoal::Replace { .. }) => {
+                    superseded(format!("{pod} is being replaced after all"))
+                }
+                (PodGoal::Pause, PodGoal::Resume) => {
+                    superseded(format!("{pod} was resumed"))
+                }
+                (PodGoal::Resume, PodGoal::Pause) => {
+                    superseded(format!("{pod} was paused again"))
+                }
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+/// A later update that keeps the changes of an earlier one rolls out both.
+fn interrupted_update(
+    earlier: &UpdateGoal,
+    later: &UpdateGoal,
+    author: &str,
+    id: OperationId,
+) -> Option<OperationResult> {
+    if later.to == earlier.from && earlier.from != earlier.to && later.from != later.to {
+        return Some(OperationResult::Cancelled {
+            by: author.to_owned(),
+            cause: format!(
+                "a later update by {author} has brought back the previous options"
+            ),
+        });
+    }
+    let option = earlier.options.intersection(&later.options).next()?;
+    let cause = format!("a later update has set {option} to another value");
+    Some(OperationResult::Superseded { by: id, cause })
+}
+
+fn stopped(plan: PlanName, author: &str) -> OperationResult {
+    OperationResult::Cancelled {
+        by: author.to_owned(),
+        cause: format!("plan {plan} was stopped by {author} before it was complete"),
+    }
+}
+
+/// Records a change that is no [`Command`].
+pub fn add(model: &mut Model, request: String, author: &str, goal: Goal) -> OperationId {
+    let now = model.clock;
+    let operations = model.state.operations_mut();
+    let id = operations.next_id(now);
+    operations.add(request, author.to_owned(), goal, now);
+    id
+}
+
+/// Records the result that a controller reports of its [`Goal::Job`].
+pub fn finish_job(model: &mut Model, id: OperationId, result: Result<(), String>) {
+    let result =
+        result.map_or_else(OperationResult::Failed, |()| OperationResult::Succeeded);
+    let now = model.clock;
+    model.state.operations_mut().finish(id, result, now);
+}
+
+/// Records what a scheduler finds at its start: options that differ from those of `before`, and jobs that have ended
+/// with its predecessor. `source` is the author of those options, unless an operator has announced them.
+pub fn record_start(
+    state: &mut PersistedState,
+    update: Option<UpdateGoal>,
+    source: &str,
+    now: Timestamp,
+) {
+    let announcer = update
+        .as_ref()
+        .and_then(|update| announcer(state, &update.to));
+    let author = &announcer.unwrap_or(source).to_owned();
+    let id = state.operations().next_id(now);
+    for earlier in state.operations_mut().running_mut() {
+        let result = match (&earlier.goal, &update) {
+            (Goal::Job, _) => Some(OperationResult::Failed(
+                "a restart of the scheduler has interrupted it".to_owned(),
+            )),
+            (Goal::Update(earlier), Some(later)) => {
+                interrupted_update(earlier, later, author, id)
+            }
+            _ => None,
+        };
+        if let Some(result) = result {
+            earlier.finish(result, now);
+        }
+    }
+    if let Some(update) = update {
+        let request = "change options".to_owned();
+        state
+            .operations_mut()
+            .add(request, author.clone(), Goal::Update(update), now);
+    }
+}
+
+/// Who has announced this target since the last change of options.
+fn announcer<'s>(state: &'s PersistedState, target: &TargetId) -> Option<&'s str> {
+    let newest_first = state.operations().all().iter().rev();
+    let mut since_update =
+        newest_first.take_while(|operation| operation.update().is_none());
+    let announcement = since_update
+        .find(|operation| operation.goal == Goal::Announcement(target.clone()))?;
+    Some(&announcement.author)
+}
+
+/// Ends the operations that have a result. A pass that changes anything else leaves that to the next one, so that no
+/// result rests on the middle of a transition.
+pub(crate) fn settle(draft: &mut Draft<'_>) {
+    let (model, now) = (draft.model, draft.now());
+    let mut running = model.state.operations().running().peekable();
+    if running.peek().is_none() || draft.state != model.state {
+        return;
+    }
+    for operation in running {
+        if let Some(result) = goals::result(model, operation) {
+            draft
+                .state
+                .operations_mut()
+                .finish(operation.id, result, now);
+        }
+    }
+}
+
+/// Who has cancelled the pod's last replacement.
+pub fn replacement_cancelled_by(model: &Model, pod: SlotName) -> Option<&str> {
+    for operation in model.state.operations().all().iter().rev() {
+        match &operation.goal {
+            Goal::Pod(other, PodGoal::Keep(_)) if *other == pod => {
+                return Some(&operation.author);
+            }
+            Goal::Pod(other, PodGoal::Replace { .. }) if *other == pod => return None,
+            _ => {}
+        }
+    }
+    None
+}

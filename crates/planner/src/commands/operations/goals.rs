@@ -1,0 +1,400 @@
+//! Whether an operation has reached its goal, cannot reach it any more, or still runs.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use etcd_conditions::Code;
+use etcd_launch::{ClusterId, MemberId, SlotName};
+
+use crate::changes::agents::{self, HostNeeded};
+use crate::changes::decommission;
+use crate::changes::volumes::save::{self, VolumeState};
+use crate::health::assess;
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::offer::Hostname;
+use crate::model::overrides::PlanName;
+use crate::model::state::OperationResult::{self, Failed, PlanFailed, Succeeded};
+use crate::model::state::{Goal, Operation, PodGoal, Slot};
+use crate::view::plans::{self, PlanView, Status};
+use crate::words::WaitingReason;
+
+/// How far an operation is that still runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// What kind of wait it is in.
+    pub stage: Stage,
+    /// The plan that shows its steps.
+    pub plan: Option<PlanName>,
+    /// What it waits for, if the plan does not say so.
+    pub reason: Option<String>,
+}
+
+/// The waits that a client treats differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The scheduler is at work, or waits as the plan says.
+    Working,
+    /// A restore has stopped no member yet.
+    Preparing,
+    /// A switch of TLS has paused until an operator says that the clients are ready.
+    AwaitingClients,
+    /// The options are accepted, and the cluster has not formed yet.
+    Deploying,
+    /// The options are rolled out, and no member serves.
+    AwaitingQuorum,
+}
+
+/// The result, or the progress.
+type Evaluation = ControlFlow<OperationResult, Progress>;
+
+pub(super) fn result(
+    model: &Assessment<'_>,
+    operation: &Operation,
+) -> Option<OperationResult> {
+    evaluate(model, operation).break_value()
+}
+
+/// The progress of an operation that has no stored result yet.
+pub fn progress(model: &Model, operation: &Operation) -> Progress {
+    let evaluation = evaluate(&assess(model), operation);
+    // Its result is about to be stored. Until then, nobody may conclude that a restore has stopped the members.
+    let stage = match operation.goal {
+        Goal::Restore { .. } => Stage::Preparing,
+        _ => Stage::Working,
+    };
+    evaluation
+        .continue_value()
+        .unwrap_or(Progress { stage, ..WORKING })
+}
+
+const WORKING: Progress = Progress {
+    stage: Stage::Working,
+    plan: None,
+    reason: None,
+};
+
+fn waits(stage: Stage, plan: PlanName, reason: Option<String>) -> Evaluation {
+    Continue(Progress {
+        stage,
+        plan: Some(plan),
+        reason,
+    })
+}
+
+fn follows(plan: PlanName) -> Evaluation {
+    waits(Stage::Working, plan, None)
+}
+
+fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
+    match &operation.goal {
+        Goal::Stored | Goal::Announcement(_) => Break(Succeeded),
+        Goal::Pod(pod, goal) => of_pod(model, operation, *pod, goal),
+        Goal::Drain(host) => match agents::judge_deletion(model, host) {
+            Ok(()) => Break(Succeeded),
+            Err(need) if need.may_pass() || need == HostNeeded::NothingListed => {
+                waits(Stage::Working, PlanName::Recovery, Some(need.to_string()))
+            }
+            Err(need) => Break(Failed(need.to_string())),
+        },
+        Goal::Plan(name) => of_plan(model, *name),
+        Goal::Update(_) => of_update(model),
+        Goal::Restore { number, stopped_by } => {
+            of_restore(model, *number).map_break(|result| match (result, stopped_by) {
+                (PlanFailed(cause), Some(by)) => OperationResult::Cancelled {
+                    by: by.clone(),
+                    cause,
+                },
+                (result, _) => result,
+            })
+        }
+        Goal::SaveVolumes(pod) => of_retained_volumes(model, *pod),
+        Goal::Uninstall => match model.state.uninstall() {
+            Some(uninstall) if uninstall.complete => Break(Succeeded),
+            _ => follows(PlanName::Deploy),
+        },
+        Goal::Job => Continue(WORKING),
+    }
+}
+
+fn of_pod(
+    model: &Assessment<'_>,
+    operation: &Operation,
+    pod: SlotName,
+    goal: &PodGoal,
+) -> Evaluation {
+    let Some(slot) = model.state.slots().get(pod) else {
+        // A restore creates the slots anew.
+        return if model.target.wants(pod.current()) && !pod.is_leaving() {
+            follows(PlanName::Recovery)
+        } else {
+            Break(Failed(format!("{pod} has left the service")))
+        };
+    };
+    let serves = model.status(pod).is_serving();
+    let is_at_rest = !slot.is_to_be_replaced() && !model.state.slots().has(pod.leaving());
+    let is_reached = match goal {
+        PodGoal::Restart {
+            old_task,
+            is_forced,
+        } => {
+            let launch = slot
+                .running()
+                .filter(|_| slot.restart().is_none() && !slot.is_told_to_stop());
+            match launch {
+                Some(launch) if Some(&launch.task_id) == old_task.as_ref() => {
+                    return Break(Failed(format!("{pod} was not restarted")));
+                }
+                Some(_) => serves || *is_forced && model.is_seen_serving(pod),
+                None => false,
+            }
+        }
+        PodGoal::Replace {
+            old_member,
+            cluster,
+            host,
+        } => {
+            if let Some(result) =
+                failed_replacement(model, operation, slot, *old_member, *cluster)
+            {
+                return Break(result);
+            }
+            let is_replaced =
+                is_at_rest && serves && slot.membership().member_id() != *old_member;
+            if is_replaced && let Some(cause) = other_host(slot, host.as_ref()) {
+                return Break(Failed(cause));
+            }
+            is_replaced
+        }
+        PodGoal::Keep(member)
+            if is_at_rest && slot.membership().member_id() != *member =>
+        {
+            return Break(Failed(format!("{pod} has another member already")));
+        }
+        PodGoal::Keep(_) => is_at_rest && serves,
+        PodGoal::Pause if slot.paused().is_none() => {
+            return Break(Failed(format!("{pod} is no longer paused")));
+        }
+        PodGoal::Pause => slot.running().is_some_and(|launch| launch.paused),
+        PodGoal::Resume => serves && slot.paused().is_none() && !slot.is_told_to_stop(),
+    };
+    match (is_reached, slot.is_deployed()) {
+        (true, _) => Break(Succeeded),
+        (false, true) => follows(PlanName::Recovery),
+        (false, false) => follows(PlanName::Deploy),
+    }
+}
+
+fn failed_replacement(
+    model: &Assessment<'_>,
+    operation: &Operation,
+    slot: &Slot,
+    old_member: Option<MemberId>,
+    cluster: Option<ClusterId>,
+) -> Option<OperationResult> {
+    let pod = slot.name();
+    if cluster
+        .zip(model.state.cluster().id())
+        .is_some_and(|(before, now)| before != now)
+    {
+        let cause = format!(
+            "the cluster was restored while {pod} was being replaced. See `status`"
+        );
+        let mut later = model
+            .state
+            .operations()
+            .all()
+            .iter()
+            .filter(|other| other.id > operation.id);
+        return Some(
+            match later.rfind(|other| matches!(other.goal, Goal::Restore { .. })) {
+                Some(restore) => OperationResult::Superseded {
+                    by: restore.id,
+                    cause,
+                },
+                None => Failed(cause),
+            },
+        );
+    }
+    if let Some(why) = slot.replacement().given_up() {
+        return Some(Failed(format!("{pod} was not replaced: {why}")));
+    }
+    let stays = slot.votes()
+        && !slot.is_to_be_replaced()
+        && slot.membership().member_id() == old_member;
+    stays.then(|| {
+        Failed(format!(
+            "{pod} was not replaced. `events --pod {pod}` says why"
+        ))
+    })
+}
+
+/// The scheduler takes another agent if the chosen one loses its capacity after the old member has left.
+fn other_host(slot: &Slot, chosen: Option<&Hostname>) -> Option<String> {
+    let (pod, chosen, actual) = (slot.name(), chosen?, slot.hostname()?);
+    (actual != *chosen).then(|| {
+        format!("{pod} has a new member on {actual}, and not on {chosen}. `events --pod {pod}` says why")
+    })
+}
+
+fn of_retained_volumes(model: &Assessment<'_>, pod: SlotName) -> Evaluation {
+    let volumes = model
+        .state
+        .left_volumes()
+        .iter()
+        .filter(|volume| volume.pod().slot() == pod);
+    let states: Vec<_> = volumes
+        .map(|volume| (volume, save::state(model, volume)))
+        .collect();
+    if let Some((volume, _)) = states.iter().find(|(_, state)| state.is_in_progress()) {
+        return Continue(Progress {
+            reason: save::progress(model, volume),
+            ..WORKING
+        });
+    }
+    if let Some(cause) = states.iter().find_map(|(_, state)| state.failure()) {
+        return Break(Failed(cause.to_owned()));
+    }
+    let mut retained = states
+        .iter()
+        .map(|(_, state)| state)
+        .filter(|state| **state != VolumeState::Released)
+        .peekable();
+    if retained.peek().is_some() && retained.all(|state| !state.is_unsaved()) {
+        Break(Succeeded)
+    } else {
+        Break(Failed(format!(
+            "the volumes of {pod} were not all saved. See `volume list` and `backup list`"
+        )))
+    }
+}
+
+fn view(model: &Assessment<'_>, name: PlanName) -> PlanView {
+    plans::plan(model, &BTreeMap::new(), name)
+}
+
+/// A plan that nobody has started has no work either. A plan is also complete if it has given up.
+fn has_work(plan: &PlanView) -> ControlFlow<OperationResult, bool> {
+    if plan.outcome() == Status::Error {
+        let mut errors = plan.errors.join("; ");
+        if errors.is_empty() {
+            errors = format!("plan {} has errors", plan.name);
+        }
+        return Break(PlanFailed(errors));
+    }
+    let mut steps = plan.phases.iter().flat_map(|phase| &phase.steps);
+    // A paused plan `recovery` is never called complete.
+    let is_done = plan.name == PlanName::Recovery.as_str()
+        && steps.all(|step| step.status == Status::Complete);
+    Continue(plan.is_active() && !is_done)
+}
+
+fn fail_if_left_undone(plan: &PlanView) -> ControlFlow<OperationResult> {
+    match plan.left_undone.join("; ") {
+        undone if undone.is_empty() => Continue(()),
+        undone => Break(Failed(undone)),
+    }
+}
+
+fn of_plan(model: &Assessment<'_>, name: PlanName) -> Evaluation {
+    let plan = view(model, name);
+    if has_work(&plan)? {
+        return follows(name);
+    }
+    fail_if_left_undone(&plan)?;
+    Break(Succeeded)
+}
+
+fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
+    let Some(restore) = model
+        .state
+        .restore()
+        .filter(|restore| restore.number == number)
+    else {
+        // If a backup is rejected, the restore that it has overtaken continues, and has the cause.
+        let overtaken = model
+            .state
+            .restore()
+            .filter(|restore| restore.number < number);
+        return Break(match overtaken.and_then(|restore| restore.error.clone()) {
+            Some(cause) => PlanFailed(cause),
+            None => Failed(
+                "the scheduler has no record of this restore. See `status`".to_owned(),
+            ),
+        });
+    };
+    let plan = view(model, PlanName::Restore);
+    let has_work = has_work(&plan)?;
+    match plan.waiting {
+        Some(reason) if reason.condition_code() == Code::PreparingRestore => {
+            waits(Stage::Preparing, PlanName::Restore, None)
+        }
+        _ if has_work || restore.awaits_check() || !model.state.cluster().is_formed() => {
+            follows(PlanName::Restore)
+        }
+        _ => Break(Succeeded),
+    }
+}
+
+/// The rollout goes through up to three plans.
+fn of_update(model: &Assessment<'_>) -> Evaluation {
+    let update = view(model, PlanName::Update);
+    if has_work(&update)? {
+        return follows(PlanName::Update);
+    }
+    let switch = view(model, PlanName::SwitchTls);
+    if let Some(reason) =
+        waiting_reasons(&switch).find(|reason| reason.code() == "clients_switch")
+    {
+        return waits(
+            Stage::AwaitingClients,
+            PlanName::SwitchTls,
+            Some(reason.to_string()),
+        );
+    }
+    if has_work(&switch)? {
+        return follows(PlanName::SwitchTls);
+    }
+    if model.state.slots().names().any(SlotName::is_leaving) {
+        return follows(PlanName::Update);
+    }
+    if !decommission::surplus(&model.state, &model.target).is_empty() {
+        return follows(PlanName::Decommission);
+    }
+    fail_if_left_undone(&update)?;
+    once_members_serve(model)
+}
+
+fn waiting_reasons(plan: &PlanView) -> impl Iterator<Item = &WaitingReason> {
+    let of_phases = plan
+        .phases
+        .iter()
+        .filter_map(|phase| phase.waiting.as_ref());
+    plan.waiting.iter().chain(of_phases)
+}
+
+/// A member that is paused or has a fault, such as a host that is off, may never serve, and is not waited for.
+fn once_members_serve(model: &Assessment<'_>) -> Evaluation {
+    let slots = model.state.slots();
+    let mut active = slots.iter().filter(|(_, slot)| slot.paused().is_none());
+    let stage = if !model.state.cluster().is_formed()
+        || model.state.cluster().is_unknown()
+    {
+        Stage::Deploying
+    } else if active.clone().next().is_some()
+        && !slots.names().any(|pod| model.is_seen_serving(pod))
+    {
+        Stage::AwaitingQuorum
+    } else if active.any(|(pod, slot)| {
+        slot.votes() && !model.status(pod).is_serving() && !model.status(pod).is_fault()
+    }) {
+        Stage::Working
+    } else {
+        return Break(Succeeded);
+    };
+    waits(
+        stage,
+        PlanName::Deploy,
+        Some("waiting for the members to serve".to_owned()),
+    )
+}

@@ -1,0 +1,244 @@
+//! Each command's operation, when its work succeeds, fails, is cancelled, is overtaken, or outlasts its scheduler.
+
+use etcd_planner::commands::operations::{self, Stage};
+use etcd_planner::model::command::Command;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::state::{
+    Goal, NewPlace, OperationId, OperationResult, TargetId, UpdateGoal,
+};
+
+use super::ticking::{ONE, Service, answering, only, refused};
+use super::*;
+
+fn send(service: &mut Service, command: Command, by: &str) -> OperationId {
+    service.apply(command.by(by));
+    service.model.state.operations().all().last().unwrap().id
+}
+
+fn result(service: &Service, id: OperationId) -> Option<OperationResult> {
+    let operation = service.model.state.operations().get(id).unwrap();
+    operation.end.clone().map(|(_, result)| result)
+}
+
+fn assert_ended(service: &Service, id: OperationId, expected: &str) {
+    let result = format!("{:?}", result(service, id));
+    assert!(result.contains(expected), "{result}");
+}
+
+fn tell(verb: PlanVerb, plan: PlanName) -> Command {
+    Command::TellPlan {
+        verb,
+        part: PlanPart::plan(plan),
+    }
+}
+
+/// To a target that differs only in what the planner does not see.
+fn change(service: &Service, id: &str, options: &[&str]) -> Command {
+    Command::ChangeTarget {
+        from: None,
+        id: TargetId(id.to_owned()),
+        target: Box::new(service.model.target.clone()),
+        previous: Default::default(),
+        options: options.iter().map(ToString::to_string).collect(),
+    }
+}
+
+fn restore() -> Command {
+    Command::Restore {
+        backup: "b1".to_owned(),
+        deletes_old: false,
+        without_saving: false,
+        fenced: Vec::new(),
+    }
+}
+
+#[test]
+fn a_restart_succeeds_only_once_another_task_serves() {
+    let mut service = Service::healthy(3);
+    let id = send(&mut service, Command::RestartPod { pod: ONE }, "alice");
+    service.pass(15, |_, _| {});
+    assert_eq!(
+        (service.count("kill") > 0, result(&service, id)),
+        (true, None)
+    );
+
+    let slot = service.slot(ONE);
+    *slot.edit_restart() = None;
+    let launch = slot.edit_launch().as_mut().unwrap();
+    (launch.task_id.0, launch.stop_asked) = ("next".to_owned(), None);
+    service.relaunch(ONE);
+    service.pass(3, only(ONE, refused));
+    assert_eq!(result(&service, id), None);
+    service.report(ONE, answering(ONE));
+    service.pass(3, |_, _| {});
+    assert_eq!(result(&service, id), Some(OperationResult::Succeeded));
+}
+
+#[test]
+fn a_replacement_fails_with_its_cause() {
+    let mut service = Service::healthy(3);
+    let id = send(
+        &mut service,
+        Command::replace(ONE, NewPlace::Elsewhere),
+        "alice",
+    );
+    service.pass(5, |_, _| {});
+    assert_eq!(result(&service, id), None);
+    service.pass(70, |_, _| {});
+    assert_ended(&service, id, "Failed(\"etcd-1 was not replaced: ");
+}
+
+#[test]
+fn a_later_command_ends_the_operation_in_the_same_write() {
+    let replace = || Command::replace(ONE, NewPlace::Any);
+    let defragment = || Command::Maintain {
+        pod: None,
+        keep_revisions: None,
+    };
+    let uninstall = Command::Uninstall {
+        service: "etcd".to_owned(),
+        skip_lost_agents: false,
+    };
+    let (cancelled, superseded) = ("Cancelled { by: \"bob\"", "Superseded");
+    for (first, second, expected) in [
+        (replace(), Command::CancelReplace { pod: ONE }, cancelled),
+        (replace(), uninstall, superseded),
+        (
+            replace(),
+            Command::CancelReplace {
+                pod: SlotName::of(2),
+            },
+            "None",
+        ),
+        (
+            Command::RestartPod { pod: ONE },
+            tell(PlanVerb::ForceComplete, PlanName::Recovery),
+            cancelled,
+        ),
+        (
+            Command::PausePod { pod: ONE },
+            Command::ResumePod { pod: ONE },
+            superseded,
+        ),
+        (
+            defragment(),
+            tell(PlanVerb::Stop, PlanName::Maintenance),
+            cancelled,
+        ),
+        (
+            defragment(),
+            tell(PlanVerb::Interrupt, PlanName::Maintenance),
+            "None",
+        ),
+        (
+            tell(PlanVerb::Start, PlanName::RollingRestart),
+            tell(PlanVerb::Stop, PlanName::RollingRestart),
+            cancelled,
+        ),
+        (
+            restore(),
+            tell(PlanVerb::Stop, PlanName::Restore),
+            cancelled,
+        ),
+        (restore(), restore(), superseded),
+    ] {
+        let mut service = Service::healthy(3);
+        let id = send(&mut service, first, "alice");
+        send(&mut service, second, "bob");
+        assert_ended(&service, id, expected);
+    }
+}
+
+#[test]
+fn a_later_update_ends_an_earlier_one_only_if_it_undoes_a_change() {
+    let first_id = Service::healthy(3).model.target_id.0;
+    for (later, options, expected) in [
+        ("c", ["etcd.quota"], "Succeeded"),
+        ("c", ["node.cpus"], "Superseded"),
+        (first_id.as_str(), ["node.cpus"], "Cancelled"),
+    ] {
+        let mut service = Service::healthy(3);
+        let (first, second) = (
+            change(&service, "b", &["node.cpus"]),
+            change(&service, later, &options),
+        );
+        let (first, second) = (
+            send(&mut service, first, "alice"),
+            send(&mut service, second, "bob"),
+        );
+        service.pass(2, |_, _| {});
+        assert_ended(&service, first, expected);
+        assert_ended(&service, second, "Succeeded");
+    }
+}
+
+#[test]
+fn an_update_waits_for_a_quorum_but_not_for_a_failed_member() {
+    let mut service = Service::healthy(3);
+    service.pass(20, |_, sources| refused(sources));
+    let id = send(&mut service, Command::AwaitTarget, "alice");
+    service.pass(2, |_, sources| refused(sources));
+    let operation = service.model.state.operations().get(id).unwrap();
+    assert_eq!(
+        operations::progress(&service.model, operation).stage,
+        Stage::AwaitingQuorum
+    );
+    service.pass(3, only(ONE, refused));
+    assert_eq!(result(&service, id), Some(OperationResult::Succeeded));
+}
+
+#[test]
+fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
+    let mut service = Service::healthy(3);
+    let replacement = send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
+    let backup = operations::add(
+        &mut service.model,
+        "take backup b1".to_owned(),
+        "alice",
+        Goal::Job,
+    );
+    let stored = serde_json::to_string(&service.model.state).unwrap();
+    service.model.state = serde_json::from_str(&stored).unwrap();
+    operations::record_start(&mut service.model.state, None, "DC/OS", service.now);
+    assert_eq!(result(&service, replacement), None);
+    // The first result stays.
+    operations::finish_job(&mut service.model, backup, Ok(()));
+    assert_ended(
+        &service,
+        backup,
+        "a restart of the scheduler has interrupted it",
+    );
+}
+
+#[test]
+fn an_update_at_a_start_has_the_author_who_has_announced_its_target() {
+    let mut service = Service::healthy(3);
+    let id = |name: &str| TargetId(name.to_owned());
+    send(&mut service, Command::AnnounceTarget(id("b")), "alice");
+    send(&mut service, Command::AnnounceTarget(id("c")), "bob");
+    for (from, to, author) in [("a", "b", "alice"), ("b", "c", "DC/OS")] {
+        let update = UpdateGoal {
+            from: id(from),
+            to: id(to),
+            options: Default::default(),
+        };
+        operations::record_start(
+            &mut service.model.state,
+            Some(update),
+            "DC/OS",
+            service.now,
+        );
+        assert_eq!(
+            service
+                .model
+                .state
+                .operations()
+                .all()
+                .last()
+                .unwrap()
+                .author,
+            author
+        );
+    }
+}

@@ -1,0 +1,71 @@
+//! Stores the changes that controllers make as operations.
+//!
+//! A backup must not depend on the state store. So the change goes ahead without an ID if the event loop cannot store one.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use etcd_planner::model::state::OperationId;
+use tokio::sync::oneshot;
+
+use super::{ApiState, answer};
+use crate::state::commands::{Actor, JobReport};
+use crate::state::task::spawn_detached;
+
+/// The event loop stores an operation within milliseconds.
+const STORED_WITHIN: Duration = Duration::from_secs(1);
+
+/// For a change that has succeeded.
+pub(super) async fn record(
+    state: &ApiState,
+    by: Actor,
+    request: String,
+    response: Response,
+) -> Response {
+    with_id(response, report_start(state, by, request, true)).await
+}
+
+/// For a change that has begun. `work` ends with its result.
+pub(super) async fn track(
+    state: &ApiState,
+    by: Actor,
+    request: String,
+    work: impl Future<Output = Result<(), String>> + Send + 'static,
+    response: Response,
+) -> Response {
+    let stored = report_start(state, by, request, false);
+    let reports = state.backups.context.job_reports.clone();
+    let (forward, forwarded) = oneshot::channel();
+    spawn_detached(async move {
+        if let Ok(id) = stored.await {
+            // The client may have its response already.
+            let _ = forward.send(id);
+            // If the event loop is gone, the next scheduler ends the operation.
+            let _ = reports.send(JobReport::Ended(id, work.await)).await;
+        }
+    });
+    with_id(response, forwarded).await
+}
+
+fn report_start(
+    state: &ApiState,
+    by: Actor,
+    request: String,
+    is_done: bool,
+) -> oneshot::Receiver<OperationId> {
+    let (reply, stored) = oneshot::channel();
+    let report = JobReport::Started {
+        by,
+        request,
+        is_done,
+        reply,
+    };
+    // A full queue drops the reply, which the receiver notices.
+    let _ = state.backups.context.job_reports.try_send(report);
+    stored
+}
+
+async fn with_id(response: Response, stored: oneshot::Receiver<OperationId>) -> Response {
+    let id = tokio::time::timeout(STORED_WITHIN, stored).await;
+    answer::with_operation(response, id.ok().and_then(Result::ok))
+}

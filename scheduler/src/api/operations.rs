@@ -1,0 +1,183 @@
+//! `operation list` and `update history`.
+
+use crate::adapters::store::option_keys;
+use axum::extract::{Extension, State};
+use etcd_api::operations::{
+    Operation, OperationProgress, OperationStage, OperationState, OptionsUpdate,
+};
+use etcd_api::requests::operations::{
+    AnnounceTarget, AwaitTarget, GetOperation, ListOperations, ListUpdates,
+};
+use etcd_config::Change;
+use etcd_planner::commands::operations::Stage;
+use etcd_planner::model::state::{self, Goal, OperationId, OperationResult};
+
+use super::configurations::changing::{option_change, stored_target};
+use super::refusal::{Answer, Refusal, Refused};
+use super::routes::Routes;
+use super::{ApiState, Authorized, answer, asking, status};
+use crate::state::commands::{Actor, Command};
+use crate::state::published::Published;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .add(list)
+        .add(show)
+        .add(list_updates)
+        .add(await_target)
+        .add(announce_target)
+}
+
+async fn list(_: Authorized<ListOperations>, State(state): State<ApiState>) -> Answer {
+    let published = state.published();
+    let operations = published.state.operations().all().iter();
+    let described: Vec<Operation> = operations
+        .map(|operation| describe(&published, operation))
+        .collect();
+    Ok(answer::ok(&described))
+}
+
+async fn show(
+    Authorized(GetOperation { id }): Authorized<GetOperation>,
+    State(state): State<ApiState>,
+) -> Answer {
+    let number = id.parse().map_err(|_| Refusal::UnknownOperation(id))?;
+    Ok(answer::ok(&find(&state, OperationId(number))?))
+}
+
+async fn list_updates(
+    _: Authorized<ListUpdates>,
+    State(state): State<ApiState>,
+) -> Answer {
+    let published = state.published();
+    let mut updates = Vec::new();
+    for operation in published.state.operations().all() {
+        let Some(update) = operation.update() else {
+            continue;
+        };
+        let old = stored_target(&state, &update.from).await?;
+        let new = stored_target(&state, &update.to).await?;
+        // Options that cannot be read are replaced by an update, which has to be listed too.
+        let changes = match (
+            option_keys::read(&old.options),
+            option_keys::read(&new.options),
+        ) {
+            (Ok(old), Ok(new)) => etcd_config::changes(&old, &new),
+            _ => Vec::new(),
+        };
+        updates.push(OptionsUpdate {
+            operation: describe(&published, operation),
+            previous_id: update.from.0.clone(),
+            target_id: update.to.0.clone(),
+            changes: changes
+                .iter()
+                .map(Change::redacted)
+                .map(|change| option_change(&change))
+                .collect(),
+        });
+    }
+    Ok(answer::ok(&updates))
+}
+
+async fn await_target(
+    _: Authorized<AwaitTarget>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let published = state.published();
+    let running = published.state.operations().running().filter(|operation| {
+        matches!(&operation.goal, Goal::Update(update) if update.to == published.target_id)
+    });
+    let id = match running.last() {
+        Some(operation) => Some(operation.id),
+        None => {
+            asking::ask_loop(&state, by, Command::AwaitTarget)
+                .await?
+                .operation
+        }
+    };
+    started(&state, id)
+}
+
+async fn announce_target(
+    Authorized(AnnounceTarget { id }): Authorized<AnnounceTarget>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let command = Command::AnnounceTarget(super::configurations::understood(&id)?);
+    started(
+        &state,
+        asking::ask_loop(&state, by, command).await?.operation,
+    )
+}
+
+fn started(state: &ApiState, id: Option<OperationId>) -> Answer {
+    let operation = find(state, id.ok_or(Refusal::Stopping)?)?;
+    Ok(answer::with_operation(answer::ok(&operation), id))
+}
+
+fn find(state: &ApiState, id: OperationId) -> Result<Operation, Refused> {
+    let published = state.published();
+    let operation = published.state.operations().get(id);
+    let operation = operation.ok_or_else(|| Refusal::UnknownOperation(id.to_string()))?;
+    Ok(describe(&published, operation))
+}
+
+fn describe(published: &Published, operation: &state::Operation) -> Operation {
+    let mut described = Operation {
+        id: operation.id.to_string(),
+        request: operation.request.clone(),
+        author: operation.author.clone(),
+        started_at_ms: operation.started_at.0,
+        progress: progress(published, operation.id),
+        ..Operation::default()
+    };
+    let Some((ended_at, result)) = &operation.end else {
+        return described;
+    };
+    described.ended_at_ms = Some(ended_at.0);
+    (described.state, described.cause) = match result.clone() {
+        OperationResult::Succeeded => (OperationState::Succeeded, None),
+        OperationResult::Failed(cause) => (OperationState::Failed, Some(cause)),
+        OperationResult::PlanFailed(cause) => {
+            described.plan_has_errors = true;
+            (OperationState::Failed, Some(cause))
+        }
+        OperationResult::Cancelled { by, cause } => {
+            described.cancelled_by = Some(by);
+            (OperationState::Cancelled, Some(cause))
+        }
+        OperationResult::Superseded { by, cause } => {
+            described.superseded_by = Some(by.to_string());
+            (OperationState::Superseded, Some(cause))
+        }
+    };
+    described
+}
+
+fn progress(published: &Published, id: OperationId) -> Option<OperationProgress> {
+    let progress = published.operations.get(&id)?;
+    let plan = progress.plan.and_then(|plan| published.plan(plan.as_str()));
+    let of_plan = || Some(status::plan_summary(published, plan?).waiting?.text);
+    let of_step = || {
+        let mut steps = plan?.phases.iter().flat_map(|phase| &phase.steps);
+        steps.find_map(|step| Some(format!("{}: {}", step.pod, step.waiting.as_ref()?)))
+    };
+    let of_service = || published.service_waiting.as_ref().map(ToString::to_string);
+    Some(OperationProgress {
+        stage: match progress.stage {
+            Stage::Working => OperationStage::Working,
+            Stage::Preparing => OperationStage::Preparing,
+            Stage::AwaitingClients => OperationStage::AwaitingClients,
+            Stage::Deploying => OperationStage::Deploying,
+            Stage::AwaitingQuorum => OperationStage::AwaitingQuorum,
+        },
+        plan: plan.map(|plan| plan.name.to_owned()),
+        waiting: progress
+            .reason
+            .clone()
+            .or_else(of_service)
+            .or_else(of_plan)
+            .or_else(of_step),
+    })
+}
