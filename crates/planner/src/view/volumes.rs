@@ -57,6 +57,11 @@ pub fn rows(model: &Model) -> Vec<Row> {
         let state = save::state(model, volume);
         let is_releasable = volume.departure().is_some()
             && release::releasable(model).any(|other| other == volume);
+        let is_deletable = hold(model, volume).is_none();
+        // The command also gives up a volume that its agent no longer offers.
+        let is_absent = volume
+            .departure()
+            .is_some_and(|departure| departure.absent_since.is_some());
         let copies = copies(model, volume);
         // A reader that has found nothing may have seen a disk that is not mounted.
         let is_read = model.inventory.has_read(volume.id()) && !copies.is_empty();
@@ -72,9 +77,9 @@ pub fn rows(model: &Model) -> Vec<Row> {
                 .map(str::to_owned)
                 .or_else(|| save::progress(model, volume)),
             state,
-            is_deletable: hold(model, volume).is_none(),
+            is_deletable,
             outlook: outlook(model, volume),
-            release: is_releasable
+            release: (is_releasable && (is_absent || !is_deletable))
                 .then(|| kept_volumes::release_remedy(model, volume.pod().slot())),
         }
     };

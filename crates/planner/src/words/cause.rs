@@ -31,7 +31,9 @@ pub enum Cause {
     JoiningOrLeaving(SlotName),
     #[error("waiting until {0} has left the cluster")]
     Leaving(SlotName),
-    #[error("waiting until the last replacement is finished")]
+    #[error(
+        "waiting until the last replacement is finished, and its old volume may be deleted. See `volume list`"
+    )]
     LastReplacement,
 
     // The member list.
