@@ -242,3 +242,19 @@ fn an_update_at_a_start_has_the_author_who_has_announced_its_target() {
         );
     }
 }
+
+#[test]
+fn a_defragmentation_whose_member_has_left_has_not_succeeded() {
+    let mut service = Service::healthy(3);
+    let id = send(
+        &mut service,
+        Command::Maintain {
+            pod: Some(ONE),
+            keep_revisions: None,
+        },
+        "alice",
+    );
+    service.demote(ONE);
+    service.pass(3, |_, _| {});
+    assert_ended(&service, id, "were not defragmented");
+}

@@ -97,6 +97,7 @@ fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
             }
             Err(need) => Break(Failed(need.to_string())),
         },
+        Goal::Plan(PlanName::Maintenance) => of_defragmentation(model, operation),
         Goal::Plan(name) => of_plan(model, *name),
         Goal::Update(_) => of_update(model),
         Goal::Restore { number, stopped_by } => {
@@ -303,6 +304,22 @@ fn of_plan(model: &Assessment<'_>, name: PlanName) -> Evaluation {
     }
     fail_if_left_undone(&plan)?;
     Break(Succeeded)
+}
+
+/// A round is also complete if its members have left it, as all do in a restore.
+fn of_defragmentation(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
+    let (cluster, round) = (
+        model.state.cluster(),
+        model.state.maintenance().round.as_ref(),
+    );
+    let is_same_cluster =
+        cluster.is_formed() && cluster.since() <= Some(operation.started_at);
+    match of_plan(model, PlanName::Maintenance) {
+        Break(Succeeded) if !is_same_cluster || round.is_none_or(|round| round.steps.is_empty()) => Break(Failed(
+            "the members were replaced or restored before their turn, and so were not defragmented".to_owned(),
+        )),
+        evaluation => evaluation,
+    }
 }
 
 fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
