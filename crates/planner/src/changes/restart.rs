@@ -59,6 +59,18 @@ pub(crate) fn validate(
         return Err(RestartError::Futile { cause, remedies });
     }
     let status = model.status(pod);
+    let replacement = model.state.slots().get(pod).map(|slot| slot.replacement());
+    if status.is_serving()
+        && replacement.is_some_and(|replacement| {
+            replacement.cause() == Some(ReplaceCause::Operator)
+                && !replacement.has_successor()
+        })
+    {
+        return Err(RestartError::Futile {
+            cause: "its member is being replaced. Once stopped, it would leave before its successor has joined".to_owned(),
+            remedies: vec![Remedy::manual("Wait until the replacement has ended")],
+        });
+    }
     let costs_nothing = !status.is_serving()
         && (!status.is_fault()
             || stopping::runs_no_etcd(model, &model.state, pod)

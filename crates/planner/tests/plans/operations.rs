@@ -258,3 +258,19 @@ fn a_defragmentation_whose_member_has_left_has_not_succeeded() {
     service.pass(3, |_, _| {});
     assert_ended(&service, id, "were not defragmented");
 }
+
+#[test]
+fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
+    let mut service = Service::healthy(3);
+    let validate = |service: &Service| {
+        Command::RestartPod { pod: ONE }.judge(&service.model, String::new())
+    };
+    send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
+    let refusal = validate(&service).unwrap_err().to_string();
+    assert!(
+        refusal.contains("its member is being replaced"),
+        "{refusal}"
+    );
+    send(&mut service, Command::CancelReplace { pod: ONE }, "alice");
+    assert!(validate(&service).is_ok());
+}
