@@ -399,8 +399,5 @@ async fn an_overtaken_restore_reports_no_success() {
         dcos-etcd restore {id} --yes --wait; kill -CONT $first
         wait $first || cat first.log"
     ));
-    assert!(
-        output.contains("a later restore has replaced this one"),
-        "{output}"
-    );
+    assert!(output.contains("plan restore was stopped by"), "{output}");
 }

@@ -92,7 +92,9 @@ async fn no_operation_changes_anything_for_a_dry_run_or_an_unknown_parameter() {
             let mut parameters = operation["parameters"].as_array().into_iter().flatten();
             let has_dry_run = parameters.any(|parameter| parameter["name"] == "dry_run");
             let status = send("dry_run=true");
-            assert_eq!(status != "400", has_dry_run, "{method} {path}: {status}");
+            // Of the plans, only a restore has its preview at another path.
+            let is_accepted = has_dry_run && path != "/v1/plans/restore/start";
+            assert_eq!(status != "400", is_accepted, "{method} {path}: {status}");
             previews += usize::from(status == "200");
         }
     }
