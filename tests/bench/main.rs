@@ -25,6 +25,7 @@
 //! | what TLS costs, and the exchange of the authorities | `secure.rs` |
 //! | the scheduler at rest, at its start and on a slow disk | `scheduler.rs` |
 //! | its cost with many agents and members | `scale.rs`, `offers.rs` |
+//! | many clients that poll the status | `readers.rs` |
 //! | a clean stop with a standby | `handover.rs` |
 //! | leaks of the scheduler in half an hour of routine work | `soak.rs` |
 //! | speed of the simulation | `simulation.rs` |
@@ -49,6 +50,7 @@ mod migration;
 mod offers;
 mod package;
 mod pairs;
+mod readers;
 mod recovery;
 mod replacement;
 mod report;
@@ -84,11 +86,12 @@ pub(crate) struct Build {
 }
 
 /// The groups that an error message lists.
-const GROUPS: [&str; 22] = [
+const GROUPS: [&str; 23] = [
     "start",
     "handover",
     "memory",
     "scale",
+    "readers",
     "scheduler",
     "sizes",
     "package",
@@ -110,11 +113,12 @@ const GROUPS: [&str; 22] = [
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 13] = [
+const DOCUMENTED: [&str; 14] = [
     "start",
     "handover",
     "memory",
     "scale",
+    "readers",
     "sizes",
     "replacement-large",
     "rolling-update",
@@ -169,6 +173,7 @@ async fn sample(group: &str, builds: &[Build]) -> Result<Option<Vec<Measurement>
         "handover" => handover::rows(build).await,
         "memory" => footprint::memory_at_rest(build).await,
         "scale" => scale::rows(build).await,
+        "readers" => readers::rows(build).await,
         "sizes" => footprint::sizes(build),
         "replacement" => replacement::rows().await,
         "replacement-small" => replacement::small(Way::DeadToSpare).await,

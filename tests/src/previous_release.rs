@@ -26,6 +26,15 @@ const BUILD: &str = r#"
     mv built "$2"; rm -rf "$2.source"
 "#;
 
+/// The same arguments. These are the binaries as they were shipped.
+const BUILD_AS_SHIPPED: &str = r#"
+    rm -rf "$2.source"; mkdir "$2.source"
+    git archive --output "$2.source/source.tar" "$1"
+    cd "$2.source"; tar -xf source.tar
+    timeout 5400 packages/compile linux-amd64
+    mv target/platforms/linux-amd64 "$2"; rm -rf "$2.source"
+"#;
+
 /// The directory with the binaries of the previous release. The first call on a machine builds
 /// them, which takes minutes.
 pub fn binaries() -> Result<PathBuf> {
@@ -34,12 +43,21 @@ pub fn binaries() -> Result<PathBuf> {
 
 /// The directory with the binaries of the release at `commit`, for a test of what only that release has written.
 pub fn binaries_of(commit: &str) -> Result<PathBuf> {
-    let directory = etcd_local::cache_directory()?.join(format!("release-{commit}"));
+    build(commit, &format!("release-{commit}"), BUILD)
+}
+
+/// The directory with the optimized binaries of the previous release, for benchmarks.
+pub fn shipped_binaries() -> Result<PathBuf> {
+    build(COMMIT, &format!("shipped-{COMMIT}"), BUILD_AS_SHIPPED)
+}
+
+fn build(commit: &str, name: &str, script: &str) -> Result<PathBuf> {
+    let directory = etcd_local::cache_directory()?.join(name);
     let lock = File::create(directory.with_extension("lock"))?;
     lock.lock()?;
     if !directory.is_dir() {
         let built = Command::new("sh")
-            .args(["-euc", BUILD, "sh", commit])
+            .args(["-euc", script, "sh", commit])
             .arg(&directory)
             .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
             .output()?;

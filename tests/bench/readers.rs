@@ -1,0 +1,108 @@
+//! 200 clients poll `/v1/status` without a pause, against this release and the previous one.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use etcd_tests::scheduler::TOKEN;
+use etcd_tests::{Service, previous_release};
+use tokio::task::JoinSet;
+
+use crate::Build;
+use crate::measurement::{Measurement, Unit};
+
+const CLIENTS: u8 = 200;
+
+/// The scheduler limits the connections of one address.
+const ADDRESSES: u8 = 8;
+
+const ROUNDS: usize = 3;
+
+/// Longer than a member's last answer stays valid.
+const POLLS_FOR: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Default)]
+struct Polls {
+    answers: u32,
+    /// The answers with the verdict `degraded` or `down`.
+    faults: u32,
+}
+
+pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
+    let previous = previous_release::shipped_binaries()?;
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        ours.push(round(&build.directory).await?);
+        theirs.push(round(&previous).await?);
+    }
+    let rate = |polls: &Polls| f64::from(polls.answers) / POLLS_FOR.as_secs_f64();
+    let faults = |polls: &Polls| f64::from(polls.faults);
+    let rates = Measurement::new(
+        "Answers a second to 200 clients that poll the status",
+        Unit::Count,
+        ours.iter().map(rate),
+    )
+    .against("1.7.0", theirs.iter().map(rate));
+    let is_twice = rates.ratio().is_some_and(|ratio| ratio >= 2.0);
+    let false_faults = Measurement::new(
+        "Of those in 30 s, with a false fault",
+        Unit::Count,
+        ours.iter().map(faults),
+    )
+    .against("1.7.0", theirs.iter().map(faults));
+    Ok(vec![
+        rates.with_goal("at least twice those of 1.7.0", is_twice),
+        false_faults.with_goal("none", ours.iter().all(|polls| polls.faults == 0)),
+    ])
+}
+
+async fn round(programs: &Path) -> Result<Polls> {
+    let mut service = Service::on_agents(3).await?;
+    service.use_programs_in(programs);
+    service.start_scheduler(None)?;
+    service.wait_until_healthy().await?;
+    let url = format!("http://{}/v1/status", service.address());
+    let end = Instant::now() + POLLS_FOR;
+    let mut clients = JoinSet::new();
+    for number in 0..CLIENTS {
+        let address = IpAddr::from(Ipv4Addr::new(127, 0, 1, 1 + number % ADDRESSES));
+        let client = reqwest::Client::builder()
+            .no_proxy()
+            .tls_certs_only([])
+            .local_address(address)
+            .timeout(POLLS_FOR);
+        clients.spawn(poll(client.build()?, url.clone(), end));
+    }
+    let mut all = Polls::default();
+    for polls in clients.join_all().await {
+        all.answers += polls.answers;
+        all.faults += polls.faults;
+    }
+    Ok(all)
+}
+
+/// The clients share the CPUs with the scheduler, so they do not parse the JSON.
+async fn poll(client: reqwest::Client, url: String, end: Instant) -> Polls {
+    let mut polls = Polls::default();
+    let status = async || {
+        client
+            .get(&url)
+            .bearer_auth(TOKEN)
+            .send()
+            .await?
+            .error_for_status()?
+            .text()
+            .await
+    };
+    while Instant::now() < end {
+        if let Ok(body) = status().await {
+            let has_fault = [r#""verdict": "degraded""#, r#""verdict": "down""#]
+                .iter()
+                .any(|verdict| body.contains(verdict));
+            polls.answers += 1;
+            polls.faults += u32::from(has_fault);
+        }
+    }
+    polls
+}
