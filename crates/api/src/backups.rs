@@ -270,7 +270,7 @@ pub struct Backup {
     /// The recovery points that deleting it would cost. Not set in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_cost: Option<String>,
-    /// For `latest`, a time or a revision: what was skipped, is newer, or is unknown. After `backup pin`: that the store has refused the pin's file.
+    /// For `latest`, a time or a revision: what was skipped, is newer, or is unknown. After `backup pin`: that the store has refused the pin's file. In a dry run: what would be done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// Whether `latest` has skipped newer data that may be recoverable. A restore then needs the ID.

@@ -48,6 +48,12 @@ pub(crate) fn result<T: Serialize>(value: &T, is_dry_run: bool) -> Response {
     }
 }
 
+/// The result of a dry run that has only a message.
+pub(crate) fn would(message: &str) -> Response {
+    let message = message.to_owned();
+    result(&etcd_api::Message { message }, true)
+}
+
 /// Names the operation that the request has started, if it has.
 pub(crate) fn with_operation(
     mut response: Response,

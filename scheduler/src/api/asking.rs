@@ -66,10 +66,16 @@ pub(crate) async fn save_volumes(
     state: &ApiState,
     by: Actor,
     pod: SlotName,
+    is_dry_run: bool,
 ) -> Result<Result<Accepted, SaveError>, Refusal> {
     state.agent_list.renew().await;
     let (reply, answered) = oneshot::channel();
-    let order = SaveOrder { by, pod, reply };
+    let order = SaveOrder {
+        by,
+        pod,
+        is_dry_run,
+        reply,
+    };
     exchange(&state.backups.context.volume_orders, order, answered).await
 }
 

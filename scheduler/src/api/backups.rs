@@ -26,6 +26,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::info;
 
+use super::backup_previews;
 use super::jobs;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
@@ -71,6 +72,9 @@ async fn create(
     if let Some(label) = &label {
         validate_label(label).map_err(Refused::bad_request)?;
     }
+    if request.dry_run {
+        return backup_previews::create(&state, &by, label);
+    }
     let running = state.backups.begin(&by.to_string(), label).await?;
     state.backups.persist().await;
     let response = answer::json(StatusCode::ACCEPTED, &running.backup);
@@ -104,10 +108,13 @@ async fn delete(
 }
 
 async fn verify(
-    Authorized(VerifyBackup { id }): Authorized<VerifyBackup>,
+    Authorized(VerifyBackup { id, dry_run }): Authorized<VerifyBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
+    if dry_run {
+        return backup_previews::verify(&state, &id).await;
+    }
     let backup = state.backups.verifier.begin_verification(&id).await?;
     let response = answer::json(StatusCode::ACCEPTED, &backup);
     let request = format!("verify backup {}", backup.id);
@@ -137,10 +144,13 @@ async fn verification_result(state: ApiState, begun: Backup) -> Result<(), Strin
 }
 
 async fn accept(
-    Authorized(AcceptBackup { id }): Authorized<AcceptBackup>,
+    Authorized(AcceptBackup { id, dry_run }): Authorized<AcceptBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
+    if dry_run {
+        return backup_previews::accept(&state, &id).await;
+    }
     let backup = state.backups.repository.accept(&id).await?;
     info!(%by, id = backup.id, "accepted a backup");
     let request = format!("accept backup {}", backup.id);
@@ -160,12 +170,19 @@ fn parse_pin_duration(text: &str) -> Result<Duration, String> {
 }
 
 async fn pin(
-    Authorized(PinBackup { id, duration }): Authorized<PinBackup>,
+    Authorized(PinBackup {
+        id,
+        duration,
+        dry_run,
+    }): Authorized<PinBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let duration = duration.as_deref().map(parse_pin_duration);
     let duration = duration.transpose().map_err(Refused::bad_request)?;
+    if dry_run {
+        return backup_previews::pin(&state, &id, duration).await;
+    }
     let backup = state
         .backups
         .repository
@@ -177,10 +194,13 @@ async fn pin(
 }
 
 async fn unpin(
-    Authorized(UnpinBackup { id }): Authorized<UnpinBackup>,
+    Authorized(UnpinBackup { id, dry_run }): Authorized<UnpinBackup>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
+    if dry_run {
+        return backup_previews::unpin(&state, &id).await;
+    }
     let backup = state.backups.repository.unpin(&id).await?;
     info!(%by, id = backup.id, "unpinned a backup");
     let request = format!("unpin backup {}", backup.id);

@@ -331,10 +331,16 @@ async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -
 }
 
 async fn stop(
-    _: Authorized<StopPartialRestore>,
+    Authorized(StopPartialRestore { dry_run }): Authorized<StopPartialRestore>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
+    if dry_run {
+        return Ok(answer::result(
+            &state.backups.prefix_restore.partial_restore()?,
+            true,
+        ));
+    }
     let stopped = state
         .backups
         .prefix_restore

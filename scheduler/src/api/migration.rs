@@ -50,13 +50,23 @@ fn heartbeat(state: &ApiState, is_running: bool) -> Answer {
 }
 
 async fn dismiss(
-    _: Authorized<DismissMigration>,
+    Authorized(DismissMigration { dry_run }): Authorized<DismissMigration>,
     state: State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
     if state.backups.restore.users.is_migration_running() {
         let why = "`migrate` is still running. If it was killed, try again in 15 s.";
         return Err(super::refusal::Refusal::NotNow(why.to_owned()).into());
+    }
+    if dry_run {
+        return Ok(answer::would(match condition(&state) {
+            Some(_) => {
+                "The warning about an incomplete migration would end. The data stays as it is."
+            }
+            None => {
+                "There is no warning about an incomplete migration, so nothing would change."
+            }
+        }));
     }
     let response = record(&state, false).await?;
     Ok(jobs::record(&state, by, "dismiss the migration".to_owned(), response).await)

@@ -24,6 +24,7 @@ pub(crate) mod answer;
 mod artifacts;
 pub(crate) mod asking;
 mod authorized;
+mod backup_previews;
 pub(crate) mod backups;
 mod certificates;
 pub(crate) mod commands;

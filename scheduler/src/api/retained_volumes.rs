@@ -14,18 +14,18 @@ use super::{ApiState, Authorized, answer, asking};
 use crate::state::commands::Actor;
 
 pub(super) async fn save(
-    Authorized(SaveRetainedVolumes { pod }): Authorized<SaveRetainedVolumes>,
+    Authorized(SaveRetainedVolumes { pod, dry_run }): Authorized<SaveRetainedVolumes>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
     // The pod may have left the service, so its name need not be a known one.
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
     state.backups.monitor.confirm_saved_volumes().await;
-    match asking::save_volumes(&state, by, pod).await? {
+    match asking::save_volumes(&state, by, pod, dry_run).await? {
         Ok(accepted) => {
             let message = accepted.remarks.unwrap_or_default();
             Ok(answer::with_operation(
-                answer::ok(&Message { message }),
+                answer::result(&Message { message }, dry_run),
                 accepted.operation,
             ))
         }

@@ -158,11 +158,17 @@ async fn propose(
 }
 
 async fn ignore(
-    _: Authorized<IgnoreStateCopy>,
+    Authorized(IgnoreStateCopy { dry_run }): Authorized<IgnoreStateCopy>,
     State(state): State<ApiState>,
     owners: Owners,
     Extension(by): Extension<Actor>,
 ) -> Answer {
+    if dry_run {
+        copies(&owners)?.validate_waiting()?;
+        return Ok(answer::would(
+            "The scheduler would continue with new CAs, which lock out all clients of the earlier installation.",
+        ));
+    }
     copies(&owners)?.ignore().await?;
     let response = answer::ok(&Message {
         message: "The scheduler continues with the CAs and options that it has."
@@ -173,11 +179,16 @@ async fn ignore(
 }
 
 async fn kept(
-    _: Authorized<ConfirmCredentialsKept>,
+    Authorized(ConfirmCredentialsKept { dry_run }): Authorized<ConfirmCredentialsKept>,
     State(state): State<ApiState>,
     owners: Owners,
     Extension(by): Extension<Actor>,
 ) -> Answer {
+    if dry_run {
+        return Ok(answer::would(
+            "The credential files would count as kept, until one of them changes.",
+        ));
+    }
     if let Some(Extension(StateOwners { secrets, .. })) = owners {
         let watcher = secrets.clone();
         from_store(&state, move |_| watcher.read_files()).await?;

@@ -42,6 +42,7 @@ pub(crate) enum Mode {
 pub(crate) struct SaveOrder {
     pub(crate) by: Actor,
     pub(crate) pod: SlotName,
+    pub(crate) is_dry_run: bool,
     pub(crate) reply: oneshot::Sender<Result<Accepted, SaveError>>,
 }
 

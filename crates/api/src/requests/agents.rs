@@ -106,6 +106,9 @@ impl ApiRequest for ListVolumes {
 pub struct SaveRetainedVolumes {
     /// A pod, for example etcd-0.
     pub pod: String,
+    /// Show what would be done, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for SaveRetainedVolumes {

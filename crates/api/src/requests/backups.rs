@@ -18,6 +18,10 @@ pub struct CreateBackup {
     /// A note that `backup list` shows beside the backup: one line of at most 200 characters.
     #[arg(long, value_name = "TEXT", conflicts_with = "retained")]
     pub label: Option<String>,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for CreateBackup {
@@ -25,6 +29,7 @@ impl ApiRequest for CreateBackup {
         "/v1/backups",
         Scope::Operate,
         &[
+            json::<Backup>("200", "A dry run. The backup has no ID."),
             json::<Backup>("202", "The backup that was started."),
             problem("400", "The label is not allowed."),
             problem("409", "Another backup is in progress."),
@@ -134,6 +139,10 @@ pub struct VerifyBackup {
     /// An id from `backup list`, or latest.
     #[arg(value_parser = parse_name)]
     pub id: String,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for VerifyBackup {
@@ -141,6 +150,7 @@ impl ApiRequest for VerifyBackup {
         "/v1/backups/{id}/verify",
         Scope::Operate,
         &[
+            json::<Backup>("200", "A dry run."),
             json::<Backup>("202", "The backup, whose verification has begun."),
             problem("409", "Another backup is being verified."),
             NO_BACKUP,
@@ -158,6 +168,10 @@ pub struct AcceptBackup {
     /// An id from `backup list`, or latest.
     #[arg(value_parser = parse_name)]
     pub id: String,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for AcceptBackup {
@@ -177,6 +191,10 @@ pub struct PinBackup {
     #[arg(long = "for", value_name = "TIME")]
     #[serde(rename = "for")]
     pub duration: Option<String>,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for PinBackup {
@@ -202,6 +220,10 @@ pub struct UnpinBackup {
     /// An id from `backup list`, or latest.
     #[arg(value_parser = parse_name)]
     pub id: String,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 impl ApiRequest for UnpinBackup {

@@ -161,7 +161,12 @@ impl ApiRequest for GetPartialRestore {
 ///
 /// After a failure, this clears the warning in `status`.
 #[derive(Clone, Debug, Args, Serialize, Deserialize, JsonSchema)]
-pub struct StopPartialRestore {}
+pub struct StopPartialRestore {
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
+}
 
 impl ApiRequest for StopPartialRestore {
     const ROUTE: Route =
@@ -184,7 +189,12 @@ impl ApiRequest for BeginMigration {
 
 /// End the warning about a migration that will not be completed.
 #[derive(Clone, Debug, Args, Serialize, Deserialize, JsonSchema)]
-pub struct DismissMigration {}
+pub struct DismissMigration {
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
+}
 
 impl ApiRequest for DismissMigration {
     const ROUTE: Route = Route::delete(

@@ -41,7 +41,12 @@ impl ApiRequest for RestoreState {
 ///
 /// For a drill or a new installation. Clients of the earlier one are locked out. The copy stays.
 #[derive(Clone, Debug, Args, Serialize, Deserialize, JsonSchema)]
-pub struct IgnoreStateCopy {}
+pub struct IgnoreStateCopy {
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
+}
 
 impl ApiRequest for IgnoreStateCopy {
     const ROUTE: Route = Route::post(
@@ -57,7 +62,12 @@ impl ApiRequest for IgnoreStateCopy {
 
 /// Confirm that your off-host copy of the scheduler's credential files is current.
 #[derive(Clone, Debug, Args, Serialize, Deserialize, JsonSchema)]
-pub struct ConfirmCredentialsKept {}
+pub struct ConfirmCredentialsKept {
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
+}
 
 impl ApiRequest for ConfirmCredentialsKept {
     const ROUTE: Route = Route::post(

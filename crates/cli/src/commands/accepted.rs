@@ -3,9 +3,11 @@
 use etcd_api::Message;
 use serde::Deserialize;
 
+use super::Context;
 use crate::client::Answer;
 use crate::failure::Failure;
 use crate::output::{Output, laid_out, one_line};
+use etcd_api::requests::ApiRequest;
 
 /// The fields of an answer that are shown with the confirmation.
 #[derive(Default, Deserialize)]
@@ -69,9 +71,21 @@ fn format(
 
 /// For the dry run of a command whose answer has only a message.
 pub(super) fn print_dry_run(output: &Output, answer: &Answer) -> Result<(), Failure> {
-    output.answer(answer, |Message { message }| {
-        format!("{}\n{}", one_line(&message), Hint::DryRun.text())
-    })
+    output.answer(answer, |Message { message }| dry_run_text(&message))
+}
+
+/// Sends the dry run of such a command, and prints its answer.
+pub(super) async fn ask_dry_run(
+    request: &impl ApiRequest<Response = Message>,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    context
+        .show(request, |Message { message }| dry_run_text(&message))
+        .await
+}
+
+pub(super) fn dry_run_text(preview: &str) -> String {
+    format!("{}\n{}", one_line(preview), Hint::DryRun.text())
 }
 
 /// For `plan start` and `plan stop`, whose message only repeats the command. A pipe gets the JSON.

@@ -52,7 +52,15 @@ async fn save(
         None => {
             // Found out before anything is written.
             drop(Part::of(to)?);
-            create(client, &CreateBackup { label: None }).await?.id
+            create(
+                client,
+                &CreateBackup {
+                    label: None,
+                    dry_run: false,
+                },
+            )
+            .await?
+            .id
         }
     };
     let (backup, file) = (download(client, &id, to).await?, &to.file);

@@ -148,6 +148,9 @@ pub(super) async fn run(
                 "This scheduler has no cache: it reads its state from its store.";
             context.output.print(&pretty(&json!({"message": message}))?)
         }
+        DebugCommand::DismissMigration(request) if request.dry_run => {
+            accepted::ask_dry_run(&request, context).await
+        }
         DebugCommand::DismissMigration(request) => {
             context.show(&request, |answer| answer.message).await
         }

@@ -115,7 +115,9 @@ pub(crate) async fn run(
             "the copy differs from the source. Stop the clients of both, and repeat the command".to_owned()
         })));
     }
-    client.ask(&Request::of(&DismissMigration {})).await?;
+    client
+        .ask(&Request::of(&DismissMigration { dry_run: false }))
+        .await?;
     Ok(())
 }
 
@@ -265,7 +267,9 @@ async fn restore(
     {
         // Nothing has changed.
         end_heartbeats(client).await;
-        client.ask(&Request::of(&DismissMigration {})).await?;
+        client
+            .ask(&Request::of(&DismissMigration { dry_run: false }))
+            .await?;
     }
     let (_, operation) = started?;
     restore::print_restored_users(client).await;
@@ -324,7 +328,10 @@ async fn compare(
 
     if v2.v3_sizes().next().is_some()
         && let Err(error) = client
-            .ask(&Request::of(&CreateBackup { label: None }))
+            .ask(&Request::of(&CreateBackup {
+                label: None,
+                dry_run: false,
+            }))
             .await
     {
         eprintln!("warning: no backup has the v2 keys yet: {error}. Run `backup create`");

@@ -41,6 +41,22 @@ pub(super) async fn run(
     let client = context.client()?;
     let restore = match command {
         PartialRestoreCommand::Status(request) => client.call(&request).await?,
+        PartialRestoreCommand::Stop(request) if request.dry_run => {
+            return context
+                .show(&request, |restore| {
+                    let preview = match restore.state {
+                        PartialState::Running => {
+                            "The partial restore would stop. Keys that were written stay."
+                        }
+                        PartialState::Failed => {
+                            "The warning about the failed partial restore would end."
+                        }
+                        _ => "The partial restore has ended, so nothing would change.",
+                    };
+                    super::accepted::dry_run_text(preview)
+                })
+                .await;
+        }
         PartialRestoreCommand::Stop(request) => client.call(&request).await?,
     };
     context.output.data(&restore, drawn)

@@ -36,6 +36,9 @@ pub(crate) struct ReservationsArgs {
     /// Do not ask for confirmation.
     #[arg(long, short, requires = "release")]
     yes: bool,
+    /// Show what would be done, and change nothing.
+    #[arg(long, requires = "release")]
+    dry_run: bool,
 }
 
 /// Shows or frees reservations.
@@ -106,6 +109,12 @@ async fn release(
             .print("There is nothing to free. A service uses each reservation.");
     }
     let table = drawn(&chosen, utc::now());
+    if args.dry_run {
+        let preview = super::accepted::dry_run_text(
+            "These reservations would be freed, and their volumes deleted.",
+        );
+        return output.print(&format!("{table}{preview}"));
+    }
     if !args.yes {
         let what = match chosen.iter().any(|it| it.in_doubt) {
             true => IN_DOUBT,

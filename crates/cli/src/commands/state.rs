@@ -4,8 +4,8 @@ use clap::Subcommand;
 use etcd_api::requests::state::{ConfirmCredentialsKept, IgnoreStateCopy, RestoreState};
 use etcd_api::state_copy::StateRestore;
 
-use super::Context;
 use super::wait::{self};
+use super::{Context, accepted};
 use crate::arguments::flags::{Wait, Yes};
 use crate::client::request::Request;
 use crate::failure::Failure;
@@ -37,6 +37,12 @@ pub(super) async fn run(
     match command {
         StateCommand::Restore { request, yes, wait } => {
             restore(request, yes, wait, context).await
+        }
+        StateCommand::Ignore { request, .. } if request.dry_run => {
+            accepted::ask_dry_run(&request, context).await
+        }
+        StateCommand::Kept(request) if request.dry_run => {
+            accepted::ask_dry_run(&request, context).await
         }
         StateCommand::Ignore { request, yes } => {
             // Without an address, nothing is asked.

@@ -98,8 +98,27 @@ impl EventLoop {
     }
 
     /// Has the retained volumes of a pod saved.
-    pub(super) fn take_save_order(&mut self, SaveOrder { by, pod, reply }: SaveOrder) {
+    pub(super) fn take_save_order(
+        &mut self,
+        SaveOrder {
+            by,
+            pod,
+            is_dry_run,
+            reply,
+        }: SaveOrder,
+    ) {
         self.apply(Event::Tick);
+        if is_dry_run {
+            let preview = save::request(&mut self.model.clone(), pod).map(|hosts| {
+                let hosts: Vec<String> = hosts.into_iter().map(|host| host.0).collect();
+                Accepted::without_operation(Some(format!(
+                    "The retained volume of {pod} on {} would be saved.",
+                    hosts.join(" and on ")
+                )))
+            });
+            let _ = reply.send(preview);
+            return;
+        }
         let request = format!("save the retained volumes of {pod}");
         info!(%by, command = request, "an operator sent a command");
         let answer = save::request(&mut self.model, pod).map(|hosts| {

@@ -11,12 +11,16 @@ use etcd_api::requests::restores::DiscardKeptData;
 
 use super::verification::{verify, verify_once};
 use super::{create, delete, drawn, import, listed, pins, retained, save};
-use crate::arguments::flags::{OutputFile, Yes};
+use crate::arguments::flags::{DryRun, OutputFile, Yes};
 use crate::arguments::moment::{Moment, Time};
 use crate::commands::keys::{self, Look};
-use crate::commands::output_file::interruptible;
-use crate::commands::{Context, history, restore};
+use crate::commands::output_file::{Part, interruptible};
+use crate::commands::{Context, accepted, history, restore};
 use crate::failure::Failure;
+use etcd_api::Message;
+use etcd_api::backups::Backup;
+use etcd_api::requests::ApiRequest;
+use etcd_api::requests::agents::SaveRetainedVolumes;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -71,13 +75,20 @@ pub(crate) enum BackupCommand {
         moment: Moment,
     },
     /// Take a backup, and download it.
-    Save(OutputFile),
+    Save {
+        #[command(flatten)]
+        to: OutputFile,
+        #[command(flatten)]
+        dry_run: DryRun,
+    },
     Import {
         /// A file or a URL.
         #[arg(value_name = "FILE")]
         from: String,
         #[command(flatten)]
         request: ImportBackup,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     Verify(VerifyBackup),
     Accept(AcceptBackup),
@@ -116,6 +127,54 @@ pub(crate) async fn run(
             let why =
                 "--verify does not go with --retained. Run `backup verify ID` afterwards";
             Err(Failure::Usage(why.to_owned()))
+        }
+        BackupCommand::Create {
+            retained: Some(pod),
+            request,
+            ..
+        } if request.dry_run => {
+            accepted::ask_dry_run(&SaveRetainedVolumes { pod, dry_run: true }, context)
+                .await
+        }
+        BackupCommand::Create { request, .. } if request.dry_run => {
+            preview(&request, context).await
+        }
+        BackupCommand::Verify(request) if request.dry_run => {
+            preview(&request, context).await
+        }
+        BackupCommand::Accept(request) if request.dry_run => {
+            preview(&request, context).await
+        }
+        BackupCommand::Pin(request) if request.dry_run => {
+            preview(&request, context).await
+        }
+        BackupCommand::Unpin(request) if request.dry_run => {
+            preview(&request, context).await
+        }
+        BackupCommand::Save { to, dry_run } if dry_run.is_set => {
+            drop(Part::of(&to)?);
+            preview(
+                &CreateBackup {
+                    label: None,
+                    dry_run: true,
+                },
+                context,
+            )
+            .await
+        }
+        BackupCommand::Import {
+            from,
+            request,
+            dry_run,
+        } if dry_run.is_set => {
+            drop(super::open(&from, request.plain_copy).await?);
+            let message = format!(
+                "{} would be stored as a backup. Only the import itself checks its contents.",
+                etcd_config::hide_url_passwords(&from)
+            );
+            output.dry_run(&Message { message }, |preview| {
+                accepted::dry_run_text(&preview.message)
+            })
         }
         BackupCommand::Create {
             retained: Some(pod),
@@ -170,14 +229,14 @@ pub(crate) async fn run(
             )
             .await
         }
-        BackupCommand::Save(to) => {
+        BackupCommand::Save { to, .. } => {
             interruptible(
                 "file",
                 Box::pin(save(&context.client()?, None, &to, output)),
             )
             .await
         }
-        BackupCommand::Import { from, request } => output.data(
+        BackupCommand::Import { from, request, .. } => output.data(
             &import(&context.client()?, &from, request.plain_copy).await?,
             drawn,
         ),
@@ -206,6 +265,18 @@ pub(crate) async fn run(
             restore::discard(&context.client()?, &request, yes, output).await
         }
     }
+}
+
+/// The scheduler says in the backup's notes what it would do.
+async fn preview(
+    request: &impl ApiRequest<Response = Backup>,
+    context: &Context<'_>,
+) -> Result<(), Failure> {
+    context
+        .show(request, |backup| {
+            accepted::dry_run_text(&backup.notes.join(" "))
+        })
+        .await
 }
 
 /// `--name` is easily taken for the name of the backup.

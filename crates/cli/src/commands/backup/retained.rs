@@ -30,6 +30,7 @@ pub(crate) async fn save(
         client
             .call(&SaveRetainedVolumes {
                 pod: pod.to_owned(),
+                dry_run: false,
             })
             .await?;
     }

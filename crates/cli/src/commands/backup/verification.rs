@@ -45,6 +45,7 @@ fn has_result(backup: &Backup, begun: &Backup) -> bool {
 async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure> {
     let command = VerifyBackup {
         id: begun.id.clone(),
+        dry_run: false,
     };
     let (mut starts, mut refusals) = (0..RESTARTS, 1..START_ATTEMPTS);
     loop {

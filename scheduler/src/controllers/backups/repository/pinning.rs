@@ -260,7 +260,7 @@ impl Repository {
     }
 
     /// A full backup after a listing, which shows its pins.
-    async fn find_listed(
+    pub(crate) async fn find_listed(
         self: &Arc<Self>,
         id: &str,
     ) -> Result<(Store, Manifest), NoBackup> {
