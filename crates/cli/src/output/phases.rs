@@ -2,8 +2,8 @@
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{ClusterState, PodStatus, RestorePhase, Role, Waiting};
-use etcd_conditions::Code;
 use etcd_conditions::Progress::{Exceptional, Pending, Queued, Working};
+use etcd_conditions::{Code, Pod};
 
 use super::progress::{Row, progress_of};
 
@@ -59,7 +59,12 @@ fn member(pod: &PodStatus) -> Row {
         .as_ref()
         .is_none_or(|waiting| waiting.condition_code() == Code::Launching);
     let restore = restore_phase(pod).filter(|_| is_starting_or_idle);
+    let is_old_member =
+        Pod::try_from(pod.name.clone()).is_ok_and(|pod| pod.0.is_leaving());
     let kind = match (kind, pod.role) {
+        (Some(Pending | Queued), _) if is_old_member && pod.healthy => {
+            Some(Working("waiting for its successor"))
+        }
         (Some(Exceptional | Queued), _) => kind,
         _ if restore.is_some() => restore.map(Working),
         (_, Role::Adding | Role::Learner) => Some(Working("copying data")),
@@ -91,6 +96,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_old_member_shows_that_it_waits_for_its_successor() {
+        let mut pod = crate::samples::status().pods.remove(0);
+        pod.waiting = Some(Waiting {
+            code: Code::MembershipUnsettled.name().to_owned(),
+            text: String::new(),
+        });
+        let phase = Some(Working("waiting for its successor"));
+        assert_ne!(member(&pod).kind, phase);
+        pod.name += "-leaving";
+        assert_eq!(member(&pod).kind, phase);
+    }
 
     #[test]
     fn a_member_shows_the_phase_of_a_restore_unless_it_waits_for_something_else() {
