@@ -290,6 +290,9 @@ pub struct RestoreCheck {
     /// What becomes of the current data, and which options are unproven. Absent if the restore is routine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remarks: Option<String>,
+    /// What it would mean for each operation that runs. Absent if none does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub running: Vec<String>,
     /// The users that the cluster gets from the backup. Absent without authentication, and with `users=current`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,

@@ -282,6 +282,9 @@ pub struct ChangePreview {
     /// What the change will wait for.
     #[serde(default)]
     pub waits_for: Vec<String>,
+    /// What it would mean for each operation that runs. Absent if none does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub running: Vec<String>,
     /// Whether DC/OS restarts the scheduler for the change. Absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_scheduler: bool,
@@ -312,6 +315,7 @@ impl From<TargetChange> for ChangePreview {
             replaced: Vec::new(),
             restart_rounds: 0,
             waits_for: Vec::new(),
+            running: Vec::new(),
             restarts_scheduler: false,
             replaces_unreadable: false,
             added: Vec::new(),

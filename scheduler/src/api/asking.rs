@@ -31,7 +31,8 @@ pub(crate) async fn dry_run(
     by: Actor,
     command: Command,
 ) -> Result<Accepted, Refusal> {
-    send(state, by, command, Mode::DryRun).await
+    let remarks = preview_beside_running(state, by, command, Mode::DryRun).await?;
+    Ok(Accepted::without_operation(remarks))
 }
 
 /// Asks what would come of a command. Nothing is changed.
@@ -40,7 +41,31 @@ pub(crate) async fn preview(
     by: Actor,
     command: Command,
 ) -> Result<Option<String>, Refusal> {
-    Ok(send(state, by, command, Mode::Preview).await?.remarks)
+    preview_beside_running(state, by, command, Mode::Preview).await
+}
+
+/// The same, with the planner's remarks and the sentences about running operations apart.
+pub(crate) async fn preview_in_parts(
+    state: &ApiState,
+    by: Actor,
+    command: Command,
+) -> Result<(Option<String>, Vec<String>), Refusal> {
+    let remarks = send(state, by, command.clone(), Mode::Preview)
+        .await?
+        .remarks;
+    Ok((remarks, state.published().overlaps(&command)))
+}
+
+async fn preview_beside_running(
+    state: &ApiState,
+    by: Actor,
+    command: Command,
+    mode: Mode,
+) -> Result<Option<String>, Refusal> {
+    let remarks = send(state, by, command.clone(), mode).await?.remarks;
+    let mut sentences = Vec::from_iter(remarks);
+    sentences.extend(state.published().overlaps(&command));
+    Ok((!sentences.is_empty()).then(|| sentences.join(" ")))
 }
 
 async fn send(

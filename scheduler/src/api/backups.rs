@@ -228,6 +228,7 @@ async fn check(
             database_bytes: manifest.database_bytes,
             contents: None,
             remarks: None,
+            running: Vec::new(),
             users,
         }
     } else {
@@ -246,7 +247,8 @@ async fn check(
         fenced: request.fenced,
     })
     .map_err(Refused::bad_request)?;
-    let remarks = asking::preview(&state, by, command.clone()).await?;
+    let (remarks, running) =
+        asking::preview_in_parts(&state, by, command.clone()).await?;
     if let Command::Restore {
         deletes_old,
         without_saving,
@@ -267,7 +269,11 @@ async fn check(
             checker.check_can_save(source.as_deref()).await?;
         }
     }
-    Ok(answer::ok(&RestoreCheck { remarks, ..checked }))
+    Ok(answer::ok(&RestoreCheck {
+        remarks,
+        running,
+        ..checked
+    }))
 }
 
 async fn import(

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use axum::response::Response;
-use etcd_planner::model::state::OperationId;
+use etcd_planner::model::state::{Goal, OperationId};
 use tokio::sync::oneshot;
 
 use super::{ApiState, answer};
@@ -22,7 +22,7 @@ pub(super) async fn record(
     request: String,
     response: Response,
 ) -> Response {
-    with_id(response, report_start(state, by, request, true)).await
+    with_id(response, report_start(state, by, request, Goal::Stored)).await
 }
 
 /// For a change that has begun. `work` ends with its result.
@@ -33,7 +33,7 @@ pub(super) async fn track(
     work: impl Future<Output = Result<(), String>> + Send + 'static,
     response: Response,
 ) -> Response {
-    let stored = report_start(state, by, request, false);
+    let stored = report_start(state, by, request, Goal::Job);
     let reports = state.backups.context.job_reports.clone();
     let (forward, forwarded) = oneshot::channel();
     spawn_detached(async move {
@@ -47,17 +47,30 @@ pub(super) async fn track(
     with_id(response, forwarded).await
 }
 
+/// For a restore of single keys that has begun. Its controller reports the result.
+pub(super) async fn track_partial_restore(
+    state: &ApiState,
+    by: Actor,
+    request: String,
+    response: Response,
+) -> Response {
+    let stored = report_start(state, by, request, Goal::PartialRestore);
+    // It may have ended before its start was reported.
+    state.backups.prefix_restore.report_result();
+    with_id(response, stored).await
+}
+
 fn report_start(
     state: &ApiState,
     by: Actor,
     request: String,
-    is_done: bool,
+    goal: Goal,
 ) -> oneshot::Receiver<OperationId> {
     let (reply, stored) = oneshot::channel();
     let report = JobReport::Started {
         by,
         request,
-        is_done,
+        goal,
         reply,
     };
     // A full queue drops the reply, which the receiver notices.

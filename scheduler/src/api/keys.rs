@@ -319,11 +319,14 @@ async fn restore(
     }
     // What is stored has to begin, also if the client goes.
     let restore = Arc::clone(&state.backups.prefix_restore);
+    let (store, author) = (Arc::clone(&state.store), by.clone());
     let begun = spawn_detached(async move {
-        restore.begin_partial_restore(state.store, order, by).await
+        restore.begin_partial_restore(store, order, author).await
     });
     let begun = begun.await.map_err(|_| NoBackup::Crashed)??;
-    Ok(answer::json(StatusCode::ACCEPTED, &begun))
+    let request = format!("restore keys of backup {}", begun.order.backup);
+    let response = answer::json(StatusCode::ACCEPTED, &begun);
+    Ok(super::jobs::track_partial_restore(&state, by, request, response).await)
 }
 
 async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -> Answer {
@@ -344,7 +347,8 @@ async fn stop(
     let stopped = state
         .backups
         .prefix_restore
-        .stop_partial_restore(&state.store, by)
+        .stop_partial_restore(&state.store, by.clone())
         .await?;
-    Ok(answer::ok(&stopped))
+    let request = "stop the partial restore".to_owned();
+    Ok(super::jobs::record(&state, by, request, answer::ok(&stopped)).await)
 }

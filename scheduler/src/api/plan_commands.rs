@@ -59,9 +59,11 @@ async fn control(
     let (mut command, message, is_dry_run) =
         understand(&state.published(), scope, request, body)?;
     if is_dry_run {
-        asking::preview(&state, by, command).await?;
-        let message =
-            "Dry run: the command would be accepted. Nothing was changed.".to_owned();
+        let (_, mut sentences) = asking::preview_in_parts(&state, by, command).await?;
+        sentences.push(
+            "Dry run: the command would be accepted. Nothing was changed.".to_owned(),
+        );
+        let message = sentences.join(" ");
         return Ok(answer::ok(&DryRun::new(&Message { message })));
     }
     if let Command::TellPlan {

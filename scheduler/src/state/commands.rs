@@ -6,7 +6,7 @@ use std::sync::Arc;
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save::SaveError;
 pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};
-use etcd_planner::model::state::OperationId;
+use etcd_planner::model::state::{Goal, OperationId, OperationResult};
 use tokio::sync::oneshot;
 
 /// Commands that may wait for the event loop. It takes one within milliseconds, so a full
@@ -52,11 +52,12 @@ pub(crate) enum JobReport {
     Started {
         by: Actor,
         request: String,
-        /// Whether it has succeeded already.
-        is_done: bool,
+        goal: Goal,
         reply: oneshot::Sender<OperationId>,
     },
     Ended(OperationId, Result<(), String>),
+    /// The scheduler that ends it may not know the ID.
+    PartialRestoreEnded(OperationResult),
 }
 
 /// Who asks through the API: the name of a token, never the token itself.

@@ -128,6 +128,12 @@ fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
 }
 
 impl Published {
+    /// A sentence for each running operation that a command would meet.
+    pub(crate) fn overlaps(&self, command: &super::commands::Command) -> Vec<String> {
+        let overlaps = operations::overlaps(&self.state, &self.target, command);
+        overlaps.iter().map(ToString::to_string).collect()
+    }
+
     /// Until that is decided, the scheduler's own CAs do not matter.
     pub(crate) fn waits_for_state_copy(&self) -> bool {
         matches!(&self.service_waiting, Some(WaitingReason::NotAdopted { why }) if why.is_about_state_copy())

@@ -234,6 +234,7 @@ fn preview(preview: &ChangePreview, again: (&str, &str)) -> Markup {
         }
         @for sentence in preview.restarts() { p { (sentence) "." } }
         @for wait in &preview.waits_for { p { "The change waits for " (super::quantities::with_code(wait)) "." } }
+        @for sentence in &preview.running { p { (sentence) } }
         @for impact in &change.client_impact { p.panel { (super::quantities::with_code(impact)) } }
         @for warning in &change.warnings { p.trouble { (warning) } }
         @if !change.changes.is_empty() {

@@ -115,6 +115,8 @@ async fn restore(
         };
         (backup.id, from, notes)
     };
+    let running = checked.iter().flat_map(|checked| &checked.running);
+    let notes = running.fold(notes, |notes, sentence| notes + sentence + "\n");
     let users = describe_users(request, checked.as_ref());
     let loses = format!(
         "{notes}{users}All members stop, and the cluster is restored to its data from {from}.\n\

@@ -173,6 +173,7 @@ pub(crate) fn told(preview: &ChangePreview, started: &str, paint: Paint) -> Stri
     }
     for (title, lines) in [
         ("The change waits for", &preview.waits_for),
+        ("Running operations", &preview.running),
         ("Client impact", &change.client_impact),
         ("Warnings", &change.warnings),
     ] {

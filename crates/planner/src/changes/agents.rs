@@ -62,7 +62,7 @@ fn is_on(placement: &Placement, host: &Hostname) -> bool {
 }
 
 /// The pods with a place on this agent.
-fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
+pub(crate) fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
     let is_there = |slot: &Slot| {
         let placement = slot.placement();
         placement.is_some_and(|placement| is_on(placement, host))

@@ -4,10 +4,13 @@
 //! state and the members' health, so a scheduler that takes over reaches the same ones.
 
 mod goals;
+mod overlaps;
 
 use etcd_launch::SlotName;
 pub use goals::{Progress, Stage, progress};
+pub use overlaps::{Overlap, Relation, overlaps};
 
+use crate::changes::agents;
 use crate::model::Model;
 use crate::model::command::Command;
 use crate::model::overrides::PlanName;
@@ -43,7 +46,7 @@ pub(crate) fn start(
                 *stopped_by = Some(author.to_owned());
                 is_restore_withdrawn.then(|| stopped(PlanName::Restore, author))
             }
-            _ => interruption(earlier, command, &goal, author, id),
+            _ => interruption(before, earlier, command, &goal, author, id),
         };
         if let Some(result) = result {
             earlier.finish(result, now);
@@ -72,8 +75,8 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
             is_forced,
         }
     };
-    let update = |options| {
-        let (from, to) = (before.target().clone(), after.target().clone());
+    let update = |to: &TargetId, options| {
+        let (from, to) = (before.target().clone(), to.clone());
         Goal::Update(UpdateGoal { from, to, options })
     };
     match command {
@@ -98,8 +101,8 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
             number: before.cluster().restores() + 1,
             stopped_by: None,
         },
-        Command::ChangeTarget { options, .. } => update(options.clone()),
-        Command::AwaitTarget => update(Default::default()),
+        Command::ChangeTarget { id, options, .. } => update(id, options.clone()),
+        Command::AwaitTarget => update(before.target(), Default::default()),
         Command::AnnounceTarget(target) => Goal::Announcement(target.clone()),
         Command::Uninstall { .. } => Goal::Uninstall,
         Command::TellPlan { .. }
@@ -113,6 +116,7 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
 
 /// How a new command, which becomes the operation `id`, ends one that still runs.
 fn interruption(
+    state: &PersistedState,
     earlier: &Operation,
     command: &Command,
     goal: &Goal,
@@ -141,10 +145,20 @@ fn interruption(
         };
     }
     match (&earlier.goal, goal) {
-        (Goal::Uninstall | Goal::Job, _) => None,
+        (Goal::Uninstall | Goal::Job | Goal::PartialRestore, _) => None,
         (_, Goal::Uninstall) => superseded("the service is being uninstalled".to_owned()),
         (Goal::Restore { .. }, Goal::Restore { .. }) => {
             superseded("a later restore has replaced this one".to_owned())
+        }
+        (Goal::Drain(host), Goal::Pod(pod, PodGoal::Keep(_)))
+            if agents::pods_on(state, host)
+                .iter()
+                .any(|there| there.current() == *pod) =>
+        {
+            let cause = format!(
+                "the move of {pod} was cancelled by {by}. Its member stays on {host}"
+            );
+            Some(OperationResult::Cancelled { by, cause })
         }
         (Goal::Update(earlier), Goal::Update(later)) => {
             interrupted_update(earlier, later, author, id)
@@ -215,6 +229,15 @@ pub fn finish_job(model: &mut Model, id: OperationId, result: Result<(), String>
         result.map_or_else(OperationResult::Failed, |()| OperationResult::Succeeded);
     let now = model.clock;
     model.state.operations_mut().finish(id, result, now);
+}
+
+/// Records the result of the one [`Goal::PartialRestore`] that runs, if it has none yet.
+pub fn finish_partial_restore(model: &mut Model, result: &OperationResult) {
+    let now = model.clock;
+    let running = model.state.operations_mut().running_mut();
+    for operation in running.filter(|operation| operation.goal == Goal::PartialRestore) {
+        operation.finish(result.clone(), now);
+    }
 }
 
 /// Records what a scheduler finds at its start: options that differ from those of `before`, and jobs that have ended

@@ -471,7 +471,7 @@ fn a_preview_names_the_replacement_ahead_and_the_address_that_may_go() {
     let said = dry_run(&model, ZERO, ANY).unwrap();
     assert!(
         said.starts_with(
-            "It first waits for the replacement of etcd-2. If another agent"
+            "It may have to wait for the replacement of etcd-2. If another agent"
         ),
         "{said}"
     );

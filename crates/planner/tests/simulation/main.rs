@@ -133,7 +133,7 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
-const REGRESSIONS: [(&str, u64); 16] = [
+const REGRESSIONS: [(&str, u64); 19] = [
     ("a_service_with_a_past_recovers", 43),
     ("a_service_with_a_past_recovers", 692),
     ("members_do_not_meet", 36),
@@ -147,6 +147,9 @@ const REGRESSIONS: [(&str, u64); 16] = [
     ("the_scheduler_is_shut_out", 240),
     ("hosts_die_while_members_leave", 607),
     ("volumes_fail", 476),
+    ("each_replacement_follows_its_preview", 790),
+    ("each_command_is_previewed_beside_each_other", 348),
+    ("each_command_is_previewed_beside_each_other", 2912),
     ("faults_without_a_name", 132),
     ("faults_without_a_name", 235),
     ("faults_without_a_name", 324),
@@ -820,6 +823,27 @@ fn each_replacement_follows_its_preview() {
                 .map_err(|error| format!("{case:?}: {error}"))
         })
     });
+}
+
+#[test]
+fn each_command_is_previewed_beside_each_other() {
+    check_seeds(
+        "each_command_is_previewed_beside_each_other",
+        seeds(336),
+        |seed| {
+            let pair = world::CommandKind::pair(seed);
+            let count = |kind| pair.iter().filter(|other| **other == kind).count();
+            let members =
+                3 + 2 * u16::try_from(count(world::CommandKind::Shrink)).unwrap();
+            let service = service(members, 2 + 2 * count(world::CommandKind::Grow));
+            explained(seed, World::new(seed, service, Faults::NONE), |world| {
+                world
+                    .preview_beside(pair)
+                    .map(|()| Ending::Well)
+                    .map_err(|error| format!("{pair:?}: {error}"))
+            })
+        },
+    );
 }
 
 #[test]

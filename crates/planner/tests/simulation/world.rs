@@ -62,6 +62,7 @@ mod mesos;
 mod new_images;
 mod operations;
 mod operator;
+mod overlapping_commands;
 mod past;
 mod permanent_faults;
 mod planned_work;
@@ -89,6 +90,7 @@ pub(crate) use hidden_faults::HiddenFault;
 pub(crate) use host_away::Row;
 pub(crate) use lies::Lie;
 pub(crate) use meeting_changes::Change;
+pub(crate) use overlapping_commands::Kind as CommandKind;
 pub(crate) use replacement_previews::ReplacementCase;
 
 use self::inbox::{Inbox, Input};

@@ -68,6 +68,19 @@ pub(super) async fn build(
     if !rollout.is_order_known && rollout.members.len() > 1 {
         preview.order_rule = Some(rollout::ORDER_RULE.to_owned());
     }
+    if !changes.is_empty() {
+        preview.running =
+            published.overlaps(&crate::state::commands::Command::ChangeTarget {
+                from: None,
+                id: proposal.wanted.id(),
+                target: Box::new(target.clone()),
+                previous: Default::default(),
+                options: changes
+                    .iter()
+                    .map(|change| change.option.to_owned())
+                    .collect(),
+            });
+    }
     preview.waits_for = waits(published, &rollout);
     preview
         .waits_for

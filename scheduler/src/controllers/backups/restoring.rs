@@ -310,6 +310,7 @@ impl RestoreChecker {
             database_bytes: bytes,
             contents,
             remarks: None,
+            running: Vec::new(),
             users,
         })
     }

@@ -25,8 +25,9 @@ use crate::controllers::errors::{NoBackup, NoKeys, caught};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::{KeyReader, aside};
 
-use crate::state::commands::Actor;
+use crate::state::commands::{Actor, JobReport};
 use crate::told::events::NewEvent;
+use etcd_planner::model::state::OperationResult;
 
 /// Each try reads all data of a member.
 const BACKOFF: Backoff = Backoff::from_secs(1, 30);
@@ -134,6 +135,29 @@ impl PrefixRestore {
             Ok(Err(why)) => self.note_unread(&why.to_string()),
             Err(why) => self.note_unread(&why.to_string()),
         }
+        self.report_result();
+    }
+
+    /// Ends the operation of a partial restore that no longer runs. Repeating this changes nothing.
+    pub(crate) fn report_result(&self) {
+        let Ok(restore) = self.partial_restore() else {
+            return;
+        };
+        self.report(match restore.state {
+            PartialState::Running => return,
+            PartialState::Complete => OperationResult::Succeeded,
+            PartialState::Failed | PartialState::Stopped => OperationResult::Failed(
+                format!("it {}: {}", restore.state.said(), restore.progress()),
+            ),
+        });
+    }
+
+    /// If the event loop's queue is full, the next start reports it.
+    fn report(&self, result: OperationResult) {
+        let _ = self
+            .context
+            .job_reports
+            .try_send(JobReport::PartialRestoreEnded(result));
     }
 
     /// It may have been under way, so operators have to know.
@@ -190,7 +214,14 @@ impl PrefixRestore {
         let mut restore = self.partial_restore()?;
         match restore.state {
             PartialState::Complete | PartialState::Stopped => return Ok(restore),
-            PartialState::Running => drop(self.is_stopped.send_replace(true)),
+            PartialState::Running => {
+                let cause = format!("{by} has stopped it. Keys that were written stay");
+                self.report(OperationResult::Cancelled {
+                    by: by.to_string(),
+                    cause,
+                });
+                self.is_stopped.send_replace(true);
+            }
             PartialState::Failed => {
                 restore.state = PartialState::Stopped;
                 put(store, &restore).await?;
@@ -364,6 +395,7 @@ impl PrefixRestore {
             .events
             .add(vec![event.because(Some(how))], self.context.clock.now());
         self.restore.send_replace(Some(ended));
+        self.report_result();
     }
 }
 

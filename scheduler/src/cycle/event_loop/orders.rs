@@ -155,12 +155,14 @@ impl EventLoop {
             JobReport::Started {
                 by,
                 request,
-                is_done,
+                goal,
                 reply,
             } => {
-                let goal = if is_done { Goal::Stored } else { Goal::Job };
                 let id = operations::add(&mut self.model, request, &by.to_string(), goal);
                 self.started_jobs.push((reply, id));
+            }
+            JobReport::PartialRestoreEnded(result) => {
+                operations::finish_partial_restore(&mut self.model, &result)
             }
             JobReport::Ended(id, result) => {
                 operations::finish_job(&mut self.model, id, result)

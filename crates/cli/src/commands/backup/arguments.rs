@@ -14,7 +14,7 @@ use super::{create, delete, drawn, import, listed, pins, retained, save};
 use crate::arguments::flags::{DryRun, OutputFile, Yes};
 use crate::arguments::moment::{Moment, Time};
 use crate::commands::keys::{self, Look};
-use crate::commands::output_file::{Part, interruptible};
+use crate::commands::output_file::interruptible;
 use crate::commands::{Context, accepted, history, restore};
 use crate::failure::Failure;
 use etcd_api::Message;
@@ -152,7 +152,7 @@ pub(crate) async fn run(
             preview(&request, context).await
         }
         BackupCommand::Save { to, dry_run } if dry_run.is_set => {
-            drop(Part::of(&to)?);
+            drop(super::Part::of(&to)?);
             preview(
                 &CreateBackup {
                     label: None,

@@ -11,6 +11,7 @@ use super::strategy::{
     Choice, Facts, Health, OtherAgent, OwnAgent, Refusal, Strategy, Wait, choose,
 };
 use super::{SEARCH_TIMEOUT, facts};
+use crate::changes::update::rolling;
 use crate::health::{member_list, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -51,6 +52,15 @@ pub(crate) fn preview(
     } else {
         describe(choice, facts, destination)
     };
+    let is_restarting =
+        slot.restart().is_some() || slot.is_told_to_stop() || rolling::is_stopping(slot);
+    if is_restarting
+        && facts.request.health == Health::Serving
+        && facts.may_move()
+        && !how.force
+    {
+        sentences.push("But the member is being restarted, and leaves first if it has stopped by then".to_owned());
+    }
     if destination.is_none() && facts.may_move() && !allowed.is_empty() {
         sentences.push(describe_agents(&allowed));
     }
@@ -80,6 +90,8 @@ pub(crate) fn preview(
 struct WorkAhead {
     replaced: BTreeSet<SlotName>,
     added: BTreeSet<SlotName>,
+    /// Those of either set whose work has begun. The others have no precedence.
+    begun: BTreeSet<SlotName>,
 }
 
 impl WorkAhead {
@@ -102,22 +114,40 @@ impl WorkAhead {
             } else if is_joining {
                 ahead.added.insert(other);
             }
+            let is_enrolling = !slot.votes() && *slot.membership() != Membership::Absent;
+            let is_missing = slot.is_deployed() && !slot.votes();
+            if is_enrolling
+                || is_missing
+                || slot.replacement().method().is_some()
+                || slot.replacement().has_successor()
+            {
+                ahead.begun.insert(other.current());
+            }
         }
         ahead
     }
 
     fn describe(&self) -> Vec<String> {
-        let sentence = |work: &str, pods: &BTreeSet<SlotName>| {
-            let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
-            (!names.is_empty()).then(|| {
-                format!("It first waits for the {work} of {}", names.join(" and "))
-            })
-        };
-        let sentences = [
-            sentence("replacement", &self.replaced),
-            sentence("addition", &self.added),
-        ];
-        sentences.into_iter().flatten().collect()
+        let mut sentences = Vec::new();
+        for (work, pods) in [("replacement", &self.replaced), ("addition", &self.added)] {
+            let names = |has_begun: bool| {
+                let chosen = pods
+                    .iter()
+                    .filter(|pod| self.begun.contains(pod) == has_begun);
+                let names: Vec<String> = chosen.map(SlotName::to_string).collect();
+                (!names.is_empty()).then(|| names.join(" and "))
+            };
+            sentences.extend(
+                names(true)
+                    .map(|names| format!("It first waits for the {work} of {names}")),
+            );
+            sentences.extend(
+                names(false).map(|names| {
+                    format!("It may have to wait for the {work} of {names}")
+                }),
+            );
+        }
+        sentences
     }
 }
 

@@ -46,7 +46,7 @@ use crate::turn::draft::Draft;
 
 /// How a member gets to the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Method {
+pub(crate) enum Method {
     Restart,
     /// A restart for which more resources have to be reserved first.
     Grow,
@@ -55,7 +55,7 @@ enum Method {
 }
 
 /// `None` if the member has nothing to change, or if the target has failed on it.
-fn method(model: &Model, slot: &Slot) -> Option<Method> {
+pub(crate) fn method(model: &Model, slot: &Slot) -> Option<Method> {
     let is_launched_voter = slot.votes() && slot.launch().is_some();
     if !is_launched_voter || launch_config::update_failure(model, slot).is_some() {
         return None;

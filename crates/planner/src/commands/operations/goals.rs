@@ -114,7 +114,7 @@ fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
             Some(uninstall) if uninstall.complete => Break(Succeeded),
             _ => follows(PlanName::Deploy),
         },
-        Goal::Job => Continue(WORKING),
+        Goal::Job | Goal::PartialRestore => Continue(WORKING),
     }
 }
 
@@ -134,6 +134,13 @@ fn of_pod(
     };
     let serves = model.status(pod).is_serving();
     let is_at_rest = !slot.is_to_be_replaced() && !model.state.slots().has(pod.leaving());
+    // A paused member may have become the leaving one of its pod.
+    let mut of_pod = model
+        .state
+        .slots()
+        .values()
+        .filter(|other| other.pod() == pod.pod());
+    let paused = of_pod.find(|other| other.paused().is_some());
     let is_reached = match goal {
         PodGoal::Restart {
             old_task,
@@ -173,10 +180,12 @@ fn of_pod(
             return Break(Failed(format!("{pod} has another member already")));
         }
         PodGoal::Keep(_) => is_at_rest && serves,
-        PodGoal::Pause if slot.paused().is_none() => {
+        PodGoal::Pause if paused.is_none() => {
             return Break(Failed(format!("{pod} is no longer paused")));
         }
-        PodGoal::Pause => slot.running().is_some_and(|launch| launch.paused),
+        PodGoal::Pause => paused
+            .and_then(Slot::running)
+            .is_some_and(|launch| launch.paused),
         PodGoal::Resume => serves && slot.paused().is_none() && !slot.is_told_to_stop(),
     };
     match (is_reached, slot.is_deployed()) {

@@ -77,6 +77,8 @@ pub enum Goal {
     Uninstall,
     /// A controller of the scheduler does the work, and reports its result.
     Job,
+    /// The same for the restore of single keys, which outlasts a restart of the scheduler.
+    PartialRestore,
 }
 
 /// What has to become of a pod.

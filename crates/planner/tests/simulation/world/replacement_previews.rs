@@ -16,6 +16,9 @@ const ENDS_WITHIN_TICKS: u64 = 260;
 /// Longer than any pause between the steps of a replacement in a world that looks well.
 const QUIET_TICKS: u64 = 8;
 
+const RESTARTING: &str =
+    "But the member is being restarted, and leaves first if it has stopped by then";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SpareAgent {
     Missing,
@@ -126,7 +129,7 @@ struct Outcome {
     is_pending: bool,
     /// Whether a cancellation was accepted.
     is_cancelled: bool,
-    /// Whether the old member was the leader at the time of the preview.
+    /// Whether the old member was the leader at the time of the preview, or may just have handed over for a restart.
     has_led: bool,
     /// The other pods whose member was joining, or was to be replaced, when this replacement changed the member list.
     overtaken: BTreeSet<SlotName>,
@@ -151,6 +154,23 @@ impl Outcome {
         !self.is_old_removed && self.new.is_none()
     }
 
+    fn compare(&self, preview: &str, case: ReplacementCase) -> Result<(), String> {
+        for sentence in preview.trim_end_matches('.').split(". ") {
+            match self.confirms(sentence, case) {
+                Some(false)
+                    if preview.contains(RESTARTING)
+                        && self.has_left_first()
+                        && sentence.contains("the old one leaves after that") => {}
+                Some(true) => {}
+                Some(false) => {
+                    return Err(format!("{sentence:?} was previewed: {self:?}"));
+                }
+                None => return Err(format!("no check knows {sentence:?}")),
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a sentence of the preview has come true. `None` for one that this test does not know.
     fn confirms(&self, sentence: &str, case: ReplacementCase) -> Option<bool> {
         // Other work may take the spare agent, or leave one.
@@ -163,8 +183,17 @@ impl Outcome {
         if let Some(claim) = sentence.strip_prefix(offer) {
             return Some(self.confirms(claim, case)? || !is_offered);
         }
+        let has_other_volume =
+            !self.has_moved() && self.new.as_ref().is_some_and(|new| *new != self.old);
+        if sentence.contains("f its own agent has capacity for the new options, the old member leaves first") {
+            return Some(has_other_volume && self.has_left_first() || is_offered || self.has_stayed());
+        }
         if let Some(claim) = sentence.strip_prefix("Otherwise ") {
-            return Some(self.confirms(claim, case)? || is_offered);
+            return Some(
+                self.confirms(claim, case)?
+                    || is_offered
+                    || has_other_volume && case.is_queued(),
+            );
         }
         Some(match sentence {
             "The member is replaced in place: the old member leaves first"
@@ -198,6 +227,7 @@ impl Outcome {
                     .filter_map(|word| word.parse::<SlotName>().ok());
                 case.is_queued() && named.all(|pod| !self.overtaken.contains(&pod))
             }
+            _ if sentence.starts_with("It may have to wait for the ") => case.is_queued(),
             // Its caller knows the agents.
             _ if sentence.starts_with("Agents that the placement rules allow") => true,
             _ if sentence.starts_with("The constraint ") => {
@@ -208,8 +238,11 @@ impl Outcome {
             {
                 self.has_moved() || !is_offered
             }
+            _ if sentence.starts_with("If it stays down, ") => self.is_old_removed,
             // Advice, and what depends on disks or later faults.
-            "Update fixed lists afterwards from `endpoints api`"
+            RESTARTING
+            | "The old member does not serve at the moment, and the replacement waits to see whether it returns"
+            | "Update fixed lists afterwards from `endpoints api`"
             | "Clients with that fixed list lose the cluster"
             | "Give them the output of `endpoints api` first, or a stable address"
             | "After that, it may also take the old volume"
@@ -255,7 +288,7 @@ impl World {
             .slots()
             .iter()
             .any(|(other, slot)| other.current() != pod && slot.is_to_be_replaced());
-        if is_behind && !preview.contains("It first waits for the replacement") {
+        if is_behind && !preview.contains(" for the replacement of ") {
             return Err(format!(
                 "the preview omits the running replacement: {preview}"
             ));
@@ -313,16 +346,32 @@ impl World {
         {
             return Err("the new member is on the excluded host".to_owned());
         }
-        for sentence in preview.trim_end_matches('.').split(". ") {
-            match outcome.confirms(sentence, case) {
-                Some(true) => {}
-                Some(false) => {
-                    return Err(format!("{sentence:?} was previewed: {outcome:?}"));
-                }
-                None => return Err(format!("no check knows {sentence:?}")),
-            }
+        outcome.compare(&preview, case)
+    }
+
+    /// For a replacement that has just been accepted beside other work, with spare agents.
+    pub(super) fn compare_queued_replacement(
+        &mut self,
+        pod: SlotName,
+        how: ReplaceOptions,
+        preview: &str,
+    ) -> Result<(), String> {
+        if self
+            .stored
+            .slots()
+            .get(pod)
+            .is_none_or(|slot| !slot.membership().has_vote())
+        {
+            return Ok(());
         }
-        Ok(())
+        let case = ReplacementCase {
+            members: self.model.target.members,
+            how,
+            spare: SpareAgent::Free,
+            twist: Twist::BehindReplacement,
+            has_destination: false,
+        };
+        self.watch_replacement(pod, None)?.compare(preview, case)
     }
 
     /// Deploys the service, and returns the pod to replace.
@@ -397,7 +446,8 @@ impl World {
             is_pending: false,
             is_cancelled: false,
             overtaken: BTreeSet::new(),
-            has_led: self.current_cluster().unwrap().leader == Some(old_id),
+            has_led: self.current_cluster().unwrap().leader == Some(old_id)
+                || slot.restart().is_some(),
         };
         let mut quiet_ticks = 0;
         for tick in 0..ENDS_WITHIN_TICKS {

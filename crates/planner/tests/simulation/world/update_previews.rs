@@ -156,7 +156,7 @@ impl World {
     }
 
     /// As the scheduler's API does it: on a model without the members' probes.
-    fn preview_of(&self, target: &Target) -> Rollout {
+    pub(super) fn preview_of(&self, target: &Target) -> Rollout {
         let id = TargetId("previewed".into());
         let mut model = Model::new(id, target.clone(), self.model.state.clone());
         let (agents, totals) = self.agents_with_totals();
@@ -188,7 +188,7 @@ impl World {
     }
 
     /// While a pod has two voters, its old one counts.
-    fn voters_by_pod(&self) -> BTreeMap<SlotName, MemberId> {
+    pub(super) fn voters_by_pod(&self) -> BTreeMap<SlotName, MemberId> {
         let slots = self.model.state.slots().values();
         let voters = slots.filter(|slot| {
             slot.membership().has_vote() && slot.membership().enrolled().is_some()

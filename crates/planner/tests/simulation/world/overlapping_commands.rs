@@ -1,0 +1,411 @@
+//! Each command is previewed while each other one runs. Every claim is compared with what then happens.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_launch::{MemberId, SlotName};
+use etcd_planner::changes::rollout::Rollout;
+use etcd_planner::commands::operations::{Relation, overlaps};
+use etcd_planner::health::member_status;
+use etcd_planner::model::command::Command;
+use etcd_planner::model::offer::Hostname;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::state::{
+    Goal, NewPlace, Operation, OperationId, OperationResult, Stage, TargetId,
+};
+use etcd_planner::{Target, Timestamp};
+
+use super::World;
+use crate::chance::by_seed;
+
+const ENDS_WITHIN: u64 = 1_500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Restart,
+    Replace,
+    Reset,
+    Pause,
+    Drain,
+    Defragment,
+    RollingRestart,
+    /// An update that restarts the members.
+    Tune,
+    /// An update that replaces the members.
+    Move,
+    Grow,
+    Shrink,
+    Restore,
+    /// The command that takes the first one back.
+    Undo,
+    Uninstall,
+}
+
+impl Kind {
+    const FIRST: [Kind; 12] = [
+        Kind::Restart,
+        Kind::Replace,
+        Kind::Reset,
+        Kind::Pause,
+        Kind::Drain,
+        Kind::Defragment,
+        Kind::RollingRestart,
+        Kind::Tune,
+        Kind::Move,
+        Kind::Grow,
+        Kind::Shrink,
+        Kind::Restore,
+    ];
+
+    /// 168 seeds in a row have each pair. The first few have each command.
+    pub(crate) fn pair(seed: u64) -> [Kind; 2] {
+        let second = [&Kind::FIRST[..], &[Kind::Undo, Kind::Uninstall]].concat();
+        [
+            by_seed(seed, &Kind::FIRST),
+            by_seed(seed / 12 + 5 * (seed % 12), &second),
+        ]
+    }
+}
+
+/// What the preview has said of the first command's operation.
+type Claim = Option<Relation>;
+
+impl World {
+    pub(crate) fn preview_beside(
+        &mut self,
+        [first, second]: [Kind; 2],
+    ) -> Result<(), String> {
+        self.only_obeys = true;
+        self.roll_out()?;
+        let original = self.model.target.clone();
+        let original_id = self.model.target_id.clone();
+        let pod = self.any_pod();
+        let command = self.command_of(first, pod);
+        let running = self
+            .send_command(command, "alice")
+            .ok_or("the first command is refused")?;
+        self.step()?;
+        for _ in 0..by_seed(
+            self.chance.below(3),
+            &[0, 4, 30].map(|most| self.chance.below(most + 1)),
+        ) {
+            self.step()?;
+        }
+        if self.operation(running).end.is_some() {
+            return self.finish_with_success(running);
+        }
+
+        let other = if self.chance.once_in(2) {
+            pod
+        } else {
+            self.any_pod()
+        };
+        let command = match second {
+            Kind::Undo => self.undo(first, pod, (original_id, original)),
+            kind => self.command_of(kind, other),
+        };
+        let claim = overlaps(&self.model.state, &self.model.target, &command)
+            .iter()
+            .find(|overlap| overlap.running.id == running)
+            .map(|overlap| overlap.relation);
+        self.note(|| format!("the preview of \"{command}\" says {claim:?}"));
+        let (defragmented, voters) = (self.defragmentations(), self.voters_by_pod());
+        let rollout = match &command {
+            Command::ChangeTarget { target, .. } => Some(self.preview_of(target)),
+            _ => None,
+        };
+        let said = command
+            .clone()
+            .judge(&self.model, String::new())
+            .ok()
+            .and_then(|(_, said)| said);
+        let Some(own) = self.send_command(command.clone(), "bob") else {
+            return self.finish_with_success(running);
+        };
+        // The details of a preview hold unless it has named a conflict, or a restore gives every pod a new member.
+        let has_details = first != Kind::Restore;
+        if let (Command::ReplacePod { pod, how }, Some(said)) = (command, said)
+            && has_details
+            && first != Kind::Pause
+            && claim == Some(Relation::Continues)
+        {
+            self.compare_queued_replacement(pod, how, &said)?;
+        }
+        self.step()?;
+        if self.chance.once_in(3) {
+            self.crash();
+        }
+        self.finish_operations()?;
+        if let Some(rollout) = rollout.filter(|_| has_details) {
+            let replaced_anyway =
+                matches!(first, Kind::Replace | Kind::Reset | Kind::Drain).then_some(pod);
+            compare_members(&rollout, &voters, &self.voters_by_pod(), replaced_anyway)
+                .map_err(|error| format!("{error}: {rollout:?}"))?;
+        }
+        self.check_claim(claim, running, own, &defragmented)
+            .map_err(|error| {
+                format!(
+                    "{claim:?} was previewed, but {error}: {:?}",
+                    self.stored.operations()
+                )
+            })
+    }
+
+    fn any_pod(&mut self) -> SlotName {
+        SlotName::of(
+            u16::try_from(self.pick(self.model.state.slots().values().count() as u64))
+                .unwrap(),
+        )
+    }
+
+    fn command_of(&mut self, kind: Kind, pod: SlotName) -> Command {
+        let mut target = self.model.target.clone();
+        match kind {
+            Kind::Restart => return Command::RestartPod { pod },
+            Kind::Replace => return Command::replace(pod, NewPlace::Any),
+            Kind::Reset => return Command::replace(pod, NewPlace::InPlace),
+            Kind::Pause => return Command::PausePod { pod },
+            Kind::Drain => {
+                let task = self.tasks.values().find(|task| task.spec.pod == pod);
+                let host =
+                    Hostname(self.agents[task.map_or(0, |task| task.agent)].host.clone());
+                return Command::DrainAgent { host };
+            }
+            Kind::Defragment => {
+                return Command::Maintain {
+                    pod: None,
+                    keep_revisions: None,
+                };
+            }
+            Kind::RollingRestart => {
+                return tell(PlanVerb::Start, PlanName::RollingRestart);
+            }
+            Kind::Restore => {
+                return Command::Restore {
+                    backup: "1".to_owned(),
+                    deletes_old: false,
+                    without_saving: false,
+                    fenced: Vec::new(),
+                };
+            }
+            Kind::Uninstall | Kind::Undo => {
+                return Command::Uninstall {
+                    service: target.service,
+                    skip_lost_agents: false,
+                };
+            }
+            Kind::Tune => target.tuning.snapshot_count += 1,
+            Kind::Move => target.needs.peer_port += 1,
+            Kind::Grow => target.members += 2,
+            Kind::Shrink => target.members -= 2,
+        }
+        self.change_to(TargetId(format!("t{}", self.tick)), target)
+    }
+
+    fn undo(
+        &self,
+        first: Kind,
+        pod: SlotName,
+        (id, target): (TargetId, Target),
+    ) -> Command {
+        match first {
+            Kind::Replace | Kind::Reset | Kind::Drain => Command::CancelReplace { pod },
+            Kind::Pause => Command::ResumePod { pod },
+            Kind::Defragment => tell(PlanVerb::Stop, PlanName::Maintenance),
+            Kind::RollingRestart => tell(PlanVerb::Stop, PlanName::RollingRestart),
+            Kind::Restore => tell(PlanVerb::Stop, PlanName::Restore),
+            Kind::Tune | Kind::Move | Kind::Grow | Kind::Shrink => {
+                self.change_to(id, target)
+            }
+            Kind::Restart | Kind::Undo | Kind::Uninstall => {
+                tell(PlanVerb::ForceComplete, PlanName::Recovery)
+            }
+        }
+    }
+
+    fn change_to(&self, id: TargetId, target: Target) -> Command {
+        let current = &self.model.target;
+        let options = [
+            (
+                "etcd.snapshot_count",
+                current.tuning.snapshot_count != target.tuning.snapshot_count,
+            ),
+            (
+                "etcd.peer_port",
+                current.needs.peer_port != target.needs.peer_port,
+            ),
+            ("node.count", current.members != target.members),
+        ];
+        let options = options.iter().filter(|(_, differs)| *differs);
+        Command::ChangeTarget {
+            options: options.map(|(option, _)| (*option).to_owned()).collect(),
+            from: None,
+            id,
+            target: Box::new(target),
+            previous: Default::default(),
+        }
+    }
+
+    /// `None` if it is refused. As in the event loop, no pass comes between the validation and its event.
+    fn send_command(&mut self, command: Command, by: &str) -> Option<OperationId> {
+        let text = command.to_string();
+        let validated = command.judge(&self.model, by.to_owned());
+        self.note(|| {
+            format!(
+                "{by}: {text}: {:?}",
+                validated.as_ref().map(|(_, said)| said)
+            )
+        });
+        self.model.apply(validated.ok()?.0, self.now);
+        self.inbox.push(etcd_planner::Event::Tick);
+        Some(self.model.state.operations().all().last()?.id)
+    }
+
+    fn operation(&self, id: OperationId) -> &Operation {
+        self.stored.operations().get(id).unwrap()
+    }
+
+    /// The operator ends pauses, since those hold up other work, and leaves the volumes that may have unsaved data.
+    fn finish_operations(&mut self) -> Result<(), String> {
+        self.run_until(ENDS_WITHIN, |world| {
+            if world.tick.is_multiple_of(10) {
+                world.list_agents();
+                world.tell_plan(
+                    PlanVerb::Continue,
+                    PlanPart::plan(PlanName::Decommission),
+                );
+            }
+            let is_pausing = |operation: &Operation| {
+                matches!(
+                    operation.goal,
+                    Goal::Pod(_, etcd_planner::model::state::PodGoal::Pause)
+                )
+            };
+            if world.tick.is_multiple_of(100)
+                && !world.stored.operations().running().any(is_pausing)
+            {
+                let slots = world.stored.slots().iter();
+                let paused: Vec<SlotName> = slots
+                    .filter(|(_, slot)| slot.paused().is_some())
+                    .map(|(pod, _)| pod)
+                    .collect();
+                for pod in paused {
+                    world.send_command(Command::ResumePod { pod }, "carol");
+                }
+            }
+            world.stored.operations().running().next().is_none()
+                && (world.all_members_serve() || world.is_uninstalled())
+        })
+        .map_err(|error| format!("{error}: {:?}", self.stored.operations()))
+    }
+
+    fn all_members_serve(&self) -> bool {
+        let slots = self.stored.slots();
+        slots
+            .names()
+            .eq((0..self.model.target.members).map(SlotName::of))
+            && slots.iter().all(|(pod, slot)| {
+                !slot.is_to_be_replaced()
+                    && member_status::of(&self.model, pod).is_serving()
+            })
+    }
+
+    fn finish_with_success(&mut self, id: OperationId) -> Result<(), String> {
+        self.finish_operations()?;
+        match self.operation(id) {
+            Operation {
+                end: Some((_, OperationResult::Succeeded)),
+                ..
+            } => Ok(()),
+            operation => Err(format!("nothing was in the way of {operation:?}")),
+        }
+    }
+
+    /// When each defragmentation of the newest round has ended.
+    fn defragmentations(&self) -> BTreeSet<Timestamp> {
+        let steps = self
+            .stored
+            .maintenance()
+            .round
+            .iter()
+            .flat_map(|round| round.steps.values());
+        steps
+            .filter_map(|step| match step.stage {
+                Stage::Done { at, .. } => Some(at),
+                _ => None,
+            })
+            .collect()
+    }
+
+    fn check_claim(
+        &self,
+        claim: Claim,
+        running: OperationId,
+        own: OperationId,
+        defragmented: &BTreeSet<Timestamp>,
+    ) -> Result<(), &'static str> {
+        let [(ended_at, first), (_, second)] =
+            [running, own].map(|id| self.operation(id).end.clone().unwrap());
+        let is_true = match claim {
+            Some(Relation::Cancelled) => {
+                matches!(first, OperationResult::Cancelled { .. })
+            }
+            Some(Relation::Superseded) => {
+                matches!(first, OperationResult::Superseded { by, .. } if by == own)
+            }
+            Some(Relation::MayFail | Relation::Conflicts) => true,
+            Some(Relation::MayPrevent | Relation::GoesFirst | Relation::Continues)
+            | None => first == OperationResult::Succeeded,
+        };
+        if !is_true {
+            return Err("the running operation has another result");
+        }
+        if second != OperationResult::Succeeded
+            && !matches!(claim, Some(Relation::MayPrevent | Relation::Conflicts))
+        {
+            return Err("the new operation has not succeeded");
+        }
+        let has_overtaken = self
+            .defragmentations()
+            .difference(defragmented)
+            .any(|at| *at < ended_at);
+        if claim == Some(Relation::GoesFirst) && has_overtaken {
+            return Err("the new operation has not waited");
+        }
+        Ok(())
+    }
+}
+
+fn tell(verb: PlanVerb, plan: PlanName) -> Command {
+    Command::TellPlan {
+        verb,
+        part: PlanPart::plan(plan),
+    }
+}
+
+/// The other operation may restart members too, so `update_previews.rs` counts the restarts.
+fn compare_members(
+    rollout: &Rollout,
+    before: &BTreeMap<SlotName, MemberId>,
+    after: &BTreeMap<SlotName, MemberId>,
+    replaced_anyway: Option<SlotName>,
+) -> Result<(), String> {
+    for pod in before.keys().chain(after.keys()) {
+        let is_replaced = rollout
+            .members
+            .iter()
+            .any(|change| change.pod == *pod && change.is_replaced);
+        let is_open = rollout.undecided.contains(pod) || replaced_anyway == Some(*pod);
+        let is_true = match (before.get(pod), after.get(pod)) {
+            (_, None) => rollout.removed.contains(pod),
+            (old, new) if old == new => {
+                is_open || !is_replaced && !rollout.added.contains(pod)
+            }
+            _ => is_open || is_replaced || rollout.added.contains(pod),
+        };
+        if !is_true {
+            return Err(format!("the preview was wrong about {pod}"));
+        }
+    }
+    Ok(())
+}
