@@ -11,7 +11,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{
-    MembersPhase, ReplaceCause, ReplaceOptions, RestartRequest, StopCause,
+    MembersPhase, NewPlace, ReplaceCause, ReplaceOptions, RestartRequest, StopCause,
 };
 use crate::turn::draft::Draft;
 use crate::words::{WaitingReason, WouldLoseQuorum};
@@ -59,13 +59,7 @@ pub(crate) fn validate(
         return Err(RestartError::Futile { cause, remedies });
     }
     let status = model.status(pod);
-    let replacement = model.state.slots().get(pod).map(|slot| slot.replacement());
-    if status.is_serving()
-        && replacement.is_some_and(|replacement| {
-            replacement.cause() == Some(ReplaceCause::Operator)
-                && !replacement.has_successor()
-        })
-    {
+    if status.is_serving() && awaits_successor(model, pod) {
         return Err(RestartError::Futile {
             cause: "its member is being replaced. Once stopped, it would leave before its successor has joined".to_owned(),
             remedies: vec![Remedy::manual("Wait until the replacement has ended")],
@@ -88,6 +82,19 @@ pub(crate) fn validate(
         }
         result => Ok(result?),
     }
+}
+
+/// Whether an operator has asked for a new member that is to join first, and has not been placed yet.
+fn awaits_successor(model: &Model, pod: SlotName) -> bool {
+    let replacement = model.state.slots().get(pod).map(|slot| slot.replacement());
+    let request = replacement
+        .filter(|replacement| !replacement.has_successor())
+        .and_then(|replacement| replacement.request());
+    request.is_some_and(|request| {
+        matches!(request.cause, ReplaceCause::Operator | ReplaceCause::Drain)
+            && !request.how.force
+            && request.how.place != NewPlace::InPlace
+    })
 }
 
 /// What keeps a running task from stopping or from starting again, and how to repair that.

@@ -273,4 +273,11 @@ fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
     );
     send(&mut service, Command::CancelReplace { pod: ONE }, "alice");
     assert!(validate(&service).is_ok());
+    // In place, the old member leaves first in any case.
+    send(
+        &mut service,
+        Command::replace(ONE, NewPlace::InPlace),
+        "alice",
+    );
+    assert!(validate(&service).is_ok());
 }
