@@ -13,7 +13,7 @@ pub(super) fn create(state: &ApiState, by: &Actor, label: Option<String>) -> Ans
     let last = state.backups.full.attempt();
     if let Some(running) = last.filter(|backup| backup.state == BackupState::Running) {
         notes.push(format!(
-            "Backup {} is in progress, and only one is taken at a time.",
+            "Backup {} is in progress. The command would wait for it, or interrupt it if the default schedule has begun it.",
             running.id
         ));
     }

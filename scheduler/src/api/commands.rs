@@ -184,7 +184,10 @@ async fn uninstall(
     } else {
         "Received cmd: uninstall"
     };
-    let message = message.to_owned();
+    let message = match &accepted.remarks {
+        Some(remarks) => format!("{message} {remarks}"),
+        None => message.to_owned(),
+    };
     let response = answer::result(&Message { message }, request.dry_run);
     Ok(answer::with_operation(response, accepted.operation))
 }

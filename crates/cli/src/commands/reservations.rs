@@ -109,17 +109,17 @@ async fn release(
             .print("There is nothing to free. A service uses each reservation.");
     }
     let table = drawn(&chosen, utc::now());
+    let what = match chosen.iter().any(|it| it.in_doubt) {
+        true => IN_DOUBT,
+        false => UNUSED,
+    };
     if args.dry_run {
         let preview = super::accepted::dry_run_text(
             "These reservations would be freed, and their volumes deleted.",
         );
-        return output.print(&format!("{table}{preview}"));
+        return output.print(&format!("{what}\n{table}{preview}"));
     }
     if !args.yes {
-        let what = match chosen.iter().any(|it| it.in_doubt) {
-            true => IN_DOUBT,
-            false => UNUSED,
-        };
         let loses = format!("{what}\n{table}Their volumes are deleted.");
         confirm(&loses, "Free them?")?;
     }

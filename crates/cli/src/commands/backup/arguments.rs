@@ -13,6 +13,7 @@ use super::verification::{verify, verify_once};
 use super::{create, delete, drawn, import, listed, pins, retained, save};
 use crate::arguments::flags::{DryRun, OutputFile, Yes};
 use crate::arguments::moment::{Moment, Time};
+use crate::client::request::Request;
 use crate::commands::keys::{self, Look};
 use crate::commands::output_file::interruptible;
 use crate::commands::{Context, accepted, history, restore};
@@ -20,7 +21,6 @@ use crate::failure::Failure;
 use etcd_api::Message;
 use etcd_api::backups::Backup;
 use etcd_api::requests::ApiRequest;
-use etcd_api::requests::agents::SaveRetainedVolumes;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -132,12 +132,20 @@ pub(crate) async fn run(
             retained: Some(pod),
             request,
             ..
+        } if request.dry_run => retained::preview(pod, context).await,
+        BackupCommand::Create {
+            request, verify, ..
         } if request.dry_run => {
-            accepted::ask_dry_run(&SaveRetainedVolumes { pod, dry_run: true }, context)
+            let then = if verify {
+                " It would then be verified by a test restore."
+            } else {
+                ""
+            };
+            context
+                .show(&request, |backup| {
+                    accepted::dry_run_text(&(backup.notes.join(" ") + then))
+                })
                 .await
-        }
-        BackupCommand::Create { request, .. } if request.dry_run => {
-            preview(&request, context).await
         }
         BackupCommand::Verify(request) if request.dry_run => {
             preview(&request, context).await
@@ -168,8 +176,9 @@ pub(crate) async fn run(
             dry_run,
         } if dry_run.is_set => {
             drop(super::open(&from, request.plain_copy).await?);
+            context.client()?.ask(&Request::of(&ListBackups {})).await?;
             let message = format!(
-                "{} would be stored as a backup. Only the import itself checks its contents.",
+                "{} would be stored as a backup. Only the import itself checks its contents, and that the token may import.",
                 etcd_config::hide_url_passwords(&from)
             );
             output.dry_run(&Message { message }, |preview| {

@@ -5,11 +5,36 @@ use etcd_api::retained_volumes::{RetainedVolume, VolumeState};
 
 use crate::client::Client;
 use crate::commands::wait::{self, Look, Waiting};
+use crate::commands::{Context, accepted};
 use crate::failure::Failure;
 use crate::output::progress::Row;
 use crate::output::{Output, one_line};
+use etcd_api::Message;
 
 const STILL_SAVING: &str = "the scheduler continues to save the volume. See `status`";
+
+/// The scheduler refuses a request that has nothing to do, but its earlier result still holds.
+fn are_saved(volumes: &[RetainedVolume]) -> bool {
+    let mut states = volumes.iter().map(|volume| volume.state);
+    states.clone().any(|state| state == VolumeState::Saved)
+        && states.all(|state| matches!(state, VolumeState::Saved | VolumeState::Released))
+}
+
+pub(super) async fn preview(pod: String, context: &Context<'_>) -> Result<(), Failure> {
+    let retained = context
+        .client()?
+        .call(&ListRetainedVolumes { pod: pod.clone() })
+        .await?;
+    if are_saved(&retained.volumes) {
+        let message = format!(
+            "The retained volumes of {pod} are saved already, so nothing would change."
+        );
+        return context.output.dry_run(&Message { message }, |preview| {
+            accepted::dry_run_text(&preview.message)
+        });
+    }
+    accepted::ask_dry_run(&SaveRetainedVolumes { pod, dry_run: true }, context).await
+}
 
 pub(crate) async fn save(
     client: &Client,
@@ -21,12 +46,7 @@ pub(crate) async fn save(
         pod: pod.to_owned(),
     };
     let before = client.call(&list).await?;
-    let mut states = before.volumes.iter().map(|volume| volume.state);
-    // The scheduler refuses a request that has nothing to do, but its earlier result still holds.
-    let is_saved = states.clone().any(|state| state == VolumeState::Saved)
-        && states
-            .all(|state| matches!(state, VolumeState::Saved | VolumeState::Released));
-    if !is_saved {
+    if !are_saved(&before.volumes) {
         client
             .call(&SaveRetainedVolumes {
                 pod: pod.to_owned(),

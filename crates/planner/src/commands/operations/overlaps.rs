@@ -127,6 +127,11 @@ impl Afterwards {
 
     /// `None` if one of the two changes no member.
     fn relation(&self, running: &Goal, new: &Goal) -> Option<Relation> {
+        if *running == Goal::PartialRestore
+            && matches!(new, Goal::Restore { .. } | Goal::Uninstall)
+        {
+            return Some(Relation::MayFail);
+        }
         if !changes_members(running) || !changes_members(new) {
             return None;
         }
