@@ -318,15 +318,16 @@ async fn restore(
         }));
     }
     // What is stored has to begin, also if the client goes.
-    let restore = Arc::clone(&state.backups.prefix_restore);
-    let (store, author) = (Arc::clone(&state.store), by.clone());
     let begun = spawn_detached(async move {
-        restore.begin_partial_restore(store, order, author).await
+        let (restore, store) = (&state.backups.prefix_restore, Arc::clone(&state.store));
+        let begun = restore
+            .begin_partial_restore(store, order, by.clone())
+            .await?;
+        let request = format!("restore keys of backup {}", begun.order.backup);
+        let response = answer::json(StatusCode::ACCEPTED, &begun);
+        Ok(super::jobs::track_partial_restore(&state, by, request, response).await)
     });
-    let begun = begun.await.map_err(|_| NoBackup::Crashed)??;
-    let request = format!("restore keys of backup {}", begun.order.backup);
-    let response = answer::json(StatusCode::ACCEPTED, &begun);
-    Ok(super::jobs::track_partial_restore(&state, by, request, response).await)
+    begun.await.map_err(|_| NoBackup::Crashed)?
 }
 
 async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -> Answer {

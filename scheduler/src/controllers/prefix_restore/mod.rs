@@ -60,6 +60,8 @@ pub(crate) struct PrefixRestore {
     /// The newest one.
     restore: watch::Sender<Option<PartialRestore>>,
     is_stopped: watch::Sender<bool>,
+    /// Who has last stopped one.
+    stopped_by: watch::Sender<Option<String>>,
     /// The root of the jobs of the newest restore.
     request: watch::Sender<Job>,
     /// Held by the request that begins or stops one.
@@ -81,6 +83,7 @@ impl PrefixRestore {
             full,
             restore: watch::Sender::default(),
             is_stopped: watch::Sender::default(),
+            stopped_by: watch::Sender::default(),
             request: watch::Sender::default(),
             asked: tokio::sync::Mutex::default(),
         }
@@ -143,17 +146,16 @@ impl PrefixRestore {
         let Ok(restore) = self.partial_restore() else {
             return;
         };
-        self.report(match restore.state {
-            PartialState::Running => return,
-            PartialState::Complete => OperationResult::Succeeded,
-            PartialState::Failed | PartialState::Stopped => OperationResult::Failed(
-                format!("it {}: {}", restore.state.said(), restore.progress()),
-            ),
-        });
-    }
-
-    /// If the event loop's queue is full, the next start reports it.
-    fn report(&self, result: OperationResult) {
+        let cause = format!("it {}: {}", restore.state.said(), restore.progress());
+        let result = match (restore.state, self.stopped_by.borrow().clone()) {
+            (PartialState::Running, _) => return,
+            (PartialState::Complete, _) => OperationResult::Succeeded,
+            (PartialState::Stopped, Some(by)) => OperationResult::Cancelled { by, cause },
+            (PartialState::Failed | PartialState::Stopped, _) => {
+                OperationResult::Failed(cause)
+            }
+        };
+        // If the event loop's queue is full, the next start reports it.
         let _ = self
             .context
             .job_reports
@@ -215,11 +217,7 @@ impl PrefixRestore {
         match restore.state {
             PartialState::Complete | PartialState::Stopped => return Ok(restore),
             PartialState::Running => {
-                let cause = format!("{by} has stopped it. Keys that were written stay");
-                self.report(OperationResult::Cancelled {
-                    by: by.to_string(),
-                    cause,
-                });
+                self.stopped_by.send_replace(Some(by.to_string()));
                 self.is_stopped.send_replace(true);
             }
             PartialState::Failed => {
