@@ -98,7 +98,7 @@ pub enum OperationStage {
     Working,
     /// A restore has stopped no member yet.
     Preparing,
-    /// A switch of TLS has paused until an operator says that the clients are ready.
+    /// A switch of TLS or a rotation of the CA has paused until an operator says that the clients are ready.
     AwaitingClients,
     /// The options are accepted, and the cluster has not formed yet.
     Deploying,

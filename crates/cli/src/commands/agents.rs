@@ -27,6 +27,8 @@ pub(crate) enum AgentCommand {
         request: MarkAgentGone,
         #[command(flatten)]
         yes: Yes,
+        #[command(flatten)]
+        wait: Wait,
     },
     Drain {
         #[command(flatten)]
@@ -52,8 +54,10 @@ pub(super) async fn run(
             let sentence = format!("{} would be marked as gone.", request.host);
             pods::dry_run(&Request::of(&request), &sentence, context).await
         }
-        AgentCommand::Gone { request, yes } => {
-            gone(&context.client()?, &request, yes, output).await
+        AgentCommand::Gone { request, yes, wait } => {
+            let answer = gone(&context.client()?, &request, yes).await?;
+            output.answer(&answer, |done: AgentCommandResult| done.message)?;
+            super::operations::wait_if(wait, &answer, pods::PLAN, context).await
         }
         AgentCommand::Drain { request, wait } if wait.is_set => {
             drain(
@@ -122,8 +126,7 @@ pub(crate) async fn gone(
     client: &Client,
     request: &MarkAgentGone,
     yes: Yes,
-    output: &Output,
-) -> Result<(), Failure> {
+) -> Result<crate::client::Answer, Failure> {
     let host = &request.host;
     if !yes.is_set {
         let means = client
@@ -137,8 +140,7 @@ pub(crate) async fn gone(
             &format!("Is the host {host} permanently gone?"),
         )?;
     }
-    let answer = client.ask(&Request::of(request)).await?;
-    output.answer(&answer, |done: AgentCommandResult| done.message)
+    client.ask(&Request::of(request)).await
 }
 
 /// Pause between two commands while another host is emptied. Each of them is an event.

@@ -52,6 +52,8 @@ pub(crate) enum PlanCommand {
         plan: Plan,
         #[command(flatten)]
         dry_run: DryRun,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Pause a plan, a phase or a step. Steps that have begun are finished.
     #[command(visible_alias = "interrupt")]
@@ -65,6 +67,8 @@ pub(crate) enum PlanCommand {
         /// if they have the only copy of a write.
         #[arg(long, requires = "phase")]
         discard_unsaved: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Repeat a plan, a phase or a step. Running members are restarted one at a time, and the cluster keeps its quorum.
     #[command(visible_alias = "restart")]
@@ -110,7 +114,7 @@ pub(crate) struct PlanPart {
 #[derive(Clone, Copy)]
 pub(super) enum Verb {
     Pause,
-    Resume { discard_unsaved: bool },
+    Resume { discard_unsaved: bool, wait: Wait },
     Restart(Wait),
     Complete,
 }
@@ -154,6 +158,7 @@ pub(super) async fn run(
         PlanCommand::Stop {
             plan: Plan { name },
             dry_run,
+            wait,
         } => {
             let request = ControlPlan {
                 plan: name.clone(),
@@ -166,13 +171,27 @@ pub(super) async fn run(
                 return accepted::print_dry_run(output, &answer);
             }
             let sentence = format!("\"{name}\" plan has been stopped.");
-            return accepted::print_for_plan(output, &answer, &sentence, Hint::None);
+            accepted::print_for_plan(output, &answer, &sentence, Hint::None)?;
+            return operations::wait_if(wait, &answer, &name, context).await;
         }
         PlanCommand::Pause(target) => (target, Verb::Pause),
+        PlanCommand::Resume { target, wait, .. }
+            if wait.is_set && target.plan.name == "decommission" =>
+        {
+            let why = "the release of a volume has no --wait, since its agent may be away. Follow it with `volume list`";
+            return Err(Failure::Usage(why.to_owned()));
+        }
         PlanCommand::Resume {
             target,
             discard_unsaved,
-        } => (target, Verb::Resume { discard_unsaved }),
+            wait,
+        } => (
+            target,
+            Verb::Resume {
+                discard_unsaved,
+                wait,
+            },
+        ),
         PlanCommand::ForceRestart { target, wait } => (target, Verb::Restart(wait)),
         PlanCommand::ForceComplete(target) => (target, Verb::Complete),
     };
@@ -208,7 +227,8 @@ pub(super) async fn control(
         discard_unsaved: matches!(
             verb,
             Verb::Resume {
-                discard_unsaved: true
+                discard_unsaved: true,
+                ..
             }
         ),
     };
@@ -218,7 +238,9 @@ pub(super) async fn control(
     }
     accepted::print_sentence(context.output, &answer, &sentence)?;
     match verb {
-        Verb::Restart(wait) => operations::wait_if(wait, &answer, plan, context).await,
+        Verb::Restart(wait) | Verb::Resume { wait, .. } => {
+            operations::wait_if(wait, &answer, plan, context).await
+        }
         _ => Ok(()),
     }
 }

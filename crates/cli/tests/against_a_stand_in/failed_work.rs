@@ -102,12 +102,12 @@ fn each_waiting_command_fails_with_the_cause() {
 }
 
 /// The commands that end with the answers to their requests, or follow a stream until they are interrupted.
-const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan stop, plan pause, plan resume, \
-    plan force-complete, pod list, pod status, pod info, agent list, agent gone, \
+const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan pause, \
+    plan force-complete, pod list, pod status, pod info, agent list, \
     agent may-delete, volume list, operation list, update history, member list, endpoints, tls status, tls authority, tls issue, tls export-ca, events, \
     logs, backup list, backup show, backup accept, backup pin, backup unpin, backup delete, backup discard-kept-data, partial-restore status, \
     partial-restore stop, config list, config show, config target, config target_id, config diff, describe, \
-    update package-versions, update status, update pause, update resume, update force-complete, \
+    update package-versions, update status, update pause, update force-complete, \
     state ignore, state kept, diagnostic, \
     debug state framework_id, debug state properties, debug state property, debug state refresh_cache, \
     debug dismiss-migration, debug offers, debug plans, debug reservations, debug task_statuses, version, completion, manual";

@@ -97,6 +97,16 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
             verb: PlanVerb::Start | PlanVerb::Restart,
             part,
         } => Goal::Plan(part.plan),
+        // The plan `decommission` lasts as long as any volume is retained.
+        Command::TellPlan {
+            verb: PlanVerb::Continue,
+            part,
+        } if part.plan != PlanName::Decommission => Goal::Plan(part.plan),
+        Command::TellPlan {
+            verb: PlanVerb::Stop,
+            part,
+        } if part.plan == PlanName::Restore => Goal::Rollback,
+        Command::AgentGone { .. } => Goal::Plan(PlanName::Recovery),
         Command::Restore { .. } | Command::Reseed { .. } => Goal::Restore {
             number: before.cluster().restores() + 1,
             stopped_by: None,
@@ -106,7 +116,6 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
         Command::AnnounceTarget(target) => Goal::Announcement(target.clone()),
         Command::Uninstall { .. } => Goal::Uninstall,
         Command::TellPlan { .. }
-        | Command::AgentGone { .. }
         | Command::DiscardKeptData
         | Command::DiscardVolumes { .. }
         | Command::MayDeleteHost { .. }
@@ -147,7 +156,7 @@ fn interruption(
     match (&earlier.goal, goal) {
         (Goal::Uninstall | Goal::Job | Goal::PartialRestore, _) => None,
         (_, Goal::Uninstall) => superseded("the service is being uninstalled".to_owned()),
-        (Goal::Restore { .. }, Goal::Restore { .. }) => {
+        (Goal::Restore { .. } | Goal::Rollback, Goal::Restore { .. }) => {
             superseded("a later restore has replaced this one".to_owned())
         }
         (Goal::Drain(host), Goal::Pod(pod, PodGoal::Keep(_)))

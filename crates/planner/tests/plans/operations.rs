@@ -281,3 +281,30 @@ fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
     );
     assert!(validate(&service).is_ok());
 }
+
+#[test]
+fn a_resumed_plan_and_a_stopped_restore_have_operations_of_their_own() {
+    let mut service = Service::healthy(3);
+    send(&mut service, restore(), "alice");
+    let rollback = send(&mut service, tell(PlanVerb::Stop, PlanName::Restore), "bob");
+    service.pass(2, |_, _| {});
+    assert_ended(&service, rollback, "Succeeded");
+
+    send(
+        &mut service,
+        tell(PlanVerb::Start, PlanName::RollingRestart),
+        "alice",
+    );
+    send(
+        &mut service,
+        tell(PlanVerb::Interrupt, PlanName::RollingRestart),
+        "alice",
+    );
+    let resumed = send(
+        &mut service,
+        tell(PlanVerb::Continue, PlanName::RollingRestart),
+        "alice",
+    );
+    service.pass(2, |_, _| {});
+    assert_eq!(result(&service, resumed), None);
+}

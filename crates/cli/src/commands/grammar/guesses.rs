@@ -68,8 +68,8 @@ mod tests {
             ("backup restore latest", "`restore`, as the first word?"),
             ("snapshot restore etcd.db", "`restore`, as the first word?"),
             ("ui", "web UI"),
-            ("plan resume switch-tls --wait", "`plan watch PLAN`"),
-            ("plan stop restore --wait", "`plan watch PLAN`"),
+            ("plan pause switch-tls --wait", "`plan watch PLAN`"),
+            ("plan force-complete deploy --wait", "`plan watch PLAN`"),
         ] {
             assert!(advice(line).unwrap().contains(expected), "{line}");
         }

@@ -46,7 +46,12 @@ pub(crate) enum UpdateCommand {
     Pause(Part),
     /// Resume the update after a pause, or approve what follows a canary.
     #[command(visible_alias = "continue")]
-    Resume(Part),
+    Resume {
+        #[command(flatten)]
+        part: Part,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Mark a step, a phase or the whole update as complete.
     #[command(visible_alias = "force")]
     ForceComplete(Part),
@@ -121,10 +126,11 @@ pub(crate) async fn run(
         UpdateCommand::PackageVersions => return package_versions(context).await,
         UpdateCommand::Status { plan } => return plans::show(&plan, context).await,
         UpdateCommand::Pause(part) => (part, Verb::Pause),
-        UpdateCommand::Resume(part) => (
+        UpdateCommand::Resume { part, wait } => (
             part,
             Verb::Resume {
                 discard_unsaved: false,
+                wait,
             },
         ),
         UpdateCommand::ForceComplete(part) => (part, Verb::Complete),

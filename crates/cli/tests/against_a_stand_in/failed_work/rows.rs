@@ -67,6 +67,10 @@ fn operations() -> Vec<Row> {
             "POST /v1/plans/deploy/restart",
         ),
         ("update force-restart", "", "POST /v1/plans/update/restart"),
+        ("plan stop", "restore", "POST /v1/plans/restore/stop"),
+        ("plan resume", "deploy", "POST /v1/plans/deploy/continue"),
+        ("update resume", "", "POST /v1/plans/update/continue"),
+        ("agent gone", "h --yes", "POST /v1/agents/h/gone"),
         ("defragment", "", "POST /v1/plans/maintenance/start"),
         ("reseed", "etcd-0 --yes", "POST /v1/plans/restore/start"),
         ("restore", "b1 --yes", "POST /v1/plans/restore/start"),
@@ -92,6 +96,11 @@ fn operations() -> Vec<Row> {
     for (command, arguments, route) in commands {
         let reply = if route.starts_with("PUT") {
             target_change()
+        } else if command == "agent gone" {
+            ok(&AgentCommandResult {
+                host: "h".to_owned(),
+                message: String::new(),
+            })
         } else {
             accepted()
         };

@@ -37,7 +37,7 @@ pub enum Stage {
     Working,
     /// A restore has stopped no member yet.
     Preparing,
-    /// A switch of TLS has paused until an operator says that the clients are ready.
+    /// A switch of TLS or a rotation of the CA has paused until an operator says that the clients are ready.
     AwaitingClients,
     /// The options are accepted, and the cluster has not formed yet.
     Deploying,
@@ -109,6 +109,7 @@ fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
                 (result, _) => result,
             })
         }
+        Goal::Rollback => of_rollback(model),
         Goal::SaveVolumes(pod) => of_retained_volumes(model, *pod),
         Goal::Uninstall => match model.state.uninstall() {
             Some(uninstall) if uninstall.complete => Break(Succeeded),
@@ -309,7 +310,12 @@ fn fail_if_left_undone(plan: &PlanView) -> ControlFlow<OperationResult> {
 fn of_plan(model: &Assessment<'_>, name: PlanName) -> Evaluation {
     let plan = view(model, name);
     if has_work(&plan)? {
-        return follows(name);
+        let pause =
+            waiting_reasons(&plan).find(|reason| reason.code().starts_with("clients_"));
+        return match pause {
+            Some(reason) => waits(Stage::AwaitingClients, name, Some(reason.to_string())),
+            None => follows(name),
+        };
     }
     fail_if_left_undone(&plan)?;
     Break(Succeeded)
@@ -359,6 +365,22 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
             follows(PlanName::Restore)
         }
         _ => Break(Succeeded),
+    }
+}
+
+/// The plan's error is then that of the restore that was stopped.
+fn of_rollback(model: &Assessment<'_>) -> Evaluation {
+    let (cluster, plan) = (model.state.cluster(), view(model, PlanName::Restore));
+    if cluster.is_formed() && !plan.is_active() {
+        Break(Succeeded)
+    } else if !cluster.is_formed()
+        && cluster
+            .restore()
+            .is_some_and(|restore| restore.has_failed())
+    {
+        Break(PlanFailed(plan.errors.join("; ")))
+    } else {
+        follows(PlanName::Restore)
     }
 }
 

@@ -71,6 +71,8 @@ pub enum Goal {
         /// The operator who has started its rollback.
         stopped_by: Option<String>,
     },
+    /// A restore is taken back, and the cluster has formed again.
+    Rollback,
     /// The retained volumes of this pod are saved.
     SaveVolumes(SlotName),
     /// Mesos has removed the framework.
