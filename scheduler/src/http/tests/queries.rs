@@ -68,7 +68,7 @@ async fn an_unknown_parameter_is_refused_by_every_operation_that_changes_somethi
         }
     }
     // The trailing slash is removed before the check.
-    let target = "/v1/migration/?dry_run=true";
+    let target = "/v1/migration/heartbeat/?dry_run=true";
     assert_refused(&mut service, "DELETE", target, "takes none").await;
 }
 
