@@ -109,7 +109,7 @@ async fn dry_run(state: &ApiState, by: Actor, command: Command) -> Answer {
     // The planner alone would accept a backup that is damaged, or does not exist.
     if matches!(command, Command::Restore { .. }) {
         return Err(Refused::bad_request(
-            "A restore is previewed by POST /v1/backups/check. Nothing was changed.",
+            "A restore is previewed by `restore --dry-run`, or by POST /v1/backups/check. Nothing was changed.",
         ));
     }
     let mut message = format!("This would be accepted: {command}.");

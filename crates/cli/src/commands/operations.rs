@@ -140,7 +140,7 @@ pub(super) async fn until_succeeded(
         };
         if waiting.at_most.is_none() && stage.1.elapsed() >= limit {
             return Ok(Look::Failed(Failure::GaveUp(format!(
-                "the options are accepted, but the members do not serve after {} s; see `status`. {}",
+                "the change is accepted, but the members do not serve after {} s; see `status`. {}",
                 limit.as_secs(),
                 one_line(&status.headline())
             ))));

@@ -59,6 +59,8 @@ pub(crate) enum PlanCommand {
     #[command(visible_alias = "interrupt")]
     Pause(PlanPart),
     /// Resume after a pause, or approve the next stage of a canary.
+    ///
+    /// The plan decommission has no --wait. Follow the release of a volume with `volume list`.
     #[command(visible_alias = "continue")]
     Resume {
         #[command(flatten)]

@@ -72,6 +72,7 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
         let old_task = launch.map(|launch| launch.task_id.clone());
         PodGoal::Restart {
             old_task,
+            member: member(pod),
             is_forced,
         }
     };
@@ -105,8 +106,8 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
         Command::TellPlan {
             verb: PlanVerb::Stop,
             part,
-        } if part.plan == PlanName::Restore => Goal::Rollback,
-        Command::AgentGone { .. } => Goal::Plan(PlanName::Recovery),
+        } => Goal::Stop(part.plan),
+        Command::AgentGone { host } => Goal::ReplaceHost(host.clone()),
         Command::Restore { .. } | Command::Reseed { .. } => Goal::Restore {
             number: before.cluster().restores() + 1,
             stopped_by: None,
@@ -156,7 +157,7 @@ fn interruption(
     match (&earlier.goal, goal) {
         (Goal::Uninstall | Goal::Job | Goal::PartialRestore, _) => None,
         (_, Goal::Uninstall) => superseded("the service is being uninstalled".to_owned()),
-        (Goal::Restore { .. } | Goal::Rollback, Goal::Restore { .. }) => {
+        (Goal::Restore { .. } | Goal::Stop(PlanName::Restore), Goal::Restore { .. }) => {
             superseded("a later restore has replaced this one".to_owned())
         }
         (Goal::Drain(host), Goal::Pod(pod, PodGoal::Keep(_)))
@@ -257,10 +258,14 @@ pub fn record_start(
     source: &str,
     now: Timestamp,
 ) {
-    let announcer = update
+    let announcement = update
         .as_ref()
-        .and_then(|update| announcer(state, &update.to));
-    let author = &announcer.unwrap_or(source).to_owned();
+        .and_then(|update| announcement(state, &update.to))
+        .cloned();
+    let author = &announcement
+        .as_ref()
+        .map_or(source, |announced| &announced.author)
+        .to_owned();
     let id = state.operations().next_id(now);
     for earlier in state.operations_mut().running_mut() {
         let result = match (&earlier.goal, &update) {
@@ -282,16 +287,20 @@ pub fn record_start(
             .operations_mut()
             .add(request, author.clone(), Goal::Update(update), now);
     }
+    if let Some(announcement) = announcement {
+        state.operations_mut().remove(announcement.id);
+    }
 }
 
-/// Who has announced this target since the last change of options.
-fn announcer<'s>(state: &'s PersistedState, target: &TargetId) -> Option<&'s str> {
+/// The announcement of this target since the last change of options.
+fn announcement<'s>(
+    state: &'s PersistedState,
+    target: &TargetId,
+) -> Option<&'s Operation> {
     let newest_first = state.operations().all().iter().rev();
     let mut since_update =
         newest_first.take_while(|operation| operation.update().is_none());
-    let announcement = since_update
-        .find(|operation| operation.goal == Goal::Announcement(target.clone()))?;
-    Some(&announcement.author)
+    since_update.find(|operation| operation.goal == Goal::Announcement(target.clone()))
 }
 
 /// Ends the operations that have a result. A pass that changes anything else leaves that to the next one, so that no

@@ -1,6 +1,6 @@
 //! Each command's operation, when its work succeeds, fails, is cancelled, is overtaken, or outlasts its scheduler.
 
-use etcd_planner::commands::operations::{self, Stage};
+use etcd_planner::commands::operations::{self, Relation, Stage};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -307,4 +307,64 @@ fn a_resumed_plan_and_a_stopped_restore_have_operations_of_their_own() {
     );
     service.pass(2, |_, _| {});
     assert_eq!(result(&service, resumed), None);
+}
+
+#[test]
+fn a_stopped_plan_is_waited_for_until_its_member_is_back() {
+    let mut service = Service::healthy(3);
+    send(
+        &mut service,
+        tell(PlanVerb::Start, PlanName::RollingRestart),
+        "alice",
+    );
+    service.pass(15, |_, _| {});
+    assert_ne!(service.count("kill"), 0);
+    let stop = send(
+        &mut service,
+        tell(PlanVerb::Stop, PlanName::RollingRestart),
+        "bob",
+    );
+    service.pass(2, |_, _| {});
+    assert_eq!(result(&service, stop), None);
+}
+
+#[test]
+fn a_restart_is_superseded_if_its_member_is_replaced_instead() {
+    let mut service = Service::healthy(3);
+    let restart = send(&mut service, Command::RestartPod { pod: ONE }, "alice");
+    send(
+        &mut service,
+        Command::replace(ONE, NewPlace::InPlace),
+        "bob",
+    );
+    let member = service.slot(ONE).membership().member_id().unwrap();
+    *service.slot(ONE).edit_membership() = Membership::lost(member, "replaced");
+    service.pass(3, |_, _| {});
+    assert_ended(&service, restart, "etcd-1 gets a new member instead");
+}
+
+#[test]
+fn a_preview_names_the_operation_whose_plan_is_held_up_or_skipped() {
+    let mut service = Service::healthy(3);
+    let update = change(&service, "b", &["node.cpus"]);
+    send(&mut service, update, "alice");
+    for (command, expected) in [
+        (
+            tell(PlanVerb::Interrupt, PlanName::Update),
+            &[Relation::Paused][..],
+        ),
+        (tell(PlanVerb::Stop, PlanName::Update), &[Relation::Paused]),
+        (
+            tell(PlanVerb::ForceComplete, PlanName::Update),
+            &[Relation::MayFail],
+        ),
+        (tell(PlanVerb::Interrupt, PlanName::Maintenance), &[]),
+        (change(&service, "c", &["etcd.quota"]), &[Relation::Merged]),
+    ] {
+        let overlaps =
+            operations::overlaps(&service.model.state, &service.model.target, &command);
+        let relations: Vec<Relation> =
+            overlaps.iter().map(|overlap| overlap.relation).collect();
+        assert_eq!(relations, expected, "{command}");
+    }
 }

@@ -109,7 +109,9 @@ fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
                 (result, _) => result,
             })
         }
-        Goal::Rollback => of_rollback(model),
+        Goal::Stop(PlanName::Restore) => of_rollback(model),
+        Goal::Stop(_) => once_members_serve(model),
+        Goal::ReplaceHost(_) => of_plan(model, PlanName::Recovery),
         Goal::SaveVolumes(pod) => of_retained_volumes(model, *pod),
         Goal::Uninstall => match model.state.uninstall() {
             Some(uninstall) if uninstall.complete => Break(Succeeded),
@@ -145,8 +147,12 @@ fn of_pod(
     let is_reached = match goal {
         PodGoal::Restart {
             old_task,
+            member,
             is_forced,
         } => {
+            if let Some(result) = superseded_restart(model, operation, slot, *member) {
+                return Break(result);
+            }
             let launch = slot
                 .running()
                 .filter(|_| slot.restart().is_none() && !slot.is_told_to_stop());
@@ -194,6 +200,35 @@ fn of_pod(
         (false, true) => follows(PlanName::Recovery),
         (false, false) => follows(PlanName::Deploy),
     }
+}
+
+/// A new task of another member is no restart, if an operator has since asked for that member.
+fn superseded_restart(
+    model: &Assessment<'_>,
+    operation: &Operation,
+    slot: &Slot,
+    member: Option<MemberId>,
+) -> Option<OperationResult> {
+    let (pod, member) = (slot.name(), member?);
+    if slot.membership().member_id() == Some(member) && !slot.membership().is_lost() {
+        return None;
+    }
+    let mut later = model
+        .state
+        .operations()
+        .all()
+        .iter()
+        .filter(|other| other.id > operation.id);
+    let replacing = later.find(|other| match &other.goal {
+        Goal::Pod(replaced, PodGoal::Replace { .. }) => *replaced == pod,
+        Goal::Drain(_) | Goal::ReplaceHost(_) | Goal::Restore { .. } => true,
+        _ => false,
+    })?;
+    let cause = format!("{pod} gets a new member instead");
+    Some(OperationResult::Superseded {
+        by: replacing.id,
+        cause,
+    })
 }
 
 fn failed_replacement(
@@ -372,7 +407,7 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
 fn of_rollback(model: &Assessment<'_>) -> Evaluation {
     let (cluster, plan) = (model.state.cluster(), view(model, PlanName::Restore));
     if cluster.is_formed() && !plan.is_active() {
-        Break(Succeeded)
+        once_members_serve(model)
     } else if !cluster.is_formed()
         && cluster
             .restore()
@@ -425,21 +460,22 @@ fn waiting_reasons(plan: &PlanView) -> impl Iterator<Item = &WaitingReason> {
 fn once_members_serve(model: &Assessment<'_>) -> Evaluation {
     let slots = model.state.slots();
     let mut active = slots.iter().filter(|(_, slot)| slot.paused().is_none());
-    let stage = if !model.state.cluster().is_formed()
-        || model.state.cluster().is_unknown()
-    {
-        Stage::Deploying
-    } else if active.clone().next().is_some()
-        && !slots.names().any(|pod| model.is_seen_serving(pod))
-    {
-        Stage::AwaitingQuorum
-    } else if active.any(|(pod, slot)| {
-        slot.votes() && !model.status(pod).is_serving() && !model.status(pod).is_fault()
-    }) {
-        Stage::Working
-    } else {
-        return Break(Succeeded);
-    };
+    let stage =
+        if !model.state.cluster().is_formed() || model.state.cluster().is_unknown() {
+            Stage::Deploying
+        } else if active.clone().next().is_some()
+            && !slots.names().any(|pod| model.is_seen_serving(pod))
+        {
+            Stage::AwaitingQuorum
+        } else if active.any(|(pod, slot)| {
+            slot.votes()
+                && (slot.is_told_to_stop() || !model.status(pod).is_serving())
+                && !model.status(pod).is_fault()
+        }) {
+            Stage::Working
+        } else {
+            return Break(Succeeded);
+        };
     waits(
         stage,
         PlanName::Deploy,

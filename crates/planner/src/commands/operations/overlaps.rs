@@ -38,6 +38,10 @@ pub enum Relation {
     Conflicts,
     /// The new one changes no member until the running one has changed all of its own.
     GoesFirst,
+    /// The running one waits until its plan is resumed.
+    Paused,
+    /// Both are updates, and one rollout has the changes of both.
+    Merged,
     /// Neither keeps the other from succeeding.
     Continues,
 }
@@ -58,9 +62,13 @@ impl fmt::Display for Overlap<'_> {
             Relation::Conflicts => {
                 "is running, and either of the two may fail. Wait for it first"
             }
+            Relation::Paused => "is running, and would wait until the plan is resumed",
+            Relation::Merged => {
+                "is running. It is rolled out together with this, and has the same result"
+            }
             Relation::GoesFirst => "is running, and this waits for it",
             Relation::Continues => {
-                "is running, and continues. Members change one at a time, so either may wait for the other"
+                "is running, and continues. Either may have to wait for the other"
             }
         };
         write!(f, "Operation {id} ({request}, by {author}) {outcome}.")
@@ -88,11 +96,29 @@ pub fn overlaps<'s>(
             {
                 Relation::Cancelled
             }
-            None => after.relation(&running.goal, &goal)?,
+            None => of_plan_command(command, &running.goal)
+                .or_else(|| after.relation(&running.goal, &goal))?,
         };
         Some(Overlap { running, relation })
     };
     state.operations().running().filter_map(overlap).collect()
+}
+
+/// For a command that holds up or skips the steps of a running operation.
+fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
+    let Command::TellPlan { verb, part } = command else {
+        return None;
+    };
+    let is_its_plan = match running {
+        Goal::Plan(plan) => *plan == part.plan,
+        Goal::Update(_) => matches!(part.plan, PlanName::Update | PlanName::SwitchTls),
+        _ => false,
+    };
+    match verb {
+        PlanVerb::ForceComplete if is_its_plan => Some(Relation::MayFail),
+        PlanVerb::Interrupt | PlanVerb::Stop if is_its_plan => Some(Relation::Paused),
+        _ => None,
+    }
 }
 
 fn stops_restore(command: &Command) -> bool {
@@ -135,6 +161,9 @@ impl Afterwards {
         if !changes_members(running) || !changes_members(new) {
             return None;
         }
+        if matches!((running, new), (Goal::Update(_), Goal::Update(_))) {
+            return Some(Relation::Merged);
+        }
         // A drain also lasts until its old volume is gone, for which nothing waits.
         let is_yielded_to = *new == DEFRAGMENTATION
             && *running != DEFRAGMENTATION
@@ -155,6 +184,15 @@ impl Afterwards {
         let model = &self.model;
         let leaves = |pod: &SlotName| !model.target.wants(pod.current());
         match (work, goal) {
+            (Goal::Restore { .. }, Goal::Pod(_, PodGoal::Restart { .. })) => true,
+            (
+                Goal::Pod(replaced, PodGoal::Replace { .. }),
+                Goal::Pod(pod, PodGoal::Restart { .. }),
+            ) => replaced == pod,
+            (
+                Goal::Drain(host) | Goal::ReplaceHost(host),
+                Goal::Pod(pod, PodGoal::Restart { .. }),
+            ) => agents::pods_on(&model.state, host).contains(pod),
             // A restore needs the same members and options from its check until it stops them, and then ends them all.
             (Goal::Update(_), Goal::Restore { .. }) => true,
             (_, Goal::Restore { .. }) => replaces_a_member(work),
@@ -204,6 +242,7 @@ fn changes_members(goal: &Goal) -> bool {
     !matches!(
         goal,
         Goal::Stored
+            | Goal::Stop(_)
             | Goal::Announcement(_)
             | Goal::SaveVolumes(_)
             | Goal::Job
@@ -212,5 +251,8 @@ fn changes_members(goal: &Goal) -> bool {
 }
 
 fn replaces_a_member(goal: &Goal) -> bool {
-    matches!(goal, Goal::Pod(_, PodGoal::Replace { .. }) | Goal::Drain(_))
+    matches!(
+        goal,
+        Goal::Pod(_, PodGoal::Replace { .. }) | Goal::Drain(_) | Goal::ReplaceHost(_)
+    )
 }

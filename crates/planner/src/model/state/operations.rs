@@ -71,8 +71,10 @@ pub enum Goal {
         /// The operator who has started its rollback.
         stopped_by: Option<String>,
     },
-    /// A restore is taken back, and the cluster has formed again.
-    Rollback,
+    /// This plan is stopped, and the members that it had stopped serve again.
+    Stop(PlanName),
+    /// The pods of this host, which is gone, have new members.
+    ReplaceHost(Hostname),
     /// The retained volumes of this pod are saved.
     SaveVolumes(SlotName),
     /// Mesos has removed the framework.
@@ -90,6 +92,8 @@ pub enum PodGoal {
     Restart {
         /// The newest task at the time of the request.
         old_task: Option<TaskId>,
+        /// Its member.
+        member: Option<MemberId>,
         /// Whether the executor's word is enough.
         is_forced: bool,
     },
@@ -234,6 +238,10 @@ impl Operations {
         if let Some(operation) = self.running_mut().find(|operation| operation.id == id) {
             operation.finish(result, now);
         }
+    }
+
+    pub(crate) fn remove(&mut self, id: OperationId) {
+        Arc::make_mut(&mut self.0).retain(|operation| operation.id != id);
     }
 
     /// The ID that an operation gets if it is added now.

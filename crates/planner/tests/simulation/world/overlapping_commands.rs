@@ -127,7 +127,7 @@ impl World {
         if let (Command::ReplacePod { pod, how }, Some(said)) = (command, said)
             && has_details
             && first != Kind::Pause
-            && claim == Some(Relation::Continues)
+            && matches!(claim, Some(Relation::Continues | Relation::MayFail))
         {
             self.compare_queued_replacement(pod, how, &said)?;
         }
@@ -354,7 +354,13 @@ impl World {
                 matches!(first, OperationResult::Superseded { by, .. } if by == own)
             }
             Some(Relation::MayFail | Relation::Conflicts) => true,
-            Some(Relation::MayPrevent | Relation::GoesFirst | Relation::Continues)
+            Some(
+                Relation::MayPrevent
+                | Relation::GoesFirst
+                | Relation::Continues
+                | Relation::Merged
+                | Relation::Paused,
+            )
             | None => first == OperationResult::Succeeded,
         };
         if !is_true {
