@@ -44,7 +44,7 @@ pub(crate) async fn preview(
     preview_beside_running(state, by, command, Mode::Preview).await
 }
 
-/// The same, with the planner's remarks and the sentences about running operations apart.
+/// Previews a command. Returns the planner's remarks, and the sentences about running operations.
 pub(crate) async fn preview_in_parts(
     state: &ApiState,
     by: Actor,

@@ -82,7 +82,7 @@ pub(crate) async fn until<Done>(
     ended
 }
 
-/// The same without a time limit, and without a handler for Ctrl-C.
+/// Polls until `look` is done or fails. It sets no time limit, and no handler for Ctrl-C.
 pub(crate) async fn look_again<Done>(
     progress: &mut Progress,
     mut look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,

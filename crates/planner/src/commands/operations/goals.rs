@@ -202,7 +202,8 @@ fn of_pod(
     }
 }
 
-/// A new task of another member is no restart, if an operator has since asked for that member.
+/// A restart is superseded if its member is gone and a later operation replaces members.
+/// Otherwise the task of the new member would count as the restart.
 fn superseded_restart(
     model: &Assessment<'_>,
     operation: &Operation,
@@ -213,12 +214,7 @@ fn superseded_restart(
     if slot.membership().member_id() == Some(member) && !slot.membership().is_lost() {
         return None;
     }
-    let mut later = model
-        .state
-        .operations()
-        .all()
-        .iter()
-        .filter(|other| other.id > operation.id);
+    let mut later = model.state.operations().after(operation.id);
     let replacing = later.find(|other| match &other.goal {
         Goal::Pod(replaced, PodGoal::Replace { .. }) => *replaced == pod,
         Goal::Drain(_) | Goal::ReplaceHost(_) | Goal::Restore { .. } => true,
@@ -246,12 +242,7 @@ fn failed_replacement(
         let cause = format!(
             "the cluster was restored while {pod} was being replaced. See `status`"
         );
-        let mut later = model
-            .state
-            .operations()
-            .all()
-            .iter()
-            .filter(|other| other.id > operation.id);
+        let mut later = model.state.operations().after(operation.id);
         return Some(
             match later.rfind(|other| matches!(other.goal, Goal::Restore { .. })) {
                 Some(restore) => OperationResult::Superseded {
@@ -403,7 +394,8 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
     }
 }
 
-/// The plan's error is then that of the restore that was stopped.
+/// A rollback has succeeded once the old members serve again. The plan `restore` keeps the error
+/// of the stopped restore, so that error alone does not fail the rollback.
 fn of_rollback(model: &Assessment<'_>) -> Evaluation {
     let (cluster, plan) = (model.state.cluster(), view(model, PlanName::Restore));
     if cluster.is_formed() && !plan.is_active() {
@@ -459,23 +451,23 @@ fn waiting_reasons(plan: &PlanView) -> impl Iterator<Item = &WaitingReason> {
 /// A member that is paused or has a fault, such as a host that is off, may never serve, and is not waited for.
 fn once_members_serve(model: &Assessment<'_>) -> Evaluation {
     let slots = model.state.slots();
-    let mut active = slots.iter().filter(|(_, slot)| slot.paused().is_none());
-    let stage =
-        if !model.state.cluster().is_formed() || model.state.cluster().is_unknown() {
-            Stage::Deploying
-        } else if active.clone().next().is_some()
-            && !slots.names().any(|pod| model.is_seen_serving(pod))
-        {
-            Stage::AwaitingQuorum
-        } else if active.any(|(pod, slot)| {
-            slot.votes()
-                && (slot.is_told_to_stop() || !model.status(pod).is_serving())
-                && !model.status(pod).is_fault()
-        }) {
-            Stage::Working
-        } else {
-            return Break(Succeeded);
-        };
+    let cluster = model.state.cluster();
+    let all_are_paused = slots.values().all(|slot| slot.paused().is_some());
+    let one_serves = slots.names().any(|pod| model.is_seen_serving(pod));
+    let a_voter_is_starting = slots.iter().any(|(pod, slot)| {
+        let status = model.status(pod);
+        let is_expected = slot.votes() && slot.paused().is_none() && !status.is_fault();
+        is_expected && (slot.is_told_to_stop() || !status.is_serving())
+    });
+    let stage = if !cluster.is_formed() || cluster.is_unknown() {
+        Stage::Deploying
+    } else if !all_are_paused && !one_serves {
+        Stage::AwaitingQuorum
+    } else if a_voter_is_starting {
+        Stage::Working
+    } else {
+        return Break(Succeeded);
+    };
     waits(
         stage,
         PlanName::Deploy,

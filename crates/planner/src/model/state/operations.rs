@@ -207,6 +207,11 @@ impl Operations {
         &self.0
     }
 
+    /// The operations that started after `id`, oldest first.
+    pub fn after(&self, id: OperationId) -> impl DoubleEndedIterator<Item = &Operation> {
+        self.0.iter().filter(move |operation| operation.id > id)
+    }
+
     /// `None` if it is unknown, or no longer kept.
     pub fn get(&self, id: OperationId) -> Option<&Operation> {
         self.0.iter().find(|operation| operation.id == id)
