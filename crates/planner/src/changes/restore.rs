@@ -107,13 +107,13 @@ pub(crate) fn lacks_data(
     state: &PersistedState,
     pod: SlotName,
 ) -> bool {
-    let restore = state.restore().filter(|it| it.is_under_way());
-    restore.is_some_and(|_| {
-        // A pod that growth has yet to add belongs to the plan `deploy`.
-        let is_member = state.slots().get(pod).is_some_and(|slot| {
-            slot.is_deployed() || slot.membership().enrolled().is_some()
-        });
-        state.lifecycle() != Lifecycle::Joining
-            || is_member && !model.status(pod).is_serving()
-    })
+    if !state.is_restoring() {
+        return false;
+    }
+    // A pod that growth has yet to add belongs to the plan `deploy`.
+    let slot = state.slots().get(pod);
+    let is_member = slot
+        .is_some_and(|slot| slot.is_deployed() || slot.membership().enrolled().is_some());
+    state.lifecycle() != Lifecycle::Joining
+        || is_member && !model.status(pod).is_serving()
 }

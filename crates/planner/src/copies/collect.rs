@@ -25,7 +25,7 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
     let state = &model.state;
     let mut copies = Vec::new();
     for slot in state.slots().values() {
-        if state.cluster().is_formed() && state.cluster().is_unknown() {
+        if state.is_adopting() {
             copies.extend(of_adopted_member(model, slot));
         } else if state.cluster().is_formed() {
             copies.extend(of_member(model, slot));

@@ -112,10 +112,8 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
                 .holds
                 .is_some_and(|holds| holds.cluster_id == cluster)
     });
-    let is_on_former_volume = state
-        .left_volumes()
-        .iter()
-        .any(|former| former.former_members().any(names_it));
+    let mut left = state.left_volumes().iter();
+    let is_on_former_volume = left.any(|volume| volume.has_had_member_of(cluster));
     let is_in_restore = state.restore().is_some_and(|restore| {
         restore
             .rollback_sources

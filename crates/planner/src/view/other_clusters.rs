@@ -86,11 +86,9 @@ fn tasks_of<'m>(model: &'m Assessment<'_>, cluster: ClusterId) -> Vec<&'m Labell
 }
 
 fn recorded(model: &Model) -> String {
-    match model.state.cluster().incarnation() {
-        Some(cluster) => {
-            format!("cluster {}", cluster.cluster_id)
-        }
-        _ => "another cluster".to_owned(),
+    match model.state.cluster().id() {
+        Some(cluster) => format!("cluster {cluster}"),
+        None => "another cluster".to_owned(),
     }
 }
 

@@ -73,12 +73,7 @@ pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, Stri
     model.observed.rebuild_failure = None;
     let request = RestoreRequest::new(Initiator::RestoreFrom, model.clock);
     let backup = LATEST_BACKUP.to_owned();
-    model
-        .state
-        .cluster_mut()
-        .apply(ClusterInput::RequestRestore(backup, request));
-    model
-        .state
-        .cluster_mut()
-        .apply(ClusterInput::SourceChecked(source));
+    let cluster = model.state.cluster_mut();
+    cluster.apply(ClusterInput::RequestRestore(backup, request));
+    cluster.apply(ClusterInput::SourceChecked(source));
 }

@@ -6,7 +6,7 @@ use etcd_launch::{Phase, SlotName};
 
 use super::preview::{self, SafetyBackup};
 use super::saving;
-use crate::changes::lifecycle::{rebuild, reseed};
+use crate::changes::lifecycle::{fencing, rebuild, reseed};
 use crate::copies;
 use crate::floor::stopping;
 use crate::health::{assess, links, quorum, quorum_loss, serving};
@@ -247,22 +247,17 @@ fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
 
 /// Whether members cannot begin with the restored data. An operator may then choose other data.
 fn is_stuck(model: &Model) -> bool {
-    let mut slots = model.state.slots().iter();
+    let mut slots = model.state.slots().values();
+    let has_failed = slots.any(|slot| slot.failures().in_a_row > 0);
     if model.state.cluster().phase() == MembersPhase::Forming
         && let Some(new) = model.state.cluster().incarnation()
     {
-        let has_crashed = |index: &SlotName| {
-            let report = model.task(*index).and_then(|seen| seen.report.as_ref());
-            report.is_some_and(|it| matches!(it.phase, Phase::Crashed { .. }))
-        };
-        return model.clock.since(new.since) >= USUAL_START
-            || slots.any(|(index, slot)| {
-                slot.failures().in_a_row > 0 || has_crashed(&index)
-            });
+        let has_crashed = |pod| matches!(model.phase(pod), Some(Phase::Crashed { .. }));
+        let is_late = model.clock.since(new.since) >= USUAL_START;
+        return is_late || has_failed || model.pods().any(has_crashed);
     }
     // Failures from before the members have stopped say nothing about the restored data.
-    !model.state.cluster().is_formed()
-        && slots.any(|(_, slot)| slot.failures().in_a_row > 0)
+    !model.state.cluster().is_formed() && has_failed
 }
 
 /// Whether the cluster can begin anew with the data of a member. The hosts of fenced pods never come
@@ -339,24 +334,15 @@ fn validate_source(
 /// Whether a pod's etcd runs, as far as its executor has reported. `None` if Mesos says that the
 /// task runs, and no more: it repeats no reports to a scheduler that has restarted.
 fn has_started(model: &Model, index: SlotName) -> Option<bool> {
-    let slot = model
-        .state
-        .slots()
-        .get(index)
-        .filter(|slot| !slot.notes().host_gone);
-    if slot
-        .and_then(Slot::running)
-        .is_none_or(|launch| launch.paused)
-    {
+    let Some(launch) = model.running(index) else {
+        return Some(false);
+    };
+    let is_gone = model.state.slots()[index].notes().host_gone;
+    if launch.paused || is_gone || model.is_unreachable(index) {
         return Some(false);
     }
-    let seen = model.task(index)?;
-    if seen.state.is_out_of_reach() {
-        return Some(false);
-    }
-    let report = seen.report.as_ref()?;
-    let has_started =
-        matches!(report.phase, Phase::EtcdStarted | Phase::Answering { .. });
+    let phase = model.phase(index)?;
+    let has_started = matches!(phase, Phase::EtcdStarted | Phase::Answering { .. });
     Some(has_started)
 }
 
@@ -381,16 +367,10 @@ fn is_known_to_run(model: &Model, index: SlotName) -> bool {
 
 /// Members that may run where Mesos cannot stop them.
 fn why_unreachable(model: &Model, fenced: &[SlotName]) -> Option<String> {
-    let slots = model.state.slots().iter().filter(|(_, slot)| slot.runs());
-    let slots =
-        slots.filter(|(index, slot)| !slot.notes().host_gone && !fenced.contains(index));
-    let names = slots
-        .filter(|(index, _)| {
-            let seen = model.task(*index);
-            seen.is_some_and(|seen| seen.state.is_out_of_reach())
-        })
-        .map(|(index, _)| index.to_string());
-    let names: Vec<String> = names.collect();
+    let is_awaited = |slot: &&Slot| slot.runs() && !fencing::is_fenced(fenced, slot);
+    let slots = model.state.slots().values().filter(is_awaited);
+    let unreachable = slots.filter(|slot| model.is_unreachable(slot.name()));
+    let names: Vec<String> = unreachable.map(|slot| slot.name().to_string()).collect();
     (!names.is_empty()).then(|| {
         format!(
             "{} may still run on an agent that Mesos does not reach. Bring the agent back. If its host \

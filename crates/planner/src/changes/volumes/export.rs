@@ -145,11 +145,8 @@ fn failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
 /// The slot whose executor can read this volume now.
 fn running_pod(draft: &Draft<'_>, volume: &Volume) -> Option<SlotName> {
     let pod = draft.state.slot_with(volume.id())?;
-    let runs = draft
-        .slot(pod)
-        .running()
-        .is_some_and(|launch| !launch.paused);
-    (runs && draft.is_reachable(pod)).then_some(pod)
+    let launch = draft.slot(pod).running()?;
+    (!launch.paused && draft.is_reachable(pod)).then_some(pod)
 }
 
 /// The next copy of a volume that an operator wants saved.
