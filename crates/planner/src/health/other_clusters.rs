@@ -114,16 +114,10 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
     });
     let mut left = state.left_volumes().iter();
     let is_on_former_volume = left.any(|volume| volume.has_had_member_of(cluster));
-    let is_in_restore = state.restore().is_some_and(|restore| {
-        restore
-            .rollback_sources
-            .iter()
-            .any(|source| names_it(&source.identity))
-    });
-    let is_replaced = state
-        .replaced()
-        .iter()
-        .any(|data| data.cluster_id == cluster);
+    let is_in_restore = state
+        .restore()
+        .is_some_and(|it| it.can_roll_back_to(cluster));
+    let is_replaced = state.replaced_cluster(cluster).is_some();
     is_current || is_in_slot || is_on_former_volume || is_in_restore || is_replaced
 }
 

@@ -57,10 +57,7 @@ pub(super) fn can_resume(state: &PersistedState) -> bool {
         .replaced()
         .iter()
         .any(|data| data.cluster_id == id && data.replaced_by.is_some())
-        || restore
-            .rollback_sources
-            .iter()
-            .any(|source| source.identity.cluster_id == id)
+        || restore.can_roll_back_to(id)
 }
 
 fn resume(state: &mut PersistedState, why: &str) {
@@ -147,11 +144,7 @@ pub(crate) fn rank_sources(model: &mut Model) {
 fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
     let mut sources = Vec::new();
     for entry in state.replaced() {
-        if restore
-            .rollback_sources
-            .iter()
-            .all(|source| source.identity.cluster_id != entry.cluster_id)
-        {
+        if !restore.can_roll_back_to(entry.cluster_id) {
             continue;
         }
         for (volume, copy) in state.copies_of(entry).iter() {

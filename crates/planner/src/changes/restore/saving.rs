@@ -196,26 +196,20 @@ pub(super) fn why_all_is_fenced(
 /// is down wants its newest data, and no rollback.
 pub(crate) fn has_newer_data(state: &PersistedState, copy: KeptData) -> bool {
     let cluster = copy.owner.cluster_id;
-    let replaced = state
-        .replaced()
-        .iter()
-        .find(|replaced| replaced.cluster_id == cluster);
+    let replaced = state.replaced_cluster(cluster);
     let (Some(replaced), Some(restore)) = (replaced, state.restore()) else {
         return false;
     };
-    let sources = &restore.rollback_sources;
     // The copy of a fenced member turns up only after the source's position is forgotten.
-    let has_turned_up = replaced.replaced_by.is_none()
-        && sources
-            .iter()
-            .any(|source| source.identity.cluster_id == cluster);
+    let has_turned_up =
+        replaced.replaced_by.is_none() && restore.can_roll_back_to(cluster);
     let is_newer = replaced.secured.is_none_or(|end| {
         (copy.log_end.term, copy.log_end.index) > (end.term, end.index)
     });
     is_newer
         && (replaced.is_reseeded()
             || has_turned_up
-            || sources.len() < replaced.read_quorum)
+            || restore.rollback_sources.len() < replaced.read_quorum)
 }
 
 /// Lets the cluster that a reseed has formed supersede the copies that are no newer than its source.
@@ -240,11 +234,7 @@ pub(crate) fn forget_deleted(state: &mut PersistedState) {
             }
         }
     }
-    let deletes_old = state.restore().is_some_and(|restore| restore.deletes_old);
-    if deletes_old
-        && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
-        && state.unsaved().next().is_none()
-    {
+    if deletes_old_data(state) && state.unsaved().next().is_none() {
         state.cluster_mut().set_rollback_sources(Vec::new());
     }
 }
@@ -278,15 +268,19 @@ fn record_loss(state: &mut PersistedState, replaced: &ReplacedCluster) {
     }
 }
 
+/// Whether a backup is being restored, and may take the space of the data that it replaces.
+fn deletes_old_data(state: &PersistedState) -> bool {
+    state.restore().is_some_and(|restore| restore.deletes_old)
+        && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
+}
+
 /// Whether initial members may be unable to start before the old data is deleted.
 pub(crate) fn waits_for_space(state: &PersistedState) -> bool {
     let mut members = state
         .slots()
         .values()
         .filter_map(|it| it.membership().enrolled());
-    state.restore().is_some_and(|it| it.deletes_old)
-        && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
-        && members.any(|it| !it.started)
+    deletes_old_data(state) && members.any(|it| !it.started)
 }
 
 /// Why initial members that wait for space will not get it.
@@ -309,12 +303,7 @@ pub(crate) fn why_no_space(state: &PersistedState) -> Option<String> {
 
 /// Whether the executor on a volume has yet to say which data it has set aside.
 pub(super) fn awaits_report(state: &PersistedState, volume: &Volume) -> bool {
-    let is_replaced = |cluster| {
-        state
-            .replaced()
-            .iter()
-            .any(|replaced| replaced.cluster_id == cluster)
-    };
+    let is_replaced = |cluster| state.replaced_cluster(cluster).is_some();
     let mut copies = volume.contents().copies.iter();
     volume.contents().is_unread()
         || copies.any(|copy| copy.found.is_none() || !is_replaced(copy.cluster_id))

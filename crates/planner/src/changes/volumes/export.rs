@@ -76,11 +76,7 @@ pub(crate) fn record_result(
     secret: &str,
     result: Result<VolumeBackup, String>,
 ) {
-    let Some(export) = model
-        .state
-        .export()
-        .filter(|export| export.upload.secret == secret)
-    else {
+    let Some(export) = model.state.export_with(secret) else {
         return;
     };
     let has_newer_data = *export.volume.owner() == Owner::Slot

@@ -79,7 +79,7 @@ impl PersistedState {
         voters: usize,
     ) {
         for cluster in kept.iter().map(|copy| copy.owner.cluster_id) {
-            if self.replaced_mut(cluster).is_some() {
+            if self.replaced_cluster(cluster).is_some() {
                 continue;
             }
             // After the loss of the state, only the volumes know of it. The list is in the order of this scheduler's restores.
@@ -184,6 +184,11 @@ impl PersistedState {
         })
     }
 
+    /// The current export, if its upload has this secret.
+    pub(crate) fn export_with(&self, secret: &str) -> Option<Export<'_>> {
+        self.export().filter(|it| it.upload.secret == secret)
+    }
+
     /// The backups on which the custody of a copy relies, or will once it is reported.
     pub fn backups_of_copies(&self) -> impl Iterator<Item = &String> {
         let copies = self.volumes().flat_map(|volume| &volume.contents.copies);
@@ -233,10 +238,7 @@ impl PersistedState {
         result: Result<VolumeBackup, &str>,
         at: Timestamp,
     ) {
-        let Some(export) = self
-            .export()
-            .filter(|export| export.upload.secret == secret)
-        else {
+        let Some(export) = self.export_with(secret) else {
             return;
         };
         let (id, kept) = (export.volume.id().clone(), export.copy);
@@ -377,10 +379,7 @@ impl PersistedState {
 
     /// Gives up the expendable copies of a cluster, once each volume has had its turn to be saved.
     fn discard_expendable(&mut self, cluster: ClusterId) {
-        let replaced = self
-            .replaced
-            .iter()
-            .find(|replaced| replaced.cluster_id == cluster);
+        let replaced = self.replaced_cluster(cluster);
         let has_tried_all = |replaced: &&ReplacedCluster| {
             replaced.failures.in_a_row as usize >= self.copies_of(replaced).volume_count()
         };

@@ -149,6 +149,11 @@ impl<'a> ReplacedCopies<'a> {
 }
 
 impl PersistedState {
+    /// The entry of a cluster that a restore has replaced.
+    pub(crate) fn replaced_cluster(&self, id: ClusterId) -> Option<&ReplacedCluster> {
+        self.replaced.iter().find(|it| it.cluster_id == id)
+    }
+
     /// What the volumes keep of a replaced cluster.
     pub fn copies_of(&self, replaced: &ReplacedCluster) -> ReplacedCopies<'_> {
         let all = self.volumes().flat_map(|volume| {

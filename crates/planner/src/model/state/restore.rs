@@ -1,6 +1,6 @@
 //! A restore, reseed or rollback: who has requested it, and which data it begins with.
 
-use etcd_launch::{NEW_REVISIONS, SupersededIdentity};
+use etcd_launch::{ClusterId, NEW_REVISIONS, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, Initiator, SlotId};
@@ -130,6 +130,12 @@ impl Restore {
 
     pub(crate) fn is_rollback(&self) -> bool {
         matches!(self.source(), Some(RestoreSource::Rollback(_)))
+    }
+
+    /// Whether a rollback can start from the data of a member of this cluster.
+    pub(crate) fn can_roll_back_to(&self, cluster: ClusterId) -> bool {
+        let mut sources = self.rollback_sources.iter();
+        sources.any(|source| source.identity.cluster_id == cluster)
     }
 
     /// The error of the plan `restore` if this one is given up.
