@@ -99,7 +99,13 @@ impl KnownCopy {
         self.position.is_some_and(|position| position.index == 0)
     }
 
-    fn entry(&self) -> Option<(u64, u64)> {
+    /// Whether etcd would start on it, and has seen no leader of its cluster.
+    pub(crate) fn has_had_no_leader(&self) -> bool {
+        self.in_place().is_some() && self.position.is_some_and(|it| it.term <= 1)
+    }
+
+    /// The term and index of its last entry, which order the copies of one cluster.
+    pub(crate) fn entry(&self) -> Option<(u64, u64)> {
         self.position
             .map(|position| (position.term, position.index))
     }
@@ -177,10 +183,14 @@ impl Ranking {
         self.copies.iter()
     }
 
+    /// The copies that can be read now.
+    pub(crate) fn readable(&self) -> impl Iterator<Item = &KnownCopy> + Clone {
+        self.iter().filter(|copy| copy.access == Access::Readable)
+    }
+
     /// The newest copy that a cluster could start from now.
     pub(crate) fn newest_readable(&self) -> Option<&KnownCopy> {
-        self.iter()
-            .find(|copy| copy.access == Access::Readable && !copy.is_empty())
+        self.readable().find(|copy| !copy.is_empty())
     }
 
     /// Whether `one` is a later cluster than `other`.

@@ -126,14 +126,10 @@ pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
 
 /// The state may have been lost before the first members had met.
 fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
-    let has_had_no_leader = |copy: &KnownCopy| {
-        copy.in_place().is_some()
-            && copy.position.is_some_and(|position| position.term <= 1)
-    };
     // A minority alone has committed nothing.
     let (gone, others): (Vec<_>, Vec<_>) =
         ranking.iter().partition(|copy| copy.access == Access::Gone);
-    let is_unused = others.into_iter().all(has_had_no_leader)
+    let is_unused = others.into_iter().all(KnownCopy::has_had_no_leader)
         && gone.len() < quorum::majority(quorum::voter_count(&model.state));
     if !model.state.is_adopting() || !is_unused {
         return None;
@@ -176,11 +172,9 @@ pub(super) fn command(
                 without_saving,
             };
             // The members that are left may be too few for a complete safety backup.
+            let mut volumes = ranking.readable().filter_map(KnownCopy::in_place);
             let has_member = model.state.cluster().is_formed()
-                && ranking.iter().any(|copy| {
-                    copy.access == Access::Readable
-                        && copy.in_place().is_some_and(|volume| !volume.is_retained)
-                });
+                && volumes.any(|volume| !volume.is_retained);
             if has_member {
                 judge_unsaved(model, &[]).map(|()| restore(true))
             } else {
@@ -209,9 +203,7 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
         let current = model.state.known_cluster();
         current.is_none() || copy.cluster == current
     };
-    let has_volume = ranking
-        .iter()
-        .any(|copy| copy.access == Access::Readable && copy.volume().is_some());
+    let has_volume = ranking.readable().any(|copy| copy.volume().is_some());
     // Nobody is advised to go back to a backup of a cluster that an operator has replaced, or to repeat a failed restore.
     let is_repetition = model.state.lifecycle().lacks_source() && !has_volume;
     let best =

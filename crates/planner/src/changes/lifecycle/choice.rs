@@ -162,9 +162,9 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
             absent: None,
         };
     }
-    let newest = ranking.iter().find(|copy| {
-        copy.access == Access::Readable && !copy.is_empty() && !is_spent(model, copy)
-    });
+    let newest = ranking
+        .readable()
+        .find(|copy| !copy.is_empty() && !is_spent(model, copy));
     let may_be_newer = |copy: &&KnownCopy| {
         Some(*copy) != newest
             && newest.is_none_or(|newest| ranking.may_be_newer(copy, newest))

@@ -6,7 +6,7 @@ use etcd_launch::{ClusterId, SlotName};
 
 use super::choice::{self, Step};
 use super::{selection, slots};
-use crate::copies::{self, Access, Ranking, Volume};
+use crate::copies::{self, Ranking, Volume};
 use crate::floor::stopping;
 use crate::health::quorum_loss;
 use crate::model::Model;
@@ -113,11 +113,9 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
         return true;
     }
     // An etcd that was started without a quorum never names its cluster. It serves nobody, so a stop costs nothing.
-    let has_rival = ranking.iter().any(|copy| {
-        copy.cluster.is_some()
-            && copy.volume().is_some()
-            && copy.access == Access::Readable
-    });
+    let mut readable = ranking.readable();
+    let has_rival =
+        readable.any(|copy| copy.cluster.is_some() && copy.volume().is_some());
     has_rival
         && slot.notes().holds.is_none()
         && draft.model.finding(pod).reason == Reason::Unresponsive

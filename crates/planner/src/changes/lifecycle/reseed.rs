@@ -10,7 +10,7 @@ use super::{choice, slots};
 use crate::changes::replacement;
 use crate::changes::restore::RestoreRefusal;
 use crate::changes::restore::staging::Verdict;
-use crate::copies::{self, Access, KnownCopy, Ranking, idle};
+use crate::copies::{self, KnownCopy, Ranking, idle};
 use crate::health::links;
 use crate::model::Model;
 use crate::model::state::{
@@ -32,9 +32,8 @@ pub(crate) fn source<'r>(
     if !idle::are_candidates(model) || !model.state.slots().has(pod) {
         return None;
     }
-    ranking.iter().find(|copy| {
+    ranking.readable().find(|copy| {
         copy.volume().is_some_and(|volume| volume.pod == pod)
-            && copy.access == Access::Readable
             && copy.position.is_some()
             && !copy.is_empty()
     })

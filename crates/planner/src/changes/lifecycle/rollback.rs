@@ -105,10 +105,8 @@ pub(crate) fn rank_sources(model: &mut Model) {
     let ranking = copies::rank(model);
     let end_of = |source: &MemberData| {
         let mut copies = ranking.iter().filter(|copy| copy.in_place().is_none());
-        let end = copies
-            .find(|copy| copy.owner() == Some(source.identity))?
-            .position?;
-        Some((end.term, end.index))
+        let copy = copies.find(|copy| copy.owner() == Some(source.identity))?;
+        copy.entry()
     };
     let sources = [
         restore.rollback_sources.clone(),

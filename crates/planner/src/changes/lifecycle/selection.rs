@@ -71,10 +71,7 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         return Selection::Pending;
     }
 
-    let startable = || {
-        let copies = ranking.iter();
-        copies.filter(|copy| copy.access == Access::Readable && copy.in_place().is_some())
-    };
+    let startable = || ranking.readable().filter(|copy| copy.in_place().is_some());
     let mut clusters = startable().filter_map(|copy| copy.cluster);
     let newest = clusters.clone().next();
     let formed = clusters.find(|cluster| !has_never_formed(ranking, *cluster));
@@ -154,13 +151,9 @@ pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
 fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
     let is_unknown = |copy: &KnownCopy| copy.cluster.is_none();
     let own = || ranking.iter().filter(|copy| copy.cluster == Some(cluster));
-    let has_had_no_leader = |copy: &KnownCopy| {
-        copy.in_place().is_some()
-            && copy.position.is_some_and(|position| position.term <= 1)
-    };
     let size = own().filter_map(|copy| copy.members).max();
     !ranking.iter().any(is_unknown)
-        && own().all(has_had_no_leader)
+        && own().all(KnownCopy::has_had_no_leader)
         && size.is_some_and(|size| own().count() < quorum::majority(size))
 }
 
@@ -202,12 +195,9 @@ fn is_majority(
     size: Option<usize>,
 ) -> bool {
     let wanted = usize::from(model.target.members);
-    let readable = || {
-        ranking
-            .iter()
-            .filter(|copy| copy.access == Access::Readable)
-    };
-    let read = readable().filter_map(|copy| Some(copy.in_place()?.pod));
+    let read = ranking
+        .readable()
+        .filter_map(|copy| Some(copy.in_place()?.pod));
     let empty = model
         .pods()
         .filter(|pod| model.state.volume_fault(*pod) == Some(VolumeFault::Missing));
@@ -216,7 +206,7 @@ fn is_majority(
 
     // The guard file has the size at the last start. One of an even number was leaving.
     let size = size.map_or(wanted, |size| size.min(wanted).saturating_sub(1) | 1);
-    let unidentified = readable().filter(|copy| copy.cluster.is_none()).count();
+    let unidentified = ranking.readable().filter(|copy| copy.cluster.is_none());
     accounted.len() >= quorum::majority(wanted)
-        && volumes.len() + unidentified >= quorum::majority(size)
+        && volumes.len() + unidentified.count() >= quorum::majority(size)
 }

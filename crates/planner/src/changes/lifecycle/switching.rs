@@ -235,9 +235,7 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
             Some(answer) if answer.is_corrupt() => None,
             answer if needs_answer => answer.map(|answer| (0, answer.applied_index())),
             // An etcd that was started without a quorum never answers.
-            _ => copy
-                .position
-                .map(|position| (position.term, position.index)),
+            _ => copy.entry(),
         };
         members.extend(progress.map(|progress| (progress, pod, identity)));
     }
