@@ -5,8 +5,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{LogPosition, SlotName};
 
-use super::idle::{self, IdleVolume};
-use super::{Access, KnownCopy, Location, Volume};
+use super::{Access, KnownCopy, Location, Volume, idle};
 use crate::health::{links, quorum_loss};
 use crate::model::Model;
 use crate::model::inventory::{Reader, StoredBackup, StoredBackups};
@@ -32,9 +31,9 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
         }
         copies.extend(set_aside_beside(model, slot));
     }
-    for volume in idle::volumes(state) {
-        if state.compared_slot_with(volume.volume.id()).is_none() {
-            copies.extend(on_idle_volume(model, volume));
+    for (pod, row) in idle::volumes(state) {
+        if state.compared_slot_with(row.id()).is_none() {
+            copies.extend(on_idle_volume(model, pod, row));
         }
     }
     let backups = backups(model, &copies);
@@ -61,7 +60,10 @@ fn unknown(location: Location, access: Access) -> KnownCopy {
     }
 }
 
-fn with_holds(copy: KnownCopy, holds: Holds) -> KnownCopy {
+fn with_holds(copy: KnownCopy, holds: Option<Holds>) -> KnownCopy {
+    let Some(holds) = holds else {
+        return copy;
+    };
     KnownCopy {
         cluster: Some(holds.cluster_id),
         used_at_ms: Some(holds.started_ms),
@@ -161,10 +163,7 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
         position: position.filter(|_| access == Access::Readable),
         ..unknown(location, access)
     };
-    Some(match slot.notes().holds {
-        Some(holds) => with_holds(copy, holds),
-        None => copy,
-    })
+    Some(with_holds(copy, slot.notes().holds))
 }
 
 fn runs_etcd(model: &Model, slot: &Slot) -> bool {
@@ -192,15 +191,10 @@ fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
     let Some(row) = slot.volume().filter(|row| !is_read(row)) else {
         return Vec::new();
     };
-    let found = row.contents().copies.iter().filter_map(|copy| copy.found);
-    found
-        .map(|kept| {
-            set_aside(
-                volume(slot.name(), row.placement(), false),
-                in_slot(model, slot),
-                &kept,
-            )
-        })
+    let volume = volume(slot.name(), row.placement(), false);
+    let reported = row.contents().reported();
+    reported
+        .map(|kept| set_aside(volume.clone(), in_slot(model, slot), &kept))
         .collect()
 }
 
@@ -220,30 +214,18 @@ fn in_slot(model: &Model, slot: &Slot) -> Access {
     }
 }
 
-fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
-    let volume = volume(
-        idle.pod,
-        idle.volume.placement(),
-        idle.volume.departure().is_some(),
-    );
+fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<KnownCopy> {
+    let volume = volume(pod, row.placement(), row.departure().is_some());
     let reader = model.inventory.readers.get(&volume.reservation);
-    let access = idle_access(model, idle, reader);
+    let access = idle_access(model, row.placement(), reader);
     let Some(reader) = reader.filter(|reader| reader.has_listed) else {
         let label = label_on(model, &volume.reservation);
         let copy = unknown(Location::InPlace(volume), access);
-        return vec![match label {
-            Some(holds) => with_holds(copy, holds),
-            None => copy,
-        }];
+        return vec![with_holds(copy, label)];
     };
 
-    let found = idle
-        .volume
-        .contents()
-        .copies
-        .iter()
-        .filter_map(|copy| copy.found);
-    let mut copies: Vec<KnownCopy> = found
+    let reported = row.contents().reported();
+    let mut copies: Vec<KnownCopy> = reported
         .map(|kept| set_aside(volume.clone(), access.clone(), &kept))
         .collect();
     if let Some((member, holds)) = reader.in_place {
@@ -261,7 +243,7 @@ fn on_idle_volume(model: &Model, idle: IdleVolume<'_>) -> Vec<KnownCopy> {
             location: Location::InPlace(volume),
             ..listed.unwrap_or(copy)
         };
-        copies.push(with_holds(copy, holds));
+        copies.push(with_holds(copy, Some(holds)));
     }
     copies
 }
@@ -280,8 +262,7 @@ fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
     })
 }
 
-fn idle_access(model: &Model, idle: IdleVolume<'_>, reader: Option<&Reader>) -> Access {
-    let placement = idle.volume.placement();
+fn idle_access(model: &Model, placement: &Placement, reader: Option<&Reader>) -> Access {
     let agents = model.observed.agents.as_ref();
     let is_listed = agents.is_none_or(|agents| agents.contains_key(&placement.agent_id));
     if !is_listed {

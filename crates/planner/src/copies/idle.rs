@@ -13,32 +13,20 @@ use crate::model::state::{
 /// An election or a restart of the scheduler has ended after this time, and should not cause any reader task.
 const READ_AFTER_OUTAGE_OF: Duration = Duration::from_secs(10);
 
-/// A volume whose contents only a reader task can report.
-#[derive(Clone, Copy)]
-pub(crate) struct IdleVolume<'r> {
-    pub(crate) pod: SlotName,
-    pub(crate) volume: &'r Volume,
-}
-
-/// Those that wait in a member slot for the next cluster, and those that pods have left.
-pub(crate) fn volumes(state: &PersistedState) -> impl Iterator<Item = IdleVolume<'_>> {
+/// The volumes whose contents only a reader task can report, each with its pod: those that wait in a member slot for
+/// the next cluster, and those that pods have left.
+pub(crate) fn volumes(
+    state: &PersistedState,
+) -> impl Iterator<Item = (SlotName, &Volume)> {
     let in_slots = state.slots().values().filter(|slot| is_idle(slot));
-    let in_slots = in_slots.filter_map(|slot| {
-        Some(IdleVolume {
-            pod: slot.name(),
-            volume: slot.volume()?,
-        })
-    });
+    let in_slots = in_slots.filter_map(|slot| Some((slot.name(), slot.volume()?)));
     let left = state.left_volumes().iter().filter(|volume| {
         let contents = volume.contents();
         !volume.is_given_up()
             || contents.is_being_saved()
             || contents.copies.iter().any(DataCopy::is_unsaved)
     });
-    in_slots.chain(left.map(|volume| IdleVolume {
-        pod: volume.pod().slot(),
-        volume,
-    }))
+    in_slots.chain(left.map(|volume| (volume.pod().slot(), volume)))
 }
 
 pub(super) fn is_idle(slot: &Slot) -> bool {

@@ -14,38 +14,37 @@ use etcd_launch::{
 
 use super::export;
 use crate::changes::restore::jobs;
-use crate::copies::READ_WITHIN;
-use crate::copies::idle::{self, IdleVolume};
+use crate::copies::{READ_WITHIN, idle};
 use crate::model::Model;
 use crate::model::effect::{Effect, LaunchOrder, Operation};
 use crate::model::event::{TaskStatus, TaskVerdict};
 use crate::model::inventory::{Reader, ReaderTask};
 use crate::model::observed::TaskState;
 use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
-use crate::model::state::{Failures, Holds, Placement, VolumeFault};
+use crate::model::state::{Failures, Holds, Placement, Volume, VolumeFault};
 use crate::turn::draft::Draft;
 
 /// A reader has nothing to finish, so it needs no time to stop.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 
 /// The volumes that need a reader now.
-fn wanted(model: &Model) -> Vec<IdleVolume<'_>> {
+fn wanted(model: &Model) -> Vec<(SlotName, &Volume)> {
     let are_all_wanted = idle::need_readers(model);
-    let is_wanted = |idle: &IdleVolume<'_>| {
-        let is_compared = model.state.compared_slot_with(idle.volume.id()).is_some();
+    let is_wanted = |(_, volume): &(SlotName, &Volume)| {
+        let is_compared = model.state.compared_slot_with(volume.id()).is_some();
         // Until an adoption has chosen, the reader also reports the WAL and the free space for a reseed or a restore.
         is_compared
-            || idle.volume.contents().is_being_saved()
-            || are_all_wanted && !model.inventory.has_read(idle.volume.id())
+            || volume.contents().is_being_saved()
+            || are_all_wanted && !model.inventory.has_read(volume.id())
     };
     idle::volumes(&model.state).filter(is_wanted).collect()
 }
 
 /// The wanted volumes without a task, unless their readers back off.
-fn due(model: &Model) -> Vec<IdleVolume<'_>> {
+fn due(model: &Model) -> Vec<(SlotName, &Volume)> {
     let mut volumes = wanted(model);
-    volumes.retain(|idle| {
-        let reader = model.inventory.readers.get(idle.volume.id());
+    volumes.retain(|(_, volume)| {
+        let reader = model.inventory.readers.get(volume.id());
         reader.is_none_or(|reader| {
             reader.task.is_none() && reader.failures.retry_at <= Some(model.clock)
         })
@@ -61,10 +60,9 @@ pub(crate) fn wants_offers(draft: &Draft<'_>) -> bool {
 /// Launches the readers whose volumes are offered, and repeats the requests to those that run.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     let model = draft.model;
-    for idle in due(model) {
-        let pod = idle.pod;
-        let is_idle =
-            |now: IdleVolume<'_>| now.volume.placement() == idle.volume.placement();
+    for (pod, volume) in due(model) {
+        let placement = volume.placement();
+        let is_idle = |(_, idle): (SlotName, &Volume)| idle.placement() == placement;
         // This pass may have given the volume to a member.
         if !idle::volumes(&draft.state).any(is_idle)
             || draft.accepts.contains_key(&pod)
@@ -73,11 +71,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             continue;
         }
         let offers = draft.untaken_offers();
-        if let Some(offer) = offers
-            .iter()
-            .find(|offer| has_all(offer, idle.volume.placement()))
-        {
-            let order = launch_order(draft, pod, idle.volume.placement());
+        if let Some(offer) = offers.iter().find(|offer| has_all(offer, placement)) {
+            let order = launch_order(draft, pod, placement);
             draft.accept(pod, offer, vec![Operation::Launch(Box::new(order))]);
         }
     }
@@ -378,7 +373,7 @@ pub(crate) fn record_pass(model: &mut Model) {
             ) = (false, false, model.clock);
         }
     }
-    let id_of = |idle: IdleVolume<'_>| idle.volume.id().clone();
+    let id_of = |(_, volume): (SlotName, &Volume)| volume.id().clone();
     let idle: BTreeSet<ReservationId> = idle::volumes(&model.state).map(id_of).collect();
     let wanted: BTreeSet<ReservationId> = wanted(model).into_iter().map(id_of).collect();
 

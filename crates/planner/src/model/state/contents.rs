@@ -157,6 +157,11 @@ impl Contents {
         !matches!(self.listing, Listing::Known | Listing::Listed(_))
     }
 
+    /// The copies that an executor has reported.
+    pub(crate) fn reported(&self) -> impl Iterator<Item = KeptData> {
+        self.copies.iter().filter_map(|copy| copy.found)
+    }
+
     /// Whether a save was requested, and still needs a reader.
     pub(crate) fn is_being_saved(&self) -> bool {
         match self.listing {
