@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_launch::SlotName;
 
 use crate::floor::stopping;
+use crate::health::quorum_loss::is_agent_lost;
 use crate::members::giving_up;
 use crate::model::Model;
 use crate::model::effect::Effect;
@@ -150,19 +151,14 @@ fn is_given_up(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
         return false;
     };
     let waited = draft.now().since(uninstall.since.max(session.since));
-    is_lost(draft, agent_id)
+    is_agent_lost(draft.model, agent_id)
         && (uninstall.skip_lost_agents || waited >= WAIT_FOR_LOST_AGENTS)
-}
-
-fn is_lost(draft: &Draft<'_>, agent_id: &AgentId) -> bool {
-    let agents = draft.model.observed.agents.as_ref();
-    agents.is_some_and(|agents| !agents.contains_key(agent_id))
 }
 
 fn reason(draft: &Draft<'_>) -> WaitingReason {
     let places = draft.state.placements();
     let (lost, present): (Vec<_>, Vec<_>) =
-        places.partition(|place| is_lost(draft, &place.agent_id));
+        places.partition(|place| is_agent_lost(draft.model, &place.agent_id));
     let hosts = |places: Vec<&Placement>| -> BTreeSet<Hostname> {
         let hosts = places.into_iter().map(|place| place.hostname.clone());
         hosts.collect()

@@ -263,9 +263,7 @@ fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
 }
 
 fn idle_access(model: &Model, placement: &Placement, reader: Option<&Reader>) -> Access {
-    let agents = model.observed.agents.as_ref();
-    let is_listed = agents.is_none_or(|agents| agents.contains_key(&placement.agent_id));
-    if !is_listed {
+    if quorum_loss::is_agent_lost(model, &placement.agent_id) {
         let is_gone =
             placement.stage == PlacementStage::GivenUp || placement.notes.host_gone;
         return if is_gone {

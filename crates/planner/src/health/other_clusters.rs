@@ -106,11 +106,7 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
     let names_it = |member: &SupersededIdentity| member.cluster_id == cluster;
     let is_current = state.cluster().id() == Some(cluster);
     let is_in_slot = state.slots().values().any(|slot| {
-        slot.superseded().iter().any(names_it)
-            || slot
-                .notes()
-                .holds
-                .is_some_and(|holds| holds.cluster_id == cluster)
+        slot.superseded().iter().any(names_it) || slot.noted_cluster() == Some(cluster)
     });
     let mut left = state.left_volumes().iter();
     let is_on_former_volume = left.any(|volume| volume.has_had_member_of(cluster));

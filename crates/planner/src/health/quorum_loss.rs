@@ -13,7 +13,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing};
 use crate::model::member_status::{Gap, Symptom};
-use crate::model::offer::Hostname;
+use crate::model::offer::{AgentId, Hostname};
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::state::{PersistedState, Placement, Slot, VolumeFault};
 use crate::model::time::Timestamp;
@@ -521,11 +521,16 @@ pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
     remedies
 }
 
+/// Whether the master has listed its agents, and this one is not among them.
+pub(crate) fn is_agent_lost(model: &Model, agent_id: &AgentId) -> bool {
+    let agents = model.observed.agents.as_ref();
+    agents.is_some_and(|agents| !agents.contains_key(agent_id))
+}
+
 /// Whether Mesos does not reach the pod's task, or does not list its agent.
 pub(crate) fn is_host_away(model: &Model, pod: SlotName) -> bool {
     let placement = model.placement(pod);
-    let listed = model.observed.agents.as_ref().zip(placement);
-    listed.is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
+    placement.is_some_and(|placement| is_agent_lost(model, &placement.agent_id))
         || model.is_unreachable(pod)
 }
 

@@ -115,7 +115,7 @@ fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
     if let Some(name) = state.slot_with(volume.id()) {
         let slot = &state.slots()[name];
         slot.membership().enrolled()?;
-        let noted = slot.notes().holds.map(|holds| holds.cluster_id);
+        let noted = slot.noted_cluster();
         if !slot.is_being_compared() {
             return Some(ShownCopy {
                 cluster_id: noted.or(state.cluster().id()),

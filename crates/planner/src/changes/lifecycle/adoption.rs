@@ -375,12 +375,10 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     }
     // A running member's report lists only what it has set aside, and not its own data.
     for slot in old.slots().values() {
-        let is_of_other_cluster = slot
-            .notes()
-            .holds
-            .is_some_and(|holds| holds.cluster_id != answer.cluster_id);
-        if let Some(placement) = slot.placement().filter(|_| is_of_other_cluster) {
-            learned.change_volume(&placement.reservation_id, Volume::mark_unread);
+        let noted = slot.noted_cluster();
+        let is_of_other_cluster = noted.is_some_and(|it| it != answer.cluster_id);
+        if let Some(volume) = slot.volume().filter(|_| is_of_other_cluster) {
+            learned.change_volume(volume.id(), Volume::mark_unread);
         }
     }
     // Former members have started, too. Mesos has told of their tasks before.

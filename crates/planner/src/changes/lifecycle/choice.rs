@@ -102,11 +102,7 @@ fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[Volume]) -> b
             && !(has_started(pod) && has_started(pod.leaving()))
     };
     let is_foreign = |slot: &Slot| {
-        slot.is_being_compared()
-            && slot
-                .notes()
-                .holds
-                .is_some_and(|holds| holds.cluster_id != cluster)
+        slot.is_being_compared() && slot.noted_cluster().is_some_and(|it| it != cluster)
     };
     let has_work = state.cluster().selected().is_none()
         || volumes.iter().any(can_start)

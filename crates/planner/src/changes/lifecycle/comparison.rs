@@ -34,12 +34,10 @@ pub(crate) fn record_clusters(model: &mut Model) {
             slots::empty_slot(&mut model.state, pod, model.clock);
             continue;
         }
-        let noted = model.state.slots()[pod].notes().holds;
+        let noted = model.state.slots()[pod].noted_cluster();
         let answered = model
             .readings(pod)
-            .filter(|answer| {
-                noted.is_none_or(|noted| noted.cluster_id != answer.cluster_id())
-            })
+            .filter(|answer| noted != Some(answer.cluster_id()))
             .zip(model.running(pod))
             .map(|(answer, launch)| Holds {
                 cluster_id: answer.cluster_id(),
@@ -149,10 +147,7 @@ fn start_pod(
         else {
             continue;
         };
-        let is_of_other_cluster = slot
-            .notes()
-            .holds
-            .is_some_and(|holds| holds.cluster_id != cluster);
+        let is_of_other_cluster = slot.noted_cluster().is_some_and(|it| it != cluster);
         if is_selected(name) {
             let executor = &draft.model.target.program.executor;
             let slot = draft.slot_mut(name);

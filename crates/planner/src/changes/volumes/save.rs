@@ -9,7 +9,7 @@ use etcd_launch::volume_jobs::JobState;
 use super::export;
 use crate::changes::lifecycle::selection;
 use crate::copies::{READ_WITHIN, READER_ATTEMPTS};
-use crate::health::quorum;
+use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::{Custody, DataCopy, Failures, Listing, Volume, VolumeBackup};
@@ -242,8 +242,7 @@ pub(crate) fn validate(model: &Model, pod: SlotName) -> Result<Vec<&Volume>, Sav
 }
 
 pub(crate) fn is_agent_listed(model: &Model, volume: &Volume) -> bool {
-    let agents = model.observed.agents.as_ref();
-    agents.is_none_or(|agents| agents.contains_key(&volume.placement().agent_id))
+    !quorum_loss::is_agent_lost(model, &volume.placement().agent_id)
 }
 
 /// Whether `backup create --retained` would save this volume, which is not known to be saved or empty.

@@ -3,12 +3,19 @@
 //! A row is stored with its owner: in its slot, or among those that pods have left. It moves as a whole, so no volume has
 //! two owners, and nothing that is known of it outlives it.
 
-use etcd_launch::SlotName;
+use etcd_launch::{ClusterId, SlotName};
 
 use super::{
     Custody, Departure, Listing, PersistedState, Placement, Slot, Successor, Volume,
 };
 use crate::model::offer::ReservationId;
+
+impl Slot {
+    /// The cluster whose data an adoption has found on its volume.
+    pub(crate) fn noted_cluster(&self) -> Option<ClusterId> {
+        Some(self.notes().holds?.cluster_id)
+    }
+}
 
 impl PersistedState {
     /// The volumes of all slots, and then those that pods have left.
