@@ -123,8 +123,7 @@ fn save_remedy(model: &Model, place: &Volume) -> Option<Remedy> {
 pub(crate) fn release_remedy(model: &Model, pod: SlotName) -> Remedy {
     let plan = PlanName::Decommission;
     let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
-    let volumes_of_pod =
-        || release::releasable(model).filter(|place| place.pod().slot() == pod);
+    let volumes_of_pod = || release::of_pod(model, pod);
     let unwritable = volumes_of_pod().filter(|place| place.is_unwritable());
     let hosts: Vec<String> = unwritable
         .map(|place| place.placement().hostname.0.clone())

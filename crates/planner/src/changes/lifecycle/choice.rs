@@ -12,7 +12,7 @@ use etcd_launch::{ClusterId, SlotName};
 use super::backup_comparison::{self, Uncertainty};
 use super::selection::{self, Doubt, Selection};
 use crate::changes::restore::saving;
-use crate::changes::volumes::save::{self, VolumeState};
+use crate::changes::volumes::save;
 use crate::copies::{Access, KnownCopy, Ranking, Volume, idle};
 use crate::health::quorum_loss;
 use crate::model::Model;
@@ -206,8 +206,7 @@ fn is_spent(model: &Model, copy: &KnownCopy) -> bool {
     let row = volume.and_then(|volume| model.state.volume(&volume.reservation));
     let has_result = row.is_some_and(|row| {
         let state = save::state(model, row);
-        matches!(state, VolumeState::Saved(_) | VolumeState::Empty)
-            || state.failure().is_some()
+        state.has_succeeded() || state.failure().is_some()
     });
     has_result && !idle::are_candidates(model)
 }

@@ -50,9 +50,7 @@ enum Outcome {
 
 fn outcome(model: &Model, former: &Volume, is_named: bool) -> Outcome {
     let state = state(model, former);
-    if state.is_in_progress()
-        || matches!(state, VolumeState::Saved(_) | VolumeState::Empty)
-    {
+    if state.is_in_progress() || state.has_succeeded() {
         Outcome::DeleteWithBackup
     } else if !is_named || !may_have_only_copy(model, former) {
         Outcome::DeleteWithQuorum
@@ -174,12 +172,9 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
 /// Has a volume deleted whatever the voters have. One that is saved, or being saved, is deleted only with its backups.
 fn delete(model: &mut Model, id: &ReservationId) {
     let decision = match model.state.volume(id).map(|volume| state(model, volume)) {
-        Some(
-            VolumeState::Reading
-            | VolumeState::Saving
-            | VolumeState::Saved(_)
-            | VolumeState::Empty,
-        ) => Decision::DeleteIfSaved,
+        Some(state) if state.is_in_progress() || state.has_succeeded() => {
+            Decision::DeleteIfSaved
+        }
         _ => Decision::Discard,
     };
     model
@@ -187,7 +182,7 @@ fn delete(model: &mut Model, id: &ReservationId) {
         .change_volume(id, |volume| volume.release(Some(decision)));
 }
 
-fn of_pod(model: &Model, pod: SlotName) -> impl Iterator<Item = &Volume> {
+pub(crate) fn of_pod(model: &Model, pod: SlotName) -> impl Iterator<Item = &Volume> {
     releasable(model).filter(move |former| former.pod().slot() == pod)
 }
 

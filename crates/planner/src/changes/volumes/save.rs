@@ -71,12 +71,14 @@ impl VolumeState {
         matches!(self, VolumeState::Reading | VolumeState::Saving)
     }
 
+    /// Whether a save has ended with all data in backups, or has found none.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        matches!(self, VolumeState::Empty | VolumeState::Saved(_))
+    }
+
     /// Whether the volume may have data that is in no backup, and still counts.
     pub(crate) fn is_unsaved(&self) -> bool {
-        !matches!(
-            self,
-            VolumeState::Empty | VolumeState::Saved(_) | VolumeState::Released
-        )
+        !self.has_succeeded() && *self != VolumeState::Released
     }
 
     /// Why a save that was requested has left the volume unsaved.
