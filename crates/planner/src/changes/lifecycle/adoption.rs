@@ -79,10 +79,14 @@ pub fn adopt_remaining(
     now: Timestamp,
 ) -> Result<PersistedState, NotAdopted> {
     judge_version(&found.answers, target)?;
-    let state = match newest_answer(&found.answers)? {
-        Some(newest) => take_over(found, newest, (target_id, target), now)?,
-        None => without_quorum(found, (target_id, target), now),
-    };
+    let mut state = PersistedState::adopting(target_id.clone(), found, now);
+    if target.tls.has_certificates() {
+        state.doubt_authentication();
+    }
+    match newest_answer(&found.answers)? {
+        Some(newest) => take_over(&mut state, found, newest, (target_id, target), now)?,
+        None => without_quorum(&mut state, found, (target_id, target), now),
+    }
     let last = state.slots().names().map(|index| index.pod().0).max();
     let count = last.map_or(0, |last| last + 1);
     match count > target.members && !target.allow_scale_in {
@@ -92,19 +96,16 @@ pub fn adopt_remaining(
     }
 }
 
-/// The state of the members that a quorum has named.
+/// Fills the state with the members that a quorum has named.
 fn take_over(
+    state: &mut PersistedState,
     found: &Found,
     newest: &MemberAnswer,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> Result<PersistedState, NotAdopted> {
-    let mut state = begin(found, (target_id, target), now);
-    state
-        .cluster_mut()
-        .apply(ClusterInput::MembersNamed(newest.cluster_id, now));
+) -> Result<(), NotAdopted> {
     // Of a pod's places on unreachable agents, the first is taken for its member's. A replaced host's task is older.
-    let mut places: Vec<Volume> = volumes(found).map(without_notes).collect();
+    let mut places: Vec<Volume> = volumes(found).collect();
     places.sort_by_key(|place| {
         let is_unreachable = place.placement().address.is_empty();
         Reverse(
@@ -113,14 +114,14 @@ fn take_over(
                 .map(|task| task.since),
         )
     });
-    assign_slots(&mut state, newest, places, now, |member, place| {
+    assign_slots(state, newest, places, now, |member, place| {
         let task = place.as_ref().and_then(|place| task_in(found, place));
         slot(member, place, task, (target_id, target), now)
     });
     let mut answering = found.answers.iter().map(|answer| answer.member_id);
-    match answering.any(|id| lacks_task(&state, newest, id)) {
+    match answering.any(|id| lacks_task(state, newest, id)) {
         true => Err(NotAdopted::PlacesUnknown),
-        false => Ok(state),
+        false => Ok(()),
     }
 }
 
@@ -130,13 +131,8 @@ fn volumes(found: &Found) -> impl Iterator<Item = Volume> {
     places.map(|place| Volume::found(place.pod, place.placement.clone()))
 }
 
-/// What a volume was thought to have no longer matters once a quorum has named the members.
-fn without_notes(mut place: Volume) -> Volume {
-    place.placement_mut().notes.holds = None;
-    place
-}
-
-/// Gives each member that a quorum has named the slot at its address. The other places are left over.
+/// Records the cluster of a quorum, and gives each member that it has named the slot at its address.
+/// The other places are left over.
 fn assign_slots(
     state: &mut PersistedState,
     answer: &MemberAnswer,
@@ -144,6 +140,12 @@ fn assign_slots(
     now: Timestamp,
     slot_of: impl Fn(&MemberSeen, Option<Volume>) -> Slot,
 ) {
+    let named = ClusterInput::MembersNamed(answer.cluster_id, now);
+    state.cluster_mut().apply(named);
+    // What a volume was thought to have no longer matters once a quorum has named the members.
+    for place in &mut places {
+        place.placement_mut().notes.holds = None;
+    }
     let mut members: BTreeMap<SlotName, Vec<Slot>> = BTreeMap::new();
     for member in &answer.members {
         let named = SlotName::of_task_name(&member.name);
@@ -170,30 +172,17 @@ fn lacks_task(state: &PersistedState, list: &MemberAnswer, id: MemberId) -> bool
         && !state.slots().values().any(has_it)
 }
 
-fn begin(
-    found: &Found,
-    (target_id, target): (&TargetId, &Target),
-    now: Timestamp,
-) -> PersistedState {
-    let mut state = PersistedState::adopting(target_id.clone(), found, now);
-
-    if target.tls.has_certificates() {
-        state.doubt_authentication();
-    }
-    state
-}
-
 /// The ID of a member that has not told it yet.
 const UNKNOWN_MEMBER: MemberId = MemberId(0);
 
-/// The state of a service without a quorum. Each pod's slot gets the volume that was used last, as far as Mesos
+/// Fills the state of a service without a quorum. Each pod's slot gets the volume that was used last, as far as Mesos
 /// knows. Its other volumes are retained, and so count as no voters, until they have been read.
 fn without_quorum(
+    state: &mut PersistedState,
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
-) -> PersistedState {
-    let mut state = begin(found, (target_id, target), now);
+) {
     // During a restore, no member of the old cluster runs any more.
     if let Some(answer) = found.answers.first() {
         state
@@ -223,7 +212,7 @@ fn without_quorum(
                 .slots_mut()
                 .insert(place.pod(), slot.into_predecessor(now));
         } else {
-            retain(&mut state, place.clone(), now);
+            retain(state, place.clone(), now);
         }
     }
     for pod in (0..target.members).map(SlotName::of) {
@@ -233,7 +222,6 @@ fn without_quorum(
                 .insert(pod.pod(), slot_without_volume(PodGeneration(1)));
         }
     }
-    state
 }
 
 /// The slot of a pod that has no volume of the cluster that is adopted.
@@ -316,17 +304,17 @@ pub(super) fn unknown_slot(
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Slot {
-    let (address, port) = (
-        &place.placement().address,
-        place.placement().needs.peer_port,
-    );
     let member = MemberSeen {
         member_id: UNKNOWN_MEMBER,
         name: place.pod().task_name(),
-        peer_urls: vec![format!("{}://{address}:{port}", target.tls.peer_scheme())],
+        peer_urls: vec![peer_url(target.tls.peer_scheme(), place.placement())],
         is_learner: false,
     };
     slot(&member, Some(place), task, (target_id, target), now)
+}
+
+fn peer_url(scheme: &str, place: &Placement) -> String {
+    format!("{scheme}://{}:{}", place.address, place.needs.peer_port)
 }
 
 /// A member that can never start again.
@@ -355,21 +343,12 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     if !old.is_adopting() || !answer.linearizable {
         return;
     }
-    let places = old.volumes().cloned().map(without_notes);
+    let places = old.volumes().cloned().collect();
     let mut learned = old.clone();
-    learned
-        .cluster_mut()
-        .apply(ClusterInput::MembersNamed(answer.cluster_id, now));
-    assign_slots(
-        &mut learned,
-        answer,
-        places.collect(),
-        now,
-        |member, place| {
-            let target = (&model.target_id, &model.target);
-            with_launch_of(old, slot(member, place, None, target, now))
-        },
-    );
+    assign_slots(&mut learned, answer, places, now, |member, place| {
+        let target = (&model.target_id, &model.target);
+        with_launch_of(old, slot(member, place, None, target, now))
+    });
     if lacks_task(&learned, answer, answer.member_id) {
         return;
     }
@@ -445,11 +424,7 @@ fn take_place(
     named: Option<SlotName>,
 ) -> Option<Volume> {
     let is_at_url = |place: &Volume| {
-        let (address, port) = (
-            &place.placement().address,
-            place.placement().needs.peer_port,
-        );
-        let own = format!("http://{address}:{port}");
+        let own = peer_url("http", place.placement());
         member
             .peer_urls
             .iter()
@@ -472,7 +447,7 @@ fn take_place(
 }
 
 fn task_in<'f>(found: &'f Found, place: &Volume) -> Option<&'f TaskFound> {
-    let id = &place.placement().reservation_id;
+    let id = place.id();
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
 
