@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use crate::health::quorum;
+use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::state::{
     DataCopy, Lifecycle, PersistedState, Slot, SwitchStep, Volume,
@@ -40,10 +40,7 @@ pub(crate) fn are_candidates(model: &Model) -> bool {
     match state.lifecycle() {
         _ if state.uninstall().is_some() => false,
         Lifecycle::Adopting | Lifecycle::AwaitingSource(SwitchStep::Stopped) => true,
-        Lifecycle::Running => {
-            let voters = quorum::voters(state);
-            !voters.into_iter().any(|pod| state.may_have_data(pod))
-        }
+        Lifecycle::Running => quorum_loss::voters_with_data(state).is_empty(),
         _ => false,
     }
 }

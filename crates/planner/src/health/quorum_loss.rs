@@ -192,11 +192,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
         let cause = "the hosts have other addresses than before, so the members do not find each other";
         return Some(no_quorum(cause.to_owned(), recovery(model)));
     }
-    let with_data: Vec<SlotName> = voters
-        .iter()
-        .copied()
-        .filter(|pod| state.may_have_data(*pod))
-        .collect();
+    let with_data = voters_with_data(state);
     if with_data.len() >= needed
         && let Some(link) = links::conditions(model).into_iter().next()
     {
@@ -212,7 +208,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
         remedies.push(Remedy::manual(format!(
             "Bring back {} of: {}. The cluster then continues by itself",
             needed.saturating_sub(left.len()),
-            listed(model, down.iter(), true)
+            listed(model, down.iter())
         )));
         remedies.extend(
             with_data
@@ -238,10 +234,7 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
             "All members with data have run for minutes without electing a leader"
                 .to_owned()
         } else {
-            format!(
-                "Too many are permanently gone: {}",
-                listed(model, gone, true)
-            )
+            format!("Too many are permanently gone: {}", listed(model, gone))
         }));
         remedies.extend(recovery(model));
     } else {
@@ -252,6 +245,13 @@ pub(crate) fn outage(model: &Assessment<'_>, recovery: Recovery) -> Option<Outag
         left.len()
     );
     Some(no_quorum(cause, remedies))
+}
+
+/// The voters whose data is not known to be gone or unusable.
+pub(crate) fn voters_with_data(state: &PersistedState) -> Vec<SlotName> {
+    let mut voters = quorum::voters(state);
+    voters.retain(|pod| state.may_have_data(*pod));
+    voters
 }
 
 fn is_unregistered_and_silent(finding: Finding) -> bool {
@@ -326,9 +326,8 @@ fn no_quorum(cause: String, remedies: Vec<Remedy>) -> Outage {
 fn listed<'b>(
     model: &Assessment<'_>,
     pods: impl Iterator<Item = &'b (SlotName, String)>,
-    with_unmanaged: bool,
 ) -> String {
-    let unmanaged = model.state.unmanaged_voters().filter(|_| with_unmanaged);
+    let unmanaged = model.state.unmanaged_voters();
     let entries: Vec<String> = pods
         .map(|(pod, why)| format!("{pod} ({why})"))
         .chain(unmanaged.map(|member| format!("{member} (added manually)")))
@@ -586,10 +585,7 @@ pub(crate) fn is_deadlocked(model: &Assessment<'_>) -> bool {
                 launch.issued > since || answers::current(model, pod).is_some()
             })
     };
-    let mut with_data = quorum::voters(&model.state)
-        .into_iter()
-        .filter(|pod| model.state.may_have_data(*pod));
-    with_data.all(takes_part)
+    voters_with_data(&model.state).into_iter().all(takes_part)
         && links::failed(model).next().is_none()
         && quorum::possible_quorum(model, &[]).is_empty()
 }

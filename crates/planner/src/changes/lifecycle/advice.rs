@@ -87,35 +87,24 @@ pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
             None,
             Step::Recover {
                 newest,
-                uncertainty: None,
-            },
-        ) => recover(model, &ranking, newest),
-        // The advice to restore says what has to be repaired.
-        (
-            None,
-            Step::Recover {
-                newest: None,
-                uncertainty: Some(Uncertainty::Unreadable(_)),
-            },
-        ) => recover(model, &ranking, None),
-        (
-            None,
-            Step::Recover {
-                newest,
-                uncertainty: Some(uncertainty),
-            },
-        ) => {
-            let mut remedies = vec![uncertainty.remedy(newest)];
-            if matches!(
                 uncertainty,
-                Uncertainty::Overdue | Uncertainty::UnstoredChanges(_)
-            ) {
-                remedies.extend(quorum_loss::as_last_resort(recover(
-                    model, &ranking, newest,
-                )));
+            },
+        ) => match uncertainty {
+            None => recover(model, &ranking, newest),
+            // The advice to restore says what has to be repaired.
+            Some(Uncertainty::Unreadable(_)) if newest.is_none() => {
+                recover(model, &ranking, None)
             }
-            remedies
-        }
+            Some(why @ (Uncertainty::Reading | Uncertainty::Unreadable(_))) => {
+                vec![why.remedy(newest)]
+            }
+            Some(why @ (Uncertainty::Overdue | Uncertainty::UnstoredChanges(_))) => {
+                let recovery = recover(model, &ranking, newest);
+                let mut remedies = vec![why.remedy(newest)];
+                remedies.extend(quorum_loss::as_last_resort(recovery));
+                remedies
+            }
+        },
     };
     save_deleted_files(model)
         .into_iter()

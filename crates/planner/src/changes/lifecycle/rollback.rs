@@ -214,9 +214,8 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
 pub(crate) fn remedy(model: &Model, slot: &Slot) -> Option<Remedy> {
     let state = &model.state;
     let is_awaited = slot.runs() && !fencing::is_fenced(&state.fenced(), slot);
-    let usable = quorum::voters(state).into_iter().filter(|pod| {
-        state.may_have_data(*pod) && !quorum_loss::is_host_away(model, *pod)
-    });
+    let with_data = quorum_loss::voters_with_data(state).into_iter();
+    let usable = with_data.filter(|pod| !quorum_loss::is_host_away(model, *pod));
     let has_majority = usable.count() >= quorum::majority(quorum::voter_count(state));
     (is_awaited && can_resume(state) && has_majority).then(|| {
         Remedy::command(
