@@ -65,8 +65,11 @@ pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestoreRequest)
         slots::assign_source(model, pod, &volume.reservation);
     }
     // After an adoption, the stop makes all data in a slot that of a former member.
-    if !model.state.is_adopting() {
-        slots::supersede(&mut model.state, pod, identity);
+    if !model.state.is_adopting()
+        && let Some(slot) = model.state.slots_mut().get_mut(pod)
+    {
+        // The executor then sets aside the data of this member, which is how it finds the source.
+        slot.supersede([identity]);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Moves volumes between member slots and the retained ones, when an adoption or a reseed has chosen another one.
 
-use etcd_launch::{MemberId, SlotName, SupersededIdentity, TlsStage};
+use etcd_launch::{MemberId, SlotName, TlsStage};
 
 use super::adoption;
 use crate::model::Model;
@@ -117,16 +117,5 @@ pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &Reservati
         if has_had_member {
             volume.mark_unread();
         }
-    }
-}
-
-/// Lets the executor in a slot set aside the data of this member, which is how it finds a reseed's source.
-pub(super) fn supersede(
-    state: &mut PersistedState,
-    name: SlotName,
-    member: SupersededIdentity,
-) {
-    if let Some(slot) = state.slots_mut().get_mut(name) {
-        slot.supersede([member]);
     }
 }

@@ -183,19 +183,17 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
         ..
     } = effect
     {
-        let is_asked = |task: &ReaderTask| task.executor_id == *executor_id;
-        let mut readers = readers.values_mut();
-        let Some(reader) =
-            readers.find(|reader| reader.task.as_ref().is_some_and(is_asked))
-        else {
-            return;
-        };
-        if let Some(task) = &mut reader.task {
-            task.asked_at = Some(now);
-        }
-        if request.export.is_some() {
-            // The export sets the data aside and changes it, so no member may start on it again.
-            reader.in_place = None;
+        for reader in readers.values_mut() {
+            if let Some(task) = &mut reader.task
+                && task.executor_id == *executor_id
+            {
+                task.asked_at = Some(now);
+                if request.export.is_some() {
+                    // The export sets the data aside and changes it, so no member may start on it again.
+                    reader.in_place = None;
+                }
+                break;
+            }
         }
     }
 }
@@ -239,17 +237,6 @@ fn find(model: &Model, is_task: impl Fn(&ReaderTask) -> bool) -> Option<Reservat
     let (volume, _) =
         readers.find(|(_, reader)| reader.task.as_ref().is_some_and(&is_task))?;
     Some(volume.clone())
-}
-
-/// The volume of the running reader that has sent a report.
-fn sender(
-    model: &Model,
-    pod: SlotName,
-    generation: PodGeneration,
-) -> Option<ReservationId> {
-    find(model, |task| {
-        task.is_running && (task.pod, task.generation) == (pod, generation)
-    })
 }
 
 /// The slot on whose volume this reader runs for an adoption.
@@ -323,9 +310,10 @@ fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
 
 /// Takes in what a reader reports of its volume.
 pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
-    let (Some(volume), Some(mut kept)) =
-        (sender(model, report.pod, report.generation), report.kept)
-    else {
+    let sender = find(model, |task| {
+        task.is_running && (task.pod, task.generation) == (report.pod, report.generation)
+    });
+    let (Some(volume), Some(mut kept)) = (sender, report.kept) else {
         return;
     };
     kept.retain(|copy| copy.lacks_wal || copy.log_end != LogPosition::default());
