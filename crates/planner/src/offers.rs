@@ -83,48 +83,33 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
     let Some(session) = draft.model.session() else {
         return;
     };
-    match (session.offers, appetite) {
-        (OfferStream::Flowing { .. }, Appetite::Nothing) => {
-            draft.effects.push(Effect::Suppress);
-        }
-        (
-            OfferStream::Flowing { since, .. },
-            Appetite::AnyAgent | Appetite::OwnResources,
-        ) => {
-            let pause = if appetite == Appetite::OwnResources {
-                REVIVE_AGAIN_AFTER
-            } else {
-                REVIVE_IF_NOTHING_CAME_FOR
-            };
-            let again = since.plus(pause);
-            let wants_declined =
-                draft.wants_declined_offers || were_declined_for_other_needs(draft);
-            if wants_declined && nothing_at_hand {
-                draft.effects.push(Effect::Revive);
-            } else if wants_declined {
-                draft.wake_in(AFTER_DECLINE);
-            } else if again > draft.now() {
-                draft.wake_at(again);
-            } else if nothing_at_hand {
-                draft.effects.push(Effect::Revive);
-            }
-        }
-        (OfferStream::Suppressed, Appetite::Nothing) => {}
-        (OfferStream::Suppressed, _) => draft.effects.push(Effect::Revive),
-        (OfferStream::Flowing { .. }, Appetite::EmptyPlaces)
-            if draft.wants_declined_offers =>
-        {
+    let OfferStream::Flowing { since, .. } = session.offers else {
+        if appetite != Appetite::Nothing {
             draft.effects.push(Effect::Revive);
         }
-        (OfferStream::Flowing { since, .. }, Appetite::EmptyPlaces) => {
-            let again = since.plus(REVIVE_WHILE_CLEANING_AFTER);
-            if again > draft.now() {
-                draft.wake_at(again);
-            } else if nothing_at_hand {
-                draft.effects.push(Effect::Revive);
-            }
+        return;
+    };
+    let pause = match appetite {
+        Appetite::Nothing => return draft.effects.push(Effect::Suppress),
+        Appetite::Soon => return,
+        Appetite::EmptyPlaces if draft.wants_declined_offers => {
+            return draft.effects.push(Effect::Revive);
         }
-        (OfferStream::Flowing { .. }, Appetite::Soon) => {}
+        Appetite::EmptyPlaces => REVIVE_WHILE_CLEANING_AFTER,
+        Appetite::AnyAgent => REVIVE_IF_NOTHING_CAME_FOR,
+        Appetite::OwnResources => REVIVE_AGAIN_AFTER,
+    };
+    let again = since.plus(pause);
+    let wants_declined = appetite != Appetite::EmptyPlaces
+        && (draft.wants_declined_offers || were_declined_for_other_needs(draft));
+    if wants_declined && nothing_at_hand {
+        draft.effects.push(Effect::Revive);
+    } else if wants_declined {
+        draft.wake_in(AFTER_DECLINE);
+    } else if again > draft.now() {
+        draft.wake_at(again);
+    } else if nothing_at_hand {
+        draft.effects.push(Effect::Revive);
     }
 }
 
@@ -138,55 +123,47 @@ fn were_declined_for_other_needs(draft: &Draft<'_>) -> bool {
 }
 
 fn appetite(draft: &Draft<'_>) -> Appetite {
-    let for_leaving = if giving_back::are_looked_for(draft) {
+    let mut appetite = Appetite::Nothing;
+    for index in draft.slot_names() {
+        appetite = appetite.max(appetite_of_pod(draft, index));
+    }
+    if giving_back::are_looked_for(draft) {
+        appetite = appetite.max(Appetite::EmptyPlaces);
+    }
+    if verification::wants_offers(draft) {
+        appetite = appetite.max(Appetite::AnyAgent);
+    }
+    if readers::wants_offers(draft) {
+        appetite = appetite.max(Appetite::OwnResources);
+    }
+    if draft.keeps_offers {
+        appetite = appetite.max(Appetite::Soon);
+    }
+    appetite
+}
+
+fn appetite_of_pod(draft: &Draft<'_>, index: SlotName) -> Appetite {
+    if draft.accepts.contains_key(&index) || draft.accept_in_flight(index) {
+        Appetite::Soon
+    } else if placing::wants_place(draft, index)
+        || reserving::looks_for_room(draft, index)
+    {
+        Appetite::AnyAgent
+    } else if launching::is_to_be_launched(draft, index) {
+        let failures = draft.slot(index).failures();
+        match failures.retry_at {
+            Some(retry_at) if retry_at > draft.now() => Appetite::Soon,
+            _ => Appetite::OwnResources,
+        }
+    } else if will_want_offers(draft, index) {
+        Appetite::Soon
+    } else if surplus::looks_for_surplus(draft, index)
+        || reconciling::is_out_of_sight(draft, index)
+    {
         Appetite::EmptyPlaces
     } else {
         Appetite::Nothing
-    };
-    let for_verification = if verification::wants_offers(draft) {
-        Appetite::AnyAgent
-    } else {
-        Appetite::Nothing
-    };
-    let for_readers = if readers::wants_offers(draft) {
-        Appetite::OwnResources
-    } else {
-        Appetite::Nothing
-    };
-    let for_what_is_kept = if draft.keeps_offers {
-        Appetite::Soon
-    } else {
-        Appetite::Nothing
-    };
-    draft
-        .slot_names()
-        .into_iter()
-        .map(|index| {
-            if draft.accepts.contains_key(&index) || draft.accept_in_flight(index) {
-                Appetite::Soon
-            } else if placing::wants_place(draft, index)
-                || reserving::looks_for_room(draft, index)
-            {
-                Appetite::AnyAgent
-            } else if launching::is_to_be_launched(draft, index) {
-                let failures = draft.slot(index).failures();
-                match failures.retry_at {
-                    Some(retry_at) if retry_at > draft.now() => Appetite::Soon,
-                    _ => Appetite::OwnResources,
-                }
-            } else if will_want_offers(draft, index) {
-                Appetite::Soon
-            } else if surplus::looks_for_surplus(draft, index)
-                || reconciling::is_out_of_sight(draft, index)
-            {
-                Appetite::EmptyPlaces
-            } else {
-                Appetite::Nothing
-            }
-        })
-        .chain([for_leaving, for_verification, for_readers, for_what_is_kept])
-        .max()
-        .unwrap_or(Appetite::Nothing)
+    }
 }
 
 /// Whether the pod will need offers soon: it has no running task, or its task is being
