@@ -90,20 +90,12 @@ pub(crate) fn begin(draft: &mut Draft<'_>, index: SlotName) -> Option<Needs> {
     let slot = draft.slot(index);
     let to = wanted(draft.model, slot)?;
     let placement = slot.placement()?;
-    let is_reserved = placement
-        .resize
-        .as_ref()
-        .is_some_and(|it| it.to == to && it.stage == ResizeStage::Reserved);
+    let is_reserved = placement.resize_stage(to) == Some(&ResizeStage::Reserved);
     if !is_reserved && !lacking(placement, &to).is_empty() {
         return None;
     }
     let before = placement.needs;
-    let stage = ResizeStage::AtNextLaunch;
-    let resize = Resize {
-        to,
-        stage,
-        missing_since: None,
-    };
+    let resize = Resize::new(to, ResizeStage::AtNextLaunch);
     set_resize(draft, index, Some(resize));
     Some(before)
 }

@@ -111,11 +111,7 @@ fn look_for_one(
             continue;
         };
         if extra(slot, &seen.reserved, seen.has_volume).covers(&lacking) {
-            let resize = Resize {
-                stage: ResizeStage::Reserved,
-                missing_since: None,
-                ..resize.clone()
-            };
+            let resize = Resize::new(resize.to, ResizeStage::Reserved);
             set_resize(draft, index, Some(resize));
             return;
         }

@@ -149,22 +149,19 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReas
     let to = amounts::wanted(draft.model, slot)?;
     let placement = slot.placement()?;
     let lacking = amounts::lacking(placement, &to);
-    match &placement.resize {
-        Some(resize) if resize.to == to => match &resize.stage {
-            ResizeStage::Refused { until, why } if *until > draft.now() => {
-                let hostname = hostname(slot);
-                return Some(waits!(
-                    GrowthRefused,
-                    "agent {hostname} did not reserve more resources, and is asked \
-                     again: {why}"
-                ));
-            }
-            ResizeStage::Refused { .. } => {}
-            ResizeStage::Asked(_) | ResizeStage::Reserved | ResizeStage::AtNextLaunch => {
-                return None;
-            }
-        },
-        _ => {}
+    match placement.resize_stage(to) {
+        Some(ResizeStage::Refused { until, why }) if *until > draft.now() => {
+            let hostname = hostname(slot);
+            return Some(waits!(
+                GrowthRefused,
+                "agent {hostname} did not reserve more resources, and is asked \
+                 again: {why}"
+            ));
+        }
+        Some(ResizeStage::Refused { .. }) | None => {}
+        Some(
+            ResizeStage::Asked(_) | ResizeStage::Reserved | ResizeStage::AtNextLaunch,
+        ) => return None,
     }
     if lacking.is_empty() || restarts_before_resize(draft, index) {
         return None;
@@ -197,8 +194,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, index: SlotName) -> Next {
     };
     let lacking = amounts::lacking(placement, &to);
     let hostname = hostname(slot);
-    let stage = placement.resize.as_ref().filter(|resize| resize.to == to);
-    match stage.map(|resize| &resize.stage) {
+    match placement.resize_stage(to) {
         Some(ResizeStage::Asked(_)) => {
             let wanted = lacking.to_string();
             return Next::Wait(WaitingReason::Growing { hostname, wanted });
@@ -242,14 +238,10 @@ fn ask(draft: &mut Draft<'_>, index: SlotName, to: Needs) -> Next {
     let Some((offer, amount)) = found else {
         return Next::Wait(WaitingReason::RoomUnknown { hostname });
     };
-    let resize = |stage| Resize {
-        to,
-        stage,
-        missing_since: None,
-    };
     if amount.is_empty() {
         // An earlier attempt has reserved the resources already.
-        amounts::set_resize(draft, index, Some(resize(ResizeStage::Reserved)));
+        let resize = Resize::new(to, ResizeStage::Reserved);
+        amounts::set_resize(draft, index, Some(resize));
         return Next::Restart;
     }
     let wanted = amount.to_string();
@@ -260,6 +252,6 @@ fn ask(draft: &mut Draft<'_>, index: SlotName, to: Needs) -> Next {
         return Next::Wait(WaitingReason::Growing { hostname, wanted });
     }
     reserving::reserve_more(draft, index, offer, placement, amount);
-    amounts::set_resize(draft, index, Some(resize(ResizeStage::Asked(now))));
+    amounts::set_resize(draft, index, Some(Resize::new(to, ResizeStage::Asked(now))));
     Next::Wait(WaitingReason::Growing { hostname, wanted })
 }

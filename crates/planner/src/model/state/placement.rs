@@ -98,6 +98,16 @@ pub struct Resize {
     pub missing_since: Option<Timestamp>,
 }
 
+impl Resize {
+    pub(crate) fn new(to: Needs, stage: ResizeStage) -> Self {
+        Resize {
+            to,
+            stage,
+            missing_since: None,
+        }
+    }
+}
+
 /// The stages of a change to other amounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResizeStage {
@@ -156,6 +166,12 @@ impl Placement {
     /// The resources that the state expects beside the volume.
     pub fn amounts(&self) -> Bundle {
         self.needs.beside_volume(self.takes_ports())
+    }
+
+    /// The stage of the resize in progress, if it leads to these amounts.
+    pub(crate) fn resize_stage(&self, to: Needs) -> Option<&ResizeStage> {
+        let resize = self.resize.as_ref()?;
+        (resize.to == to).then_some(&resize.stage)
     }
 
     /// Whether the next launch uses other amounts.

@@ -269,11 +269,7 @@ impl Slot {
             && let Some(placement) = self.placement_mut()
             && to != placement.needs
         {
-            placement.resize = Some(Resize {
-                to,
-                stage: ResizeStage::AtNextLaunch,
-                missing_since: None,
-            });
+            placement.resize = Some(Resize::new(to, ResizeStage::AtNextLaunch));
         }
         self.launch_config = attempt.previous_config;
         self.request_restart(RestartRequest::Normal);
