@@ -16,7 +16,7 @@ use crate::model::Model;
 use crate::model::offer::Hostname;
 use crate::model::state::{
     Initiator, Lifecycle, NewPlace, PersistedState, Placement, PlacementStage,
-    ReplaceCause, ReplaceOptions, ReplaceRequest, Slot, Volume,
+    ReplaceCause, ReplaceOptions, Slot, Volume,
 };
 use crate::model::time::Timestamp;
 use crate::words::Cause;
@@ -168,12 +168,7 @@ pub fn judge_drain(
         return Err(AgentRefusal::NotItsTurn(busy));
     }
     let drained = pods.map(|pod| {
-        let judged = replacement::validate(
-            &assess(model),
-            pod,
-            HOW_TO_DRAIN,
-            ReplaceCause::Operator,
-        );
+        let judged = validate_move(model, pod);
         if matches!(
             judged,
             Ok(_)
@@ -190,6 +185,10 @@ pub fn judge_drain(
         }
     });
     drained.collect()
+}
+
+fn validate_move(model: &Model, pod: SlotName) -> Result<NewPlace, ReplaceRefusal> {
+    replacement::validate(&assess(model), pod, HOW_TO_DRAIN, ReplaceCause::Operator)
 }
 
 /// What has to be finished before this host is emptied. A member that leaves the host already does
@@ -216,13 +215,8 @@ fn is_on_its_way(index: SlotName, slot: &Slot) -> bool {
 
 /// Whether a pod's member goes to another agent, or its successor does.
 pub(super) fn leaves_agent(index: SlotName, slot: &Slot) -> bool {
-    let is_elsewhere = |it: &ReplaceRequest| it.how.place == NewPlace::Elsewhere;
-    index.is_leaving()
-        || slot
-            .replacement()
-            .request()
-            .as_ref()
-            .is_some_and(is_elsewhere)
+    let request = slot.replacement().request();
+    index.is_leaving() || request.is_some_and(|it| it.how.place == NewPlace::Elsewhere)
 }
 
 pub(super) const HOW_TO_DRAIN: ReplaceOptions = ReplaceOptions {
@@ -234,13 +228,7 @@ pub(super) const HOW_TO_DRAIN: ReplaceOptions = ReplaceOptions {
 pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp) {
     let drained = judge_drain(model, host).unwrap_or_default();
     for (index, drained) in drained {
-        let is_new = replacement::validate(
-            &assess(model),
-            index,
-            HOW_TO_DRAIN,
-            ReplaceCause::Operator,
-        )
-        .is_ok();
+        let is_new = validate_move(model, index).is_ok();
         let Some(slot) = model.state.slots_mut().get_mut(index) else {
             continue;
         };

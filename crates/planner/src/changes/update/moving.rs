@@ -6,7 +6,7 @@ use etcd_launch::SlotName;
 
 use super::trial::{self, TrialPermit};
 use super::{apply, failure, is_misplaced};
-use crate::changes::replacement::{self, stuck_learner};
+use crate::changes::replacement::{self, ReplaceRefusal, stuck_learner};
 use crate::health::quorum;
 use crate::members::launch_config;
 use crate::model::state::{
@@ -18,6 +18,15 @@ use crate::words::Cause;
 
 /// A pod whose old member has left looks for this long for an agent that fits the new options.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Whether the update may replace this member now, and where.
+pub(super) fn validate(
+    draft: &Draft<'_>,
+    pod: SlotName,
+) -> Result<NewPlace, ReplaceRefusal> {
+    let how = ReplaceOptions::default();
+    replacement::validate(draft.model, pod, how, ReplaceCause::Update)
+}
 
 pub(super) fn begin(draft: &mut Draft<'_>, pod: SlotName, permit: TrialPermit) {
     apply(draft, pod, UpdateInput::Move(&permit, draft.now()));
@@ -148,12 +157,7 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     {
         return;
     }
-    let Ok(place) = replacement::validate(
-        draft.model,
-        pod,
-        ReplaceOptions::default(),
-        ReplaceCause::Update,
-    ) else {
+    let Ok(place) = validate(draft, pod) else {
         return;
     };
     let target = &draft.model.target;

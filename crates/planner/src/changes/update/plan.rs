@@ -5,14 +5,12 @@ use etcd_launch::SlotName;
 
 use super::{Method, canary, differs, method, moving, resize, trial};
 use crate::changes::replacement::ReplaceRefusal;
-use crate::changes::{authentication, replacement, upgrade};
+use crate::changes::{authentication, upgrade};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
-use crate::model::state::{
-    PersistedState, ReplaceCause, ReplaceOptions, Slot, Slots, UpdateInput,
-};
+use crate::model::state::{PersistedState, Slot, Slots, UpdateInput};
 use crate::model::target::{LaunchConfig, Target};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
@@ -173,12 +171,7 @@ fn prepare_move(
     pod: SlotName,
     launch_config: Box<LaunchConfig>,
 ) -> Next {
-    let reason = match replacement::validate(
-        draft.model,
-        pod,
-        ReplaceOptions::default(),
-        ReplaceCause::Update,
-    ) {
+    let reason = match moving::validate(draft, pod) {
         Ok(_) if moving::is_only_unseen(draft, pod) => WaitingReason::WaitingForOthers {
             why: Cause::NotHealthy(pod),
         },

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use crate::changes::replacement;
+use super::moving;
 use crate::model::observed::{OfferStream, RoomSeen};
 use crate::model::offer::{Bundle, Hostname};
 use crate::model::retries::{Call, OperationKind};
-use crate::model::state::{ReplaceCause, ReplaceOptions, Resize, ResizeStage, Slot};
+use crate::model::state::{Resize, ResizeStage, Slot};
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 use crate::places::{amounts, offers_refused, placing, reserving};
@@ -104,12 +104,7 @@ fn without_room(
     let lacking = lacking
         .without(free.unwrap_or(&Bundle::default()))
         .to_string();
-    let replacement = replacement::validate(
-        draft.model,
-        index,
-        ReplaceOptions::default(),
-        ReplaceCause::Update,
-    );
+    let replacement = moving::validate(draft, index);
     if !draft.model.target.move_on_resize {
         if let Err(why) = replacement {
             return Err(waits!(
