@@ -4,7 +4,6 @@ use etcd_launch::{Phase, SlotName, TlsStage};
 
 use crate::health::links;
 use crate::model::Model;
-use crate::model::overrides::PlanName;
 use crate::model::programs::Programs;
 use crate::model::state::{EndKind, PersistedState, Slot, UpdateFailure};
 use crate::model::target::LaunchConfig;
@@ -139,9 +138,7 @@ pub(crate) fn before_approval(
         return None;
     }
     let is_due = |slot: &&Slot| {
-        let is_forced = state
-            .overrides()
-            .is_forced(PlanName::Update, slot.pod().slot());
+        let is_forced = state.is_update_forced(slot);
         slot.votes() && !is_forced && !model.target.is_launch_config_of(slot)
     };
     let previous = state.slots().values().filter(is_due).find_map(proven)?;
@@ -199,16 +196,8 @@ pub(crate) fn failed<'r>(
     model: &Model,
     state: &'r PersistedState,
 ) -> Option<(SlotName, &'r str)> {
-    let slots = state.slots().iter();
-    slots
-        .filter(|(_, slot)| {
-            !state
-                .overrides()
-                .is_forced(PlanName::Update, slot.pod().slot())
-        })
-        .find_map(|(index, slot)| {
-            Some((index, update_failure(model, slot)?.why.as_str()))
-        })
+    let (pod, failure) = state.failed_update(&model.target_id)?;
+    Some((pod, &failure.why))
 }
 
 /// Whether the update to the current target has failed, and waits for an operator.

@@ -9,8 +9,7 @@ use etcd_launch::SlotName;
 
 use crate::model::Model;
 use crate::model::offer::DiskKind;
-use crate::model::overrides::PlanName;
-use crate::model::state::{PersistedState, Placement, UpdateFailure};
+use crate::model::state::{PersistedState, Placement};
 use crate::model::target::{DiskRequirement, Target};
 
 /// The settings that the pod may be placed with, the preferred ones first. The list is never empty.
@@ -28,7 +27,7 @@ pub(super) fn candidates<'m>(
     if !state.cluster().is_formed() || is_moving || is_halted {
         return vec![target];
     }
-    let failure = failure(model, state);
+    let failure = state.failed_update(&model.target_id);
     let is_lost =
         slot.is_deployed() && !slot.votes() && !state.slots().has(pod.leaving());
     if failure.is_none() && !is_lost {
@@ -38,7 +37,7 @@ pub(super) fn candidates<'m>(
         return vec![target];
     };
     let previous = Cow::Owned(model.target.with_settings_of(previous));
-    if failure.is_none_or(UpdateFailure::lacks_agent) {
+    if failure.is_none_or(|(_, failure)| failure.lacks_agent()) {
         vec![target, previous]
     } else if slot.update_failure().is_some() || slot.failures().in_a_row > 0 {
         vec![previous]
@@ -61,19 +60,6 @@ pub(crate) fn accepts(
         || candidates(model, state, pod)
             .iter()
             .any(|target| model.suits_target(placement, target))
-}
-
-fn failure<'r>(model: &Model, state: &'r PersistedState) -> Option<&'r UpdateFailure> {
-    state
-        .slots()
-        .values()
-        .filter(|slot| {
-            !state
-                .overrides()
-                .is_forced(PlanName::Update, slot.pod().slot())
-        })
-        .filter_map(|slot| slot.update_failure())
-        .find(|failure| failure.target == model.target_id)
 }
 
 /// A reservation from before the update. If the last member has failed, only that pod's own former one is left.

@@ -1,8 +1,7 @@
 //! With a canary strategy, one member gets the new options, and an operator approves the others once it is healthy.
 
-use etcd_launch::SlotName;
-
-use super::{differs, is_spared};
+use super::differs;
+use crate::changes;
 use crate::members::launch_config;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -17,13 +16,8 @@ pub(super) fn obstacle(
     if !launch_config::lacks_approval(model, state) {
         return None;
     }
-    let is_due = |(name, slot): (SlotName, &Slot)| {
-        let is_forced = state
-            .overrides()
-            .is_forced(PlanName::Update, slot.pod().slot());
-        differs(model, slot) && !is_forced && !is_spared(model, name)
-    };
-    if !state.slots().iter().any(is_due) {
+    let is_due = |pod| changes::is_due(model, state, PlanName::Update, pod);
+    if !state.slots().names().any(is_due) {
         return None;
     }
     let is_updated = |slot: &&Slot| {

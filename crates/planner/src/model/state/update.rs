@@ -1,9 +1,12 @@
 //! The state machine of one member's update. Its diagram is in `docs/development/design/updates-and-downgrades.md`.
 
-use etcd_launch::PodGeneration;
+use etcd_launch::{PodGeneration, SlotName};
 use serde::{Deserialize, Serialize};
 
-use super::{Failures, Resize, ResizeStage, RestartRequest, Slot, TargetId};
+use super::{
+    Failures, PersistedState, Resize, ResizeStage, RestartRequest, Slot, TargetId,
+};
+use crate::model::overrides::PlanName;
 use crate::model::target::{LaunchConfig, Needs};
 use crate::model::time::Timestamp;
 
@@ -134,6 +137,26 @@ pub(crate) struct UpdateRestart {
     pub(crate) launch_config: LaunchConfig,
     /// The resources that a rollback returns to, if they change.
     pub(crate) previous_needs: Option<Needs>,
+}
+
+impl PersistedState {
+    /// Whether an operator has forced the pod's step of the plan `update` to complete.
+    pub(crate) fn is_update_forced(&self, slot: &Slot) -> bool {
+        self.overrides
+            .is_forced(PlanName::Update, slot.pod().slot())
+    }
+
+    /// The first slot on which this target has failed, unless its step was forced to complete.
+    pub(crate) fn failed_update(
+        &self,
+        target: &TargetId,
+    ) -> Option<(SlotName, &UpdateFailure)> {
+        self.slots.iter().find_map(|(name, slot)| {
+            let failure = slot.update_failure()?;
+            let counts = failure.target == *target && !self.is_update_forced(slot);
+            counts.then_some((name, failure))
+        })
+    }
 }
 
 impl Slot {
