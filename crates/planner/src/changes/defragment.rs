@@ -15,7 +15,7 @@
 //!
 //! `reclaim.rs` compacts before it comes to that, and begins such a round without an operator.
 
-use etcd_launch::{MemberId, SlotName};
+use etcd_launch::SlotName;
 
 use crate::floor::{guard, stopping};
 use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
@@ -88,7 +88,7 @@ fn choose_with_room(
 ) -> Option<SlotName> {
     pending.retain(|index| {
         let lacking = disk_room::lacking(draft, *index);
-        let Some(lacking) = lacking.filter(|_| !is_begun(step(draft, *index))) else {
+        let Some(lacking) = lacking.filter(|_| !is_begun(&step(draft, *index))) else {
             return true;
         };
         say(draft, *index, lacking);
@@ -157,7 +157,7 @@ fn without_held(draft: &mut Draft<'_>) -> Vec<SlotName> {
     pending.retain(|index| {
         let overrides = draft.state.overrides();
         let found = overrides.interruption_over(PlanName::Maintenance, *index);
-        let Some(found) = found.filter(|_| !is_begun(step(draft, *index))) else {
+        let Some(found) = found.filter(|_| !is_begun(&step(draft, *index))) else {
             return true;
         };
         let reason = found.into();
@@ -167,18 +167,10 @@ fn without_held(draft: &mut Draft<'_>) -> Vec<SlotName> {
     pending
 }
 
-fn step<'d>(draft: &'d Draft<'_>, index: SlotName) -> &'d Step {
-    static NONE: Step = Step {
-        stage: Stage::Pending,
-        failures: Failures {
-            in_a_row: 0,
-            last: None,
-            retry_at: None,
-        },
-    };
+fn step(draft: &Draft<'_>, index: SlotName) -> Step {
     let round = draft.state.maintenance().open();
     let step = round.and_then(|round| round.steps.get(&index));
-    step.unwrap_or(&NONE)
+    step.cloned().unwrap_or_default()
 }
 
 /// Why the round has failed, if it has.
@@ -192,29 +184,22 @@ fn gave_up(draft: &Draft<'_>) -> Option<Cause> {
         let why = last(&space.failures);
         return Some(cause!("old revisions could not be compacted: {why}"));
     }
-    let failed = steps(draft, is_to_be_done).into_iter();
-    let mut failed = failed.map(|index| (index, &step(draft, index).failures));
-    failed
-        .find(|(_, failures)| is_final(failures))
-        .map(|(pod, failures)| {
-            cause!("{pod} could not be defragmented: {}", last(failures))
-        })
+    let mut pods = steps(draft, is_to_be_done).into_iter();
+    let pod = pods.find(|pod| is_final(&step(draft, *pod).failures))?;
+    let why = last(&step(draft, pod).failures);
+    Some(cause!("{pod} could not be defragmented: {why}"))
 }
 
 /// The next member: one that has begun, then followers, then the leader.
 fn choose(draft: &Draft<'_>, pending: &[SlotName]) -> Option<SlotName> {
     pending.iter().copied().min_by_key(|index| {
-        let is_begun = is_begun(step(draft, *index));
+        let is_begun = is_begun(&step(draft, *index));
         (
             !is_begun,
             quorum::leads(draft.model, &draft.state, *index),
             *index,
         )
     })
-}
-
-fn member_id(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
-    draft.slot(index).membership().member_id()
 }
 
 fn wait_for(draft: &mut Draft<'_>, busy: SlotName) {
@@ -242,8 +227,8 @@ fn defragmenting(draft: &Draft<'_>, index: SlotName) -> Cause {
 
 /// Defragments a member, unless something is in the way.
 fn defragment(draft: &mut Draft<'_>, index: SlotName) {
-    let retry_at = step(draft, index).failures.retry_at;
-    if has_to_wait(draft, index, retry_at) {
+    let failures = step(draft, index).failures;
+    if has_to_wait(draft, index, "defragmentation", &failures) {
         return;
     }
     if let Some(reason) = guard::obstacle(draft, index) {
@@ -269,9 +254,8 @@ fn defragment(draft: &mut Draft<'_>, index: SlotName) {
         draft.wake_in(DEFRAGMENT_AGAIN_AFTER);
         return;
     }
-    let (Some(answer), Some(member_id)) =
-        (draft.model.readings(index), member_id(draft, index))
-    else {
+    let member_id = draft.slot(index).membership().member_id();
+    let (Some(answer), Some(member_id)) = (draft.model.readings(index), member_id) else {
         return;
     };
     let size_before = answer.db_size_bytes();
@@ -374,11 +358,6 @@ pub(crate) fn note_outcome(
         }
         _ => {}
     }
-}
-
-/// Whether the cluster has formed. Maintenance begins only then.
-fn is_formed(state: &PersistedState) -> bool {
-    state.cluster().is_formed()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use etcd_launch::SlotName;
 
-use super::is_formed;
+use super::is_begun;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::overrides::{ForcedStep, PlanName, PlanPart};
@@ -83,7 +83,7 @@ pub fn judge(
     model: &Model,
     request: &MaintenanceRequest,
 ) -> Result<(), MaintenanceRefusal> {
-    if !is_formed(&model.state) {
+    if !model.state.cluster().is_formed() {
         return Err(MaintenanceRefusal::NotFormed);
     }
     match request.pod {
@@ -125,8 +125,7 @@ pub(crate) fn ask(
         // The last round may have failed while etcd was still defragmenting.
         let is_open = open.end.is_none();
         for (index, step) in open.steps {
-            let is_begun = matches!(step.stage, Stage::Begun { .. });
-            if is_begun {
+            if is_begun(&step) {
                 steps.insert(index, step);
             } else if is_open {
                 steps.entry(index).or_insert(step);

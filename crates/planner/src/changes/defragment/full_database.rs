@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::obstacles::retry_reason;
 use super::reclaim::is_compacting;
 use super::{end, has_to_wait, say, step, wait_for};
 use crate::health::{alarms, defragmenting, quorum};
@@ -25,8 +24,7 @@ const ROOM_IS_STEADY_AFTER: Duration = Duration::from_secs(3);
 const ROOM_IS_AWAITED_FOR: Duration = Duration::from_secs(60);
 
 pub(super) fn is_compacted(draft: &Draft<'_>) -> bool {
-    let round = draft.state.maintenance().open();
-    let space = round.and_then(|round| round.space.as_ref());
+    let space = draft.state.maintenance().free_space();
     space.is_none_or(|space| space.compacted.is_some())
 }
 
@@ -44,12 +42,7 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: SlotName) {
         say(draft, first, Cause::Compacting);
         return;
     }
-    let failures = space.failures;
-    if let Some(until) = failures.retry_at.filter(|at| draft.now() < *at) {
-        let reason = retry_reason("compaction", first, &failures);
-        draft.wait(first, reason);
-        draft.wake_at(until);
-    } else if !has_to_wait(draft, first, None) {
+    if !has_to_wait(draft, first, "compaction", &space.failures) {
         let scope = CompactionScope::Round {
             since,
             keep_revisions: space.keep_revisions,
@@ -63,8 +56,7 @@ pub(super) fn compact(draft: &mut Draft<'_>, first: SlotName) {
 /// Until when to wait for etcd to remove compacted revisions. `None` if there is nothing
 /// to wait for.
 pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
-    let space = draft.state.maintenance().open()?.space.as_ref()?;
-    let compacted = space.compacted?;
+    let compacted = draft.state.maintenance().free_space()?.compacted?;
     let now = draft.now();
     if now.since(compacted) >= ROOM_IS_AWAITED_FOR {
         return None;
@@ -83,12 +75,7 @@ pub(super) fn unsteady_room(draft: &Draft<'_>) -> Option<Timestamp> {
 /// Ends the round when all members are done. If space was to be freed, clears the alarm
 /// first, once every database has room. The round stays open for `absent` members, but the alarm does not.
 pub(super) fn finish(draft: &mut Draft<'_>, absent: &[SlotName]) {
-    let wants_space = draft
-        .state
-        .maintenance()
-        .open()
-        .is_some_and(|round| round.space.is_some());
-    if !wants_space {
+    if draft.state.maintenance().free_space().is_none() {
         end(draft, None);
         return;
     }
@@ -107,14 +94,12 @@ pub(super) fn finish(draft: &mut Draft<'_>, absent: &[SlotName]) {
         // Answers from before the last alarm was cleared do not show that yet.
         let at = at.max(draft.model.observed.membership_asked.unwrap_or_default());
         let Some(answer) = defragmenting::seen_after(draft.model, index, at) else {
-            say_alarms_wait(draft, index);
+            let what =
+                cause!("checking the size of the database before alarms are cleared");
+            say(draft, index, what);
             return;
         };
-        let slot = draft.slot(index);
-        let tuning = slot
-            .launch_config()
-            .map(|launch_config| &launch_config.tuning);
-        let quota = tuning.map_or(u64::MAX, |tuning| tuning.quota_backend_bytes);
+        let quota = alarms::quota(draft.slot(index)).unwrap_or(u64::MAX);
         if answer.db_size_bytes > quota / 100 * alarms::ROOMY_BELOW_PERCENT {
             large.get_or_insert_with(|| alarms::fullness(index, answer, quota));
         }
@@ -130,12 +115,4 @@ pub(super) fn finish(draft: &mut Draft<'_>, absent: &[SlotName]) {
     } else {
         alarms::disarm(draft, raised);
     }
-}
-
-fn say_alarms_wait(draft: &mut Draft<'_>, index: SlotName) {
-    say(
-        draft,
-        index,
-        cause!("checking the size of the database before alarms are cleared"),
-    );
 }

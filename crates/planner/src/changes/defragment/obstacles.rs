@@ -4,27 +4,26 @@
 use etcd_conditions::Action;
 use etcd_launch::SlotName;
 
+use super::ATTEMPTS;
 use super::reclaim::is_compacting;
-use super::{ATTEMPTS, step};
 use crate::changes::update::rolling;
 use crate::changes::{self, decommission, upgrade};
 use crate::health::{alarms, defragmenting, member_list};
 use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
 use crate::model::state::{Failures, Stage};
-use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
-/// Whether the member has to wait. Reports the reason.
+/// Whether the next attempt at a `request` has to wait. Reports the reason.
 pub(super) fn has_to_wait(
     draft: &mut Draft<'_>,
     index: SlotName,
-    retry_at: Option<Timestamp>,
+    request: &str,
+    failures: &Failures,
 ) -> bool {
-    if let Some(until) = retry_at.filter(|at| draft.now() < *at) {
-        let reason = retry_reason("defragmentation", index, &step(draft, index).failures);
-        draft.wait(index, reason);
+    if let Some(until) = failures.retry_at.filter(|at| draft.now() < *at) {
+        draft.wait(index, retry_reason(request, index, failures));
         draft.wake_at(until);
         return true;
     }
@@ -36,11 +35,7 @@ pub(super) fn has_to_wait(
 }
 
 /// The waiting reason between two attempts of a request. The member still runs, so a restart would not help.
-pub(super) fn retry_reason(
-    request: &str,
-    pod: SlotName,
-    failures: &Failures,
-) -> WaitingReason {
+fn retry_reason(request: &str, pod: SlotName, failures: &Failures) -> WaitingReason {
     let attempt = failures.in_a_row;
     let error = failures.last.as_deref().unwrap_or_default();
     let seconds = defragmenting::DEFRAGMENT_AGAIN_AFTER.as_secs();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use policy::{Action, Alarm, Database, Facts, FailedRound};
 
-use super::{ask, is_begun, is_formed};
+use super::{ask, is_begun};
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
@@ -15,7 +15,7 @@ use crate::model::overrides::PlanName;
 use crate::model::revisions::HistoryReading;
 use crate::model::state::{
     AutomaticRound, Compaction, Failures, MaintenanceRequest, PersistedState, Reclaim,
-    Restore, Round, Stage, back_off,
+    Restore, Round, Stage,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -34,7 +34,7 @@ const ROUND_SEEN_WITHIN: Duration = Duration::from_secs(60);
 
 /// Compacts history, or begins a round that frees space, if the policy says so.
 pub(super) fn advance(draft: &mut Draft<'_>) {
-    if !is_formed(&draft.state) {
+    if !draft.state.cluster().is_formed() {
         return;
     }
     if draft.model.target.keeps_history {
@@ -88,8 +88,7 @@ fn facts(draft: &Draft<'_>) -> Facts {
     let raised = alarms::raised(model);
     let alarm = alarm(draft);
     // A round can wait for a member for days after its compaction, while the history grows again.
-    let open = draft.state.maintenance().open();
-    let space = open.and_then(|round| round.space.as_ref());
+    let space = draft.state.maintenance().free_space();
     let is_left_to_round =
         space.is_some_and(|it| it.compacted.is_none() || alarm.is_some());
     let is_busy = is_compacting(model)
@@ -299,13 +298,6 @@ pub(super) fn record_outcome(reclaim: &mut Reclaim, outcome: &Outcome, now: Time
             compaction.is_done = true;
             reclaim.failures = Failures::default();
         }
-        Outcome::Failed { why } => {
-            let failed_before = reclaim.failures.in_a_row;
-            reclaim.failures = Failures {
-                in_a_row: failed_before + 1,
-                last: Some(why.clone()),
-                retry_at: Some(now.plus(back_off(failed_before))),
-            };
-        }
+        Outcome::Failed { why } => reclaim.failures.note(why, now),
     }
 }

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use super::is_formed;
 use crate::health::quorum;
 use crate::model::state::{Round, Step};
 use crate::model::target::DefragmentWhen;
@@ -24,7 +23,7 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
         draft.state.maintenance_mut().looked = None;
         return;
     };
-    if !is_formed(&draft.state) {
+    if !draft.state.cluster().is_formed() {
         return;
     }
     let now = draft.now();

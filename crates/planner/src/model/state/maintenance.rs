@@ -26,6 +26,11 @@ impl Maintenance {
         self.round.as_ref().filter(|round| round.end.is_none())
     }
 
+    /// What the present round does to free space.
+    pub(crate) fn free_space(&self) -> Option<&FreeSpace> {
+        self.open()?.space.as_ref()
+    }
+
     /// The newest round, if the scheduler has begun it against a NOSPACE alarm that is not settled yet.
     pub fn automatic_round(&self) -> Option<&Round> {
         let since = self.reclaim.round?.since;
