@@ -217,6 +217,12 @@ fn begins_soon(from: Option<Timestamp>, now: Timestamp) -> bool {
 }
 
 impl AgentFacts {
+    /// An agent is known by its host name or its address.
+    pub(crate) fn is_named(&self, host: &Hostname) -> bool {
+        let address = self.address.rsplit_once(':').map(|(address, _)| address);
+        self.hostname == *host || address == Some(&host.0)
+    }
+
     /// Whether Mesos wants the agent to be empty, now or soon.
     pub(crate) fn is_to_be_empty(&self, now: Timestamp) -> bool {
         self.is_drained || begins_soon(self.unavailable_from, now)

@@ -89,12 +89,7 @@ fn port_cause(
 }
 
 fn own_place(state: &PersistedState, id: &ReservationId) -> Option<PortCause> {
-    let mut slots = state.slots().iter();
-    let member = slots.find(|(_, slot)| {
-        let placement = slot.placement();
-        placement.is_some_and(|placement| placement.reservation_id == *id)
-    });
-    if let Some((slot, _)) = member {
+    if let Some(slot) = state.slot_with(id) {
         return Some(PortCause::OfPod(slot));
     }
     let mut abandoned = state.left_volumes().iter();

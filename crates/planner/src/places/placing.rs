@@ -168,8 +168,8 @@ fn place(draft: &mut Draft<'_>, index: SlotName) {
     let offers =
         offers.map(|offer| freed.get(&offer.id).map_or(offer, |(offer, _)| offer));
     let offers: Vec<&Offer> = offers.collect();
-    let others = places_of_others(draft, index);
-    let spots: Vec<Spot<'_>> = others.values().map(Spot::from).collect();
+    // A lost member has no place any more, even if it is not removed yet.
+    let spots = elsewhere::spots(&draft.state, index, true);
     let candidates = fallback::candidates(draft.model, &draft.state, index);
     let fitting = candidates.iter().find(|target| {
         let rules = Rules::of(draft, target, index, &spots);
@@ -180,8 +180,13 @@ fn place(draft: &mut Draft<'_>, index: SlotName) {
     });
     let target: &Target = fitting.unwrap_or(&candidates[0]);
     let (rules, needs) = (Rules::of(draft, target, index, &spots), target.needs);
-    let staying = others.iter().filter(|(pod, _)| pod.current() != index);
-    let staying: Vec<Spot<'_>> = staying.map(|(_, it)| Spot::from(it)).collect();
+    let staying = draft
+        .state
+        .slots()
+        .values()
+        .filter(|it| it.pod() != index.pod());
+    let staying = staying.filter_map(|slot| slot.placement());
+    let staying: Vec<Spot<'_>> = staying.map(Spot::from).collect();
     let mut best: Option<Choice<'_>> = None;
     let mut refusals = BTreeMap::new();
     for offer in &offers {
@@ -237,18 +242,6 @@ fn place(draft: &mut Draft<'_>, index: SlotName) {
         draft.wake_at(until);
     }
     draft.wait(index, reason);
-}
-
-/// The places of the other members. A lost member has no place any more, even if it is
-/// not removed yet.
-fn places_of_others(draft: &Draft<'_>, index: SlotName) -> BTreeMap<SlotName, Placement> {
-    draft
-        .state
-        .slots()
-        .iter()
-        .filter(|(other, _)| *other != index)
-        .filter_map(|(other, slot)| Some((other, slot.placement().cloned()?)))
-        .collect()
 }
 
 /// The result for each offer, with a description for the first ones.

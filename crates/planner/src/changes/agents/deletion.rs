@@ -6,7 +6,7 @@ use etcd_launch::SlotName;
 use super::{is_on, is_on_its_way, leaves_agent, pods_on};
 use crate::health::assess;
 use crate::model::Model;
-use crate::model::offer::{AgentFacts, Hostname, ReservationId};
+use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Turn;
 use crate::places::giving_back;
@@ -149,11 +149,7 @@ fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded
     let Some(agents) = &model.observed.agents else {
         return Err(HostNeeded::NothingListed);
     };
-    let is_host = |agent: &&AgentFacts| {
-        let address = agent.address.rsplit_once(':').map(|(address, _)| address);
-        agent.hostname == *host || address == Some(host.0.as_str())
-    };
-    let mut agents = agents.values().filter(is_host).peekable();
+    let mut agents = agents.values().filter(|it| it.is_named(host)).peekable();
     if agents.peek().is_none() {
         return Err(HostNeeded::NotListed(host.clone()));
     }

@@ -82,11 +82,6 @@ fn options(force: bool) -> ReplaceOptions {
 }
 
 fn find_agent<'a>(model: &'a Model, host: &Hostname) -> Option<&'a AgentFacts> {
-    model.observed.agents.as_ref()?.values().find(|agent| {
-        let address = agent
-            .address
-            .rsplit_once(':')
-            .map(|(address, _port)| address);
-        agent.hostname == *host || address == Some(&host.0)
-    })
+    let agents = model.observed.agents.as_ref()?;
+    agents.values().find(|agent| agent.is_named(host))
 }

@@ -10,7 +10,7 @@ use super::refusing::{Rules, is_in_region};
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId, Hostname, Offer};
 use crate::model::refusal::OfferRefusal;
-use crate::model::state::{PersistedState, Placement, Slot};
+use crate::model::state::{PersistedState, Slot};
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::places::constraints::Spot;
@@ -24,14 +24,15 @@ type Refusals = BTreeMap<AgentId, OfferRefusal>;
 
 /// The places of the members. If the pod's member leaves first, its own place does not
 /// count.
-fn places(
+pub(super) fn spots(
     state: &PersistedState,
-    index: SlotName,
+    pod: SlotName,
     leaves_first: bool,
-) -> Vec<&Placement> {
+) -> Vec<Spot<'_>> {
     let slots = state.slots().iter();
-    let slots = slots.filter(|(other, _)| !leaves_first || *other != index);
-    slots.filter_map(|(_, slot)| slot.placement()).collect()
+    let slots = slots.filter(|(other, _)| !leaves_first || *other != pod);
+    let places = slots.filter_map(|(_, slot)| slot.placement());
+    places.map(Spot::from).collect()
 }
 
 /// Whether a present offer from another agent suits the member's successor.
@@ -72,8 +73,7 @@ pub(crate) fn could_move_with(
     index: SlotName,
     leaves_first: bool,
 ) -> Result<(), Refusals> {
-    let places = places(&draft.state, index, leaves_first);
-    let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
+    let spots = spots(&draft.state, index, leaves_first);
     let rules = Rules::of(draft, target, index, &spots);
     let own = draft.slot(index).placement().map(|it| &it.agent_id);
     let mut refusals = draft.refusals.get(&index).cloned().unwrap_or_default();
@@ -106,8 +106,7 @@ pub(crate) fn could_stay_with(
     target: &Target,
     index: SlotName,
 ) -> Result<(), Refusals> {
-    let places = places(&draft.state, index, true);
-    let spots: Vec<Spot<'_>> = places.into_iter().map(Spot::from).collect();
+    let spots = spots(&draft.state, index, true);
     let rules = Rules::of(draft, target, index, &spots);
     let Some(own) = draft.slot(index).placement() else {
         return Ok(());
@@ -153,7 +152,7 @@ pub(crate) fn free_agents<'a>(
     let agents = model.observed.agents.iter().flat_map(BTreeMap::values);
     let spots = spots(state, pod, leaves_first);
     agents
-        .filter(|agent| obstacle(model, state, agent, &spots).is_none())
+        .filter(|agent| obstacle(model, state, agent, &spots, model.clock).is_none())
         .collect()
 }
 
@@ -165,38 +164,31 @@ pub(crate) fn obstacle_on(
     agent: &AgentFacts,
     leaves_first: bool,
 ) -> Option<String> {
-    Some(
-        match obstacle(model, state, agent, &spots(state, pod, leaves_first))? {
-            Obstacle::Occupied(other) if other == pod => {
-                "the member is there now. To replace it there, use --in-place".to_owned()
-            }
-            Obstacle::Occupied(other) => format!("{other} is there"),
-            Obstacle::Maintenance => "Mesos wants that agent to be empty".to_owned(),
-            Obstacle::Region => "the agent is in another region".to_owned(),
-            Obstacle::Constraint(rule) => format!("the constraint {rule} forbids it"),
-        },
-    )
+    let spots = spots(state, pod, leaves_first);
+    Some(match obstacle(model, state, agent, &spots, model.clock)? {
+        Obstacle::Occupied(other) if other == pod => {
+            "the member is there now. To replace it there, use --in-place".to_owned()
+        }
+        Obstacle::Occupied(other) => format!("{other} is there"),
+        Obstacle::Maintenance => "Mesos wants that agent to be empty".to_owned(),
+        Obstacle::Region => "the agent is in another region".to_owned(),
+        Obstacle::Constraint(rule) => format!("the constraint {rule} forbids it"),
+    })
 }
 
-enum Obstacle<'a> {
+pub(super) enum Obstacle<'a> {
     Occupied(SlotName),
     Maintenance,
     Region,
     Constraint(&'a dyn Display),
 }
 
-fn spots(state: &PersistedState, pod: SlotName, leaves_first: bool) -> Vec<Spot<'_>> {
-    places(state, pod, leaves_first)
-        .into_iter()
-        .map(Spot::from)
-        .collect()
-}
-
-fn obstacle<'a>(
+pub(super) fn obstacle<'a>(
     model: &'a Model,
     state: &PersistedState,
     agent: &AgentFacts,
     others: &[Spot<'_>],
+    now: Timestamp,
 ) -> Option<Obstacle<'a>> {
     let is_there = |slot: &&Slot| {
         slot.placement()
@@ -205,7 +197,7 @@ fn obstacle<'a>(
     if let Some(slot) = state.slots().values().find(is_there) {
         return Some(Obstacle::Occupied(slot.name()));
     }
-    if agent.is_to_be_empty(model.to_calendar(model.clock)) {
+    if agent.is_to_be_empty(model.to_calendar(now)) {
         return Some(Obstacle::Maintenance);
     }
     let spot = Spot::from(agent);

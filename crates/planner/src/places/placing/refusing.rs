@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::elsewhere::destination;
-use crate::model::offer::{AgentId, Bundle, Disk, Offer};
+use super::elsewhere::{destination, obstacle};
+use crate::model::offer::{Bundle, Disk, Offer};
 use crate::model::refusal::OfferRefusal;
 use crate::model::state::{PersistedState, Replacement};
 use crate::model::target::{DiskRequirement, Target};
@@ -107,22 +107,14 @@ impl<'a> Rules<'a> {
 
     /// Whether the master lists such an agent, without a member and allowed for this pod.
     fn has_free_agent(&self, is_wanted: impl Fn(Spot<'_>) -> bool) -> bool {
-        let slots = self.state.slots();
         let Some(agents) = self.model.observed.agents.as_ref() else {
             return false;
         };
-        let places = slots.values().filter_map(|slot| slot.placement());
-        let taken: Vec<&AgentId> = places.map(|place| &place.agent_id).collect();
-        let constraints = self.target.placement.constraints();
         agents.values().any(|agent| {
-            let spot = Spot::from(agent);
-            let mut rules = constraints.iter();
-            is_wanted(spot)
-                && !taken.contains(&&agent.id)
-                && !agent.is_to_be_empty(self.model.to_calendar(self.now))
+            is_wanted(Spot::from(agent))
                 && !self.state.avoided().contains_key(&agent.id)
-                && is_in_region(self.model, spot)
-                && rules.all(|rule| constraints::judge(rule, spot, self.others).is_ok())
+                && obstacle(self.model, self.state, agent, self.others, self.now)
+                    .is_none()
         })
     }
 
