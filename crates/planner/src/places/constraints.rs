@@ -89,26 +89,20 @@ pub(crate) enum Broken {
 impl Broken {
     /// The reason, as text for operators.
     pub(crate) fn words(self, field: &Field, spot: Spot<'_>) -> String {
-        let value = || {
-            spot.values(field)
-                .into_iter()
-                .collect::<Vec<_>>()
-                .join(", ")
-        };
+        let value = Vec::from_iter(spot.values(field)).join(", ");
         match self {
             Broken::NoValue => format!("{} has no {field}", spot.hostname),
-            Broken::Holds(1) => format!("{field} {} holds a member already", value()),
+            Broken::Holds(1) => format!("{field} {value} holds a member already"),
             Broken::Holds(members) => {
-                format!("{field} {} holds {members} members already", value())
+                format!("{field} {value} holds {members} members already")
             }
-            Broken::LessElsewhere { here, elsewhere } => format!(
-                "{field} {} holds {here}, and another holds {elsewhere}",
-                value()
-            ),
+            Broken::LessElsewhere { here, elsewhere } => {
+                format!("{field} {value} holds {here}, and another holds {elsewhere}")
+            }
             Broken::NotWithOthers => {
-                format!("{field} {} is not where the other members are", value())
+                format!("{field} {value} is not where the other members are")
             }
-            Broken::Value => format!("{field} is {}", value()),
+            Broken::Value => format!("{field} is {value}"),
         }
     }
 }
@@ -126,6 +120,12 @@ pub(crate) fn judge(
             _ => Err(Broken::NoValue),
         };
     }
+    let counts = members_by_value(&constraint.field, others);
+    let count_here = here
+        .iter()
+        .map(|value| counts.get(value).copied().unwrap_or(0))
+        .max()
+        .unwrap_or(0);
     let (keeps, broken) = match &constraint.rule {
         Rule::Like(pattern) => {
             let keeps = here.iter().any(|value| pattern.matches(value));
@@ -139,31 +139,11 @@ pub(crate) fn judge(
             (here.contains(wanted.as_str()), Broken::Value)
         }
         Rule::IsNot(unwanted) => (!here.contains(unwanted.as_str()), Broken::Value),
-        Rule::Unique | Rule::MaxPer(_) | Rule::Cluster(None) | Rule::GroupBy(_) => {
-            return judge_beside_others(constraint, &here, others);
-        }
-    };
-    if keeps { Ok(()) } else { Err(broken) }
-}
-
-/// Judges the rules that depend on the other members.
-fn judge_beside_others(
-    constraint: &Constraint,
-    here: &BTreeSet<&str>,
-    others: &[Spot<'_>],
-) -> Result<(), Broken> {
-    let counts = members_by_value(&constraint.field, others);
-    let count_here = here
-        .iter()
-        .map(|value| counts.get(value).copied().unwrap_or(0))
-        .max()
-        .unwrap_or(0);
-    let (keeps, broken) = match &constraint.rule {
         Rule::Unique => (count_here == 0, Broken::Holds(count_here)),
         Rule::MaxPer(most) => {
             (count_here < members(most.get()), Broken::Holds(count_here))
         }
-        Rule::Cluster(_) => {
+        Rule::Cluster(None) => {
             let keeps = counts.keys().all(|value| here.contains(value));
             (keeps, Broken::NotWithOthers)
         }
@@ -176,7 +156,6 @@ fn judge_beside_others(
             };
             (count_here <= elsewhere, broken)
         }
-        Rule::Like(_) | Rule::Unlike(_) | Rule::Is(_) | Rule::IsNot(_) => return Ok(()),
     };
     if keeps { Ok(()) } else { Err(broken) }
 }
