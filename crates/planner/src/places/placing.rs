@@ -217,7 +217,11 @@ fn place(draft: &mut Draft<'_>, index: SlotName) {
     }
     let outcomes = outcomes(&rules, index, &offers, best.as_ref());
     let chosen = best.map(|choice| (choice.offer, choice.disk));
-    draft.judged.note(refusals.iter());
+    for (agent_id, refusal) in &refusals {
+        let judged = &mut draft.judged;
+        *judged.reasons.entry(refusal.clone()).or_default() += 1;
+        *judged.refused_agents.entry(agent_id.clone()).or_default() += 1;
+    }
     draft.judged.outcomes.extend(outcomes);
     if let Some((offer, disk)) = chosen {
         take(draft, offer, disk, index, target);

@@ -64,27 +64,6 @@ pub struct OfferOutcome {
     pub why: Vec<String>,
 }
 
-impl Judged {
-    /// Counts the refusals of one pod.
-    pub(crate) fn note<'a>(
-        &mut self,
-        refusals: impl Iterator<Item = (&'a AgentId, &'a OfferRefusal)>,
-    ) {
-        for (agent_id, refusal) in refusals {
-            if let Some(count) = self.reasons.get_mut(refusal) {
-                *count += 1;
-            } else {
-                self.reasons.insert(refusal.clone(), 1);
-            }
-            if let Some(count) = self.refused_agents.get_mut(agent_id) {
-                *count += 1;
-            } else {
-                self.refused_agents.insert(agent_id.clone(), 1);
-            }
-        }
-    }
-}
-
 /// One line for each effect, then one for each waiting pod. Tests compare this text.
 impl fmt::Display for Decision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
