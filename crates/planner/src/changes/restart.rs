@@ -167,13 +167,11 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
         return;
     }
     forget_restarts_of_stopped_pods(draft);
-    let asked: Vec<SlotName> = draft
-        .slot_names()
-        .into_iter()
-        .filter(|index| draft.slot(*index).restart().is_some())
-        .collect();
+    let mut asked = draft.slot_names();
+    asked.retain(|pod| draft.slot(*pod).restart().is_some());
+    asked.retain(|pod| !is_held(draft, *pod));
     // One that cannot end does not hold up the others.
-    let (stuck, asked): (Vec<SlotName>, Vec<SlotName>) = without_held(draft, asked)
+    let (stuck, asked): (Vec<SlotName>, Vec<SlotName>) = asked
         .into_iter()
         .partition(|pod| obstacle(draft.model, *pod).is_some());
     for pod in stuck {
@@ -198,25 +196,19 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
     stopping::stop(draft, chosen, StopCause::Restart);
 }
 
-/// Filters out restarts that wait because their plan is paused. A restart of a deployed
+/// Whether a restart waits, and says so, because its plan is paused. A restart of a deployed
 /// pod does not wait for that. The order of the steps does not matter, since restarts are
 /// done one by one in any case.
-fn without_held(draft: &mut Draft<'_>, asked: Vec<SlotName>) -> Vec<SlotName> {
-    asked
-        .into_iter()
-        .filter(|index| {
-            let slot = draft.slot(*index);
-            if slot.is_told_to_stop() || slot.is_deployed() {
-                return true;
-            }
-            let Some(reason) = plan_order::obstacle_to_repair(&draft.state, *index)
-            else {
-                return true;
-            };
-            draft.wait(*index, reason);
-            false
-        })
-        .collect()
+fn is_held(draft: &mut Draft<'_>, index: SlotName) -> bool {
+    let slot = draft.slot(index);
+    if slot.is_told_to_stop() || slot.is_deployed() {
+        return false;
+    }
+    let Some(reason) = plan_order::obstacle_to_repair(&draft.state, index) else {
+        return false;
+    };
+    draft.wait(index, reason);
+    true
 }
 
 /// A pod without a running task needs no stop. It is launched again without back-off.

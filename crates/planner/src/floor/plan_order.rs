@@ -6,7 +6,7 @@
 
 use etcd_launch::SlotName;
 
-use crate::model::overrides::{Approval, Interruption, PhaseName, PlanName, PlanPart};
+use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
 use crate::model::state::{EndKind, PersistedState};
 use crate::model::target::Target;
 use crate::words::WaitingReason;
@@ -36,9 +36,7 @@ pub(crate) fn obstacle(
     target: &Target,
     index: SlotName,
 ) -> Option<WaitingReason> {
-    interruption(state, index)
-        .map(WaitingReason::from)
-        .or_else(|| order(state, target, index))
+    obstacle_to_repair(state, index).or_else(|| order(state, target, index))
 }
 
 /// The same for a repair, which does not wait for the order of pods.
@@ -46,7 +44,9 @@ pub(crate) fn obstacle_to_repair(
     state: &PersistedState,
     index: SlotName,
 ) -> Option<WaitingReason> {
-    interruption(state, index).map(WaitingReason::from)
+    let plan = plan_of(state, index);
+    let interruption = state.overrides().interruption_over(plan, index);
+    interruption.map(WaitingReason::from)
 }
 
 /// The same for a launch. A first deployment, a join or a requested restart that has
@@ -87,11 +87,6 @@ fn lets_others_begin(state: &PersistedState, index: SlotName) -> bool {
     let is_to_be_restarted =
         slot.is_some_and(|slot| slot.restart().is_some() && slot.votes());
     is_to_be_restarted || is_deployed(state, index)
-}
-
-fn interruption(state: &PersistedState, index: SlotName) -> Option<&Interruption> {
-    let plan = plan_of(state, index);
-    state.overrides().interruption_over(plan, index)
 }
 
 /// Why a pod waits for the order of the deploy plan.
