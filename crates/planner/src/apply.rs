@@ -312,17 +312,6 @@ impl Model {
                 self.observed.offers_in_doubt.extend(offers);
             }
             Effect::Kill { .. } => self.observed.reconcile_again(),
-            Effect::AddLearner { .. }
-            | Effect::Promote { .. }
-            | Effect::RemoveMember { .. }
-            | Effect::ChangePeerUrl { .. }
-            | Effect::Disarm { .. }
-            | Effect::MoveLeader { .. } => {
-                self.observed.membership_refused = Some((now, why));
-            }
-            Effect::TakeSnapshot { .. } => {
-                self.observed.snapshot_failed = Some((now, why));
-            }
             Effect::PrepareRestore { since, .. } => {
                 switching::record_check(&mut self.state, since, Err(why.clone()));
                 rebuild::record_check(self, Err(why));
@@ -330,10 +319,16 @@ impl Model {
             Effect::SwitchAuthentication { .. } => {
                 self.observed.authentication.refused = Some((now, why));
             }
-            Effect::EnableDowngrade { .. } | Effect::CancelDowngrade => {
-                self.observed.downgrade_refused = Some((now, why));
-            }
-            Effect::Defragment { .. }
+            Effect::AddLearner { .. }
+            | Effect::Promote { .. }
+            | Effect::RemoveMember { .. }
+            | Effect::ChangePeerUrl { .. }
+            | Effect::Disarm { .. }
+            | Effect::MoveLeader { .. }
+            | Effect::TakeSnapshot { .. }
+            | Effect::EnableDowngrade { .. }
+            | Effect::CancelDowngrade
+            | Effect::Defragment { .. }
             | Effect::Compact { .. }
             | Effect::TearDown
             | Effect::Suppress

@@ -130,8 +130,6 @@ impl Model {
         for call in [Call::Snapshot, Call::Downgrade, Call::SwitchAuthentication] {
             self.retries.calls.remove(&call);
         }
-        self.observed.snapshot_failed = None;
-        self.observed.downgrade_refused = None;
         self.observed.authentication.refused = None;
     }
 }

@@ -64,9 +64,6 @@ pub struct Observed {
     /// When a change of members was last asked for: what members said before
     /// does not tell what came of it.
     pub membership_asked: Option<Timestamp>,
-    /// The newest refusal of a change of members, which is not tried again at
-    /// once.
-    pub membership_refused: Option<(Timestamp, String)>,
     /// When a member was last seen to be added or removed.
     pub(crate) members_changed_at: Timestamp,
     /// When a leader was last told to hand over.
@@ -84,12 +81,8 @@ pub struct Observed {
     pub(crate) revision: Option<RevisionSeen>,
     pub(crate) revisions: RevisionLog,
     pub(crate) host: HostHistory,
-    /// When a snapshot could last not be taken, and why not.
-    pub snapshot_failed: Option<(Timestamp, String)>,
     /// When the backup for `backup.restore_from=latest` has last failed its check, and why.
     pub rebuild_failure: Option<(Timestamp, String)>,
-    /// When etcd last refused to go back by a minor version, or to leave that, and why.
-    pub downgrade_refused: Option<(Timestamp, String)>,
     /// etcd's users.
     pub authentication: AuthenticationSeen,
     /// Programs of launch configurations that agents cannot fetch, and why not.
