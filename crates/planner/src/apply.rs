@@ -413,13 +413,9 @@ impl Model {
             Effect::Kill { task_id, .. } => {
                 self.observed.kills.insert(task_id.clone(), now);
             }
-            Effect::AddLearner { .. }
-            | Effect::Promote { .. }
-            | Effect::Disarm { .. }
-            | Effect::EnableDowngrade { .. }
-            | Effect::CancelDowngrade
-            | Effect::ChangePeerUrl { .. }
-            | Effect::RemoveMember { .. } => self.observed.membership_asked = Some(now),
+            _ if effect.changes_what_members_say() => {
+                self.observed.membership_asked = Some(now)
+            }
             Effect::MoveLeader { from, .. } => {
                 self.see(*from, |it| it.leader_move = Some(now));
                 self.observed.leader_moved_at = Some(now);

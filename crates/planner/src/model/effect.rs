@@ -394,25 +394,18 @@ impl Effect {
     pub fn kind(&self) -> EffectKind {
         match self {
             Effect::Accept { operations, .. } => {
-                match operations.first().filter(|_| operations.len() == 1) {
-                    Some(Operation::ReserveMore { .. }) => return EffectKind::Grow,
-                    Some(Operation::UnreserveSurplus { .. }) => {
-                        return EffectKind::Shrink;
-                    }
-                    Some(Operation::ResizeVolume { .. }) => {
-                        return EffectKind::ResizeVolume;
-                    }
-                    _ => {}
-                }
                 let launches = operations
                     .iter()
                     .any(|operation| matches!(operation, Operation::Launch(_)));
                 let reserves = operations
                     .iter()
                     .any(|operation| matches!(operation, Operation::Reserve(_)));
-                match (reserves, launches) {
-                    (true, true) => EffectKind::ReserveAndLaunch,
-                    (true, false) => EffectKind::Reserve,
+                match operations.as_slice() {
+                    [Operation::ReserveMore { .. }] => EffectKind::Grow,
+                    [Operation::UnreserveSurplus { .. }] => EffectKind::Shrink,
+                    [Operation::ResizeVolume { .. }] => EffectKind::ResizeVolume,
+                    _ if reserves && launches => EffectKind::ReserveAndLaunch,
+                    _ if reserves => EffectKind::Reserve,
                     _ => EffectKind::Launch,
                 }
             }
