@@ -34,7 +34,7 @@ use crate::model::observed::MesosLink;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
-use crate::model::state::{Lifecycle, NewPlace, ReplaceOptions};
+use crate::model::state::{Lifecycle, NewPlace};
 use crate::view::plans::PlanView;
 use crate::view::{kept_volumes, other_clusters, risks};
 use crate::words::WaitingReason;
@@ -300,26 +300,19 @@ fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
 /// The command that the planner gets for an action, if it is one of the planner's.
 #[must_use]
 pub fn command_for(action: &Action) -> Option<Command> {
-    let replace = |pod: &Pod, place| Command::ReplacePod {
-        pod: pod.0,
-        how: ReplaceOptions {
-            place,
-            force: false,
-        },
-    };
     Some(match action {
         Action::RestartPod { pod } => Command::RestartPod { pod: pod.0 },
         Action::ReplacePod {
             pod,
             elsewhere: false,
-        } => replace(pod, NewPlace::Any),
+        } => Command::replace(pod.0, NewPlace::Any),
         Action::ReplacePod {
             pod,
             elsewhere: true,
-        } => replace(pod, NewPlace::Elsewhere),
+        } => Command::replace(pod.0, NewPlace::Elsewhere),
         Action::ForceRestartPod { pod } => Command::ForceRestartPod { pod: pod.0 },
         Action::CancelReplacement { pod } => Command::CancelReplace { pod: pod.0 },
-        Action::ResetPod { pod } => replace(pod, NewPlace::InPlace),
+        Action::ResetPod { pod } => Command::replace(pod.0, NewPlace::InPlace),
         Action::ResumePod { pod } => Command::ResumePod { pod: pod.0 },
         Action::AgentGone { host } => Command::AgentGone {
             host: Hostname(host.clone()),

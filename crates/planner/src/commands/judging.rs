@@ -78,16 +78,9 @@ impl Command {
 
 /// The commands that `status` may advise for a pod and that would be refused now, each with the reason.
 pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> {
-    let replace = |place| Command::ReplacePod {
-        pod,
-        how: ReplaceOptions {
-            place,
-            force: false,
-        },
-    };
     let commands = [
-        ("replace", replace(NewPlace::Any)),
-        ("reset", replace(NewPlace::InPlace)),
+        ("replace", Command::replace(pod, NewPlace::Any)),
+        ("reset", Command::replace(pod, NewPlace::InPlace)),
         ("restart", Command::RestartPod { pod }),
     ];
     commands

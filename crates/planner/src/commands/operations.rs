@@ -34,14 +34,8 @@ pub(crate) fn start(
     let id = state.operations().next_id(now);
     let is_restore_withdrawn = state.restore().is_none();
     for earlier in state.operations_mut().running_mut() {
-        let result = match (command, &mut earlier.goal) {
-            (
-                Command::TellPlan {
-                    verb: PlanVerb::Stop,
-                    part,
-                },
-                Goal::Restore { stopped_by, .. },
-            ) if part.plan == PlanName::Restore => {
+        let result = match &mut earlier.goal {
+            Goal::Restore { stopped_by, .. } if stops_restore(command) => {
                 // A rollback takes time, and the operation lasts until it has ended.
                 *stopped_by = Some(author.to_owned());
                 is_restore_withdrawn.then(|| stopped(PlanName::Restore, author))
@@ -55,6 +49,10 @@ pub(crate) fn start(
     state
         .operations_mut()
         .add(command.to_string(), author.to_owned(), goal, now);
+}
+
+fn stops_restore(command: &Command) -> bool {
+    matches!(command, Command::TellPlan { verb: PlanVerb::Stop, part } if part.plan == PlanName::Restore)
 }
 
 fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -> Goal {

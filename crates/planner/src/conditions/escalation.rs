@@ -1,6 +1,6 @@
 //! The cause of a member's fault may be beyond repair. So its advice ends with a way to do without that host.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
+use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy, accepted};
 use etcd_launch::SlotName;
 
 use crate::health::{alarms, links, planned};
@@ -11,12 +11,10 @@ pub(super) fn append_last_remedy(model: &Assessment<'_>, condition: &mut Conditi
     let Some(pod) = faulty_member(model, condition) else {
         return;
     };
-    let mut accepted = condition
-        .remedies
+    let mut actions = accepted(&condition.remedies)
         .iter()
-        .take_while(|remedy| remedy.refused.is_none())
         .flat_map(|remedy| &remedy.actions);
-    let has_way_out = accepted
+    let has_way_out = actions
         .any(|action| matches!(action, Action::ReplacePod { .. } | Action::CancelUpdate));
     if has_way_out || !model.has_quorum() {
         return;

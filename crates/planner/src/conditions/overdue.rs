@@ -9,14 +9,8 @@ use crate::model::state::Slot;
 /// A subject whose fault among `known` has a next step needs no second one, unless its very replacement is overdue.
 pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Condition> {
     let has_next_step = |subject: &Subject| {
-        known.iter().any(|fault| {
-            fault.subject == *subject
-                && fault.is_fault()
-                && fault
-                    .remedies
-                    .first()
-                    .is_some_and(|remedy| remedy.refused.is_none())
-        })
+        let mut faults = known.iter().filter(|fault| fault.is_fault());
+        faults.any(|fault| fault.subject == *subject && fault.has_next_step())
     };
     // Without a source for the next cluster, all pods wait for the operator.
     let awaits_backup = model.state.lifecycle().lacks_source();

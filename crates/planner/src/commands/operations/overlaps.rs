@@ -4,7 +4,7 @@ use std::fmt;
 
 use etcd_launch::SlotName;
 
-use super::{goal_of, interruption};
+use super::{goal_of, interruption, stops_restore};
 use crate::changes::agents;
 use crate::changes::update::{self, Method};
 use crate::model::Model;
@@ -119,10 +119,6 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
         PlanVerb::Interrupt | PlanVerb::Stop if is_its_plan => Some(Relation::Paused),
         _ => None,
     }
-}
-
-fn stops_restore(command: &Command) -> bool {
-    matches!(command, Command::TellPlan { verb: PlanVerb::Stop, part } if part.plan == PlanName::Restore)
 }
 
 /// What is known of the service once the command is accepted.
