@@ -101,8 +101,7 @@ fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
 /// larger quota or made room. A maintenance round that frees space clears them itself.
 pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     let full = of_members(draft.model, &AlarmKind::NoSpace);
-    let open = draft.state.maintenance().open();
-    if full.is_empty() || open.is_some_and(|round| round.space.is_some()) {
+    if full.is_empty() || is_freeing_space(&draft.state) {
         return;
     }
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
@@ -122,6 +121,12 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     if all_have_room && full.iter().all(|it| is_told_by_its_member(draft.model, it)) {
         disarm(draft, full);
     }
+}
+
+/// Whether the current maintenance round frees space.
+fn is_freeing_space(state: &PersistedState) -> bool {
+    let open = state.maintenance().open();
+    open.is_some_and(|round| round.space.is_some())
 }
 
 /// Otherwise the size that is known of that member is from before the alarm.
@@ -153,12 +158,7 @@ pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
 
 /// While a full database is being repaired: the members that will not serve soon. Clients cannot wait for them.
 pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<SlotName> {
-    let frees_space = model
-        .state
-        .maintenance()
-        .open()
-        .is_some_and(|round| round.space.is_some());
-    if !frees_space
+    if !is_freeing_space(&model.state)
         || raised(model)
             .iter()
             .all(|alarm| alarm.kind != AlarmKind::NoSpace)
@@ -196,22 +196,17 @@ pub(crate) fn full_databases(
 ) -> Option<Condition> {
     // The alarm holds also while the scheduler waits for answers that show a membership change.
     let mut full = raised(model);
-    full.retain(|alarm| {
-        alarm.kind == AlarmKind::NoSpace && pod_of(model, alarm).is_some()
-    });
-    if full.is_empty() {
-        return None;
-    }
+    full.retain(|alarm| alarm.kind == AlarmKind::NoSpace);
     let pods = full.iter().filter_map(|alarm| pod_of(model, alarm));
     let told: Vec<String> = pods.map(|index| said_of(model, state, index)).collect();
+    if told.is_empty() {
+        return None;
+    }
     let cause = format!(
         "the database is full, and etcd refuses writes: {}",
         told.join(", ")
     );
-    let is_mended = state
-        .maintenance()
-        .open()
-        .is_some_and(|round| round.space.is_some());
+    let is_mended = is_freeing_space(state);
     if let Some(pod) = blocking_member(model).filter(|_| is_mended) {
         let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
         let slot = &model.state.slots()[pod];
