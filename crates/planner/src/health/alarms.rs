@@ -40,14 +40,11 @@ fn still_raised(model: &Model) -> Vec<Alarm> {
 }
 
 fn reported_by(model: &Model, asked_at: impl Fn(Timestamp) -> bool) -> Vec<Alarm> {
-    let answers = model.pods().filter(|index| {
-        let probe = model.seen(*index).last_probe();
-        probe.is_some_and(|probe| asked_at(probe.at))
-    });
-    let answers =
-        answers.filter_map(|index| crate::health::answers::current(model, index));
-    let mut alarms: Vec<Alarm> = answers
-        .flat_map(|answer| &answer.errors)
+    let mut alarms: Vec<Alarm> = model
+        .pods()
+        .filter_map(|index| answers::current_with_time(model, index))
+        .filter(|(at, _)| asked_at(*at))
+        .flat_map(|(_, answer)| &answer.errors)
         .filter_map(|error| Alarm::parse(error))
         .collect();
     alarms.sort_unstable();
@@ -107,14 +104,12 @@ pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
     let has_room = |index: SlotName| {
         let launch_config = draft.slot(index).last_launch_config();
-        let probe = draft.model.seen(index).last_probe();
-        let answer = answers::current(draft.model, index);
-        let is_new = probe.is_some_and(|probe| probe.at > asked);
+        let answer = answers::current_with_time(draft.model, index);
         answer
             .zip(launch_config)
-            .is_some_and(|(answer, launch_config)| {
+            .is_some_and(|((at, answer), launch_config)| {
                 let quota = launch_config.tuning.quota_backend_bytes;
-                is_new && answer.db_size_bytes <= quota / 100 * ROOMY_BELOW_PERCENT
+                at > asked && answer.db_size_bytes <= quota / 100 * ROOMY_BELOW_PERCENT
             })
     };
     let all_have_room = quorum::voters(&draft.state).into_iter().all(has_room);
