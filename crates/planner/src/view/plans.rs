@@ -90,6 +90,17 @@ pub struct StepView {
     pub waiting: Option<WaitingReason>,
 }
 
+impl StepView {
+    fn new(pod: SlotName, status: Status, waiting: Option<WaitingReason>) -> Self {
+        StepView {
+            pod,
+            name: step_name(pod),
+            status,
+            waiting,
+        }
+    }
+}
+
 /// The statuses of the SDK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
@@ -299,17 +310,12 @@ fn deploy_step(
     waiting: &BTreeMap<SlotName, WaitingReason>,
     index: SlotName,
 ) -> StepView {
-    let step = step(model, waiting, PlanName::Deploy, index);
     // A cluster that was adopted from its volumes has yet to serve.
     if plan_order::is_deployed(&model.state, index) && !model.state.cluster().is_unknown()
     {
-        StepView {
-            status: Status::Complete,
-            waiting: None,
-            ..step
-        }
+        StepView::new(index, Status::Complete, None)
     } else {
-        step
+        step(model, waiting, PlanName::Deploy, index)
     }
 }
 
@@ -355,14 +361,8 @@ fn step(
         (Status::Pending, Some(WaitingReason::OffersRefused(_))) => Status::Prepared,
         (status, _) => status,
     };
-    StepView {
-        pod: index,
-        name: step_name(index),
-        status,
-        waiting: (status != Status::Complete)
-            .then(|| waiting.get(&index).cloned())
-            .flatten(),
-    }
+    let reason = waiting.get(&index).filter(|_| status != Status::Complete);
+    StepView::new(index, status, reason.cloned())
 }
 
 /// How close a pod is to a healthy voter.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use etcd_launch::SlotName;
 
 use super::one_by_one::out_of_order;
-use super::{PhaseView, Status, StepView, Strategy, agents, interruption, step_name};
+use super::{PhaseView, Status, StepView, Strategy, agents, interruption};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PlanName, PlanPart};
@@ -26,7 +26,9 @@ pub(super) fn phases(
 ) -> Vec<PhaseView> {
     let Some(round) = &model.state.maintenance().round else {
         let pods = (0..model.target.members).map(SlotName::of);
-        let idle = pods.map(|pod| view(pod, Status::Pending, None)).collect();
+        let idle = pods
+            .map(|pod| StepView::new(pod, Status::Pending, None))
+            .collect();
         return vec![agents(model, PLAN, idle)];
     };
     let steps = round.steps.iter();
@@ -96,14 +98,5 @@ fn step_view(
     };
     let is_open = round.end.is_none() && status != Status::Complete;
     let said = waiting.get(&index).filter(|_| is_open).cloned();
-    view(index, status, said)
-}
-
-fn view(pod: SlotName, status: Status, waiting: Option<WaitingReason>) -> StepView {
-    StepView {
-        pod,
-        name: step_name(pod),
-        status,
-        waiting,
-    }
+    StepView::new(index, status, said)
 }

@@ -6,7 +6,6 @@ use etcd_launch::SlotName;
 
 use super::{
     PhaseView, Status, StepView, Strategy, agents, interruption, not_started, phase,
-    step_name,
 };
 use crate::changes::update::rolling;
 use crate::changes::{self, decommission};
@@ -96,12 +95,7 @@ fn rolling_step(
     } else {
         (Status::Starting, waiting.get(&index).cloned())
     };
-    StepView {
-        pod: index,
-        name: step_name(index),
-        status,
-        waiting: said,
-    }
+    StepView::new(index, status, said)
 }
 
 /// Whether a pod is being restarted. Some plans restart a pod several times.
@@ -141,12 +135,7 @@ pub(super) fn decommissioning(
                 .clone()
                 .filter(|reason| reason.condition_code().is_fault());
             let needs_operator = needs_operator.filter(|_| status == Status::Waiting);
-            let step = StepView {
-                pod,
-                name: step_name(pod),
-                status,
-                waiting,
-            };
+            let step = StepView::new(pod, status, waiting);
             let name = PhaseName::of(plan, pod);
             let held = interruption(model, &PlanPart::phase(plan, name.clone()));
             phase(name, Strategy::Serial, vec![step], held.or(needs_operator))

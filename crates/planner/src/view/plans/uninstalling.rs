@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use etcd_launch::SlotName;
 
-use super::{PhaseView, PlanView, Status, StepView, Strategy, step_name};
+use super::{PhaseView, PlanView, Status, StepView, Strategy};
 use crate::model::Model;
-use crate::model::overrides::PlanName;
+use crate::model::overrides::{PhaseName, PlanName};
 use crate::model::state::Uninstall;
 use crate::words::WaitingReason;
 
@@ -17,12 +17,11 @@ pub(super) fn plan(
     uninstall: &Uninstall,
     waiting: &BTreeMap<SlotName, WaitingReason>,
 ) -> PlanView {
-    let tasks = model.state.slots().names().map(|index| StepView {
-        pod: index,
-        name: step_name(index),
-        status: Status::Started,
-        waiting: waiting.get(&index).cloned(),
-    });
+    let tasks = model
+        .state
+        .slots()
+        .names()
+        .map(|pod| StepView::new(pod, Status::Started, waiting.get(&pod).cloned()));
     let places = model.state.left_volumes().iter().map(|place| StepView {
         pod: place.pod().slot(),
         name: format!("unreserve-{}", place.placement().reservation_id.0),
@@ -53,12 +52,5 @@ pub(super) fn plan(
 }
 
 fn phase(name: &str, steps: Vec<StepView>) -> PhaseView {
-    let statuses: Vec<Status> = steps.iter().map(|step| step.status).collect();
-    PhaseView {
-        name: name.to_owned(),
-        strategy: Strategy::Parallel,
-        status: Status::of_parts(&statuses, false, false),
-        waiting: None,
-        steps,
-    }
+    super::phase(PhaseName(name.to_owned()), Strategy::Parallel, steps, None)
 }
