@@ -59,19 +59,14 @@ pub(super) fn of_plans<'a>(
         .iter()
         .filter(|plan| plan.is_active())
         .flat_map(move |plan| {
-            let of_phases = plan
-                .phases
-                .iter()
-                .filter_map(|phase| phase.waiting.as_ref());
-            plan.waiting
-                .iter()
-                .chain(of_phases)
-                .filter_map(move |reason| match reason.condition_code() {
+            plan.waiting_reasons().filter_map(move |reason| {
+                match reason.condition_code() {
                     Code::ClientsSwitch => Some(switch_tls::awaiting_clients(model)),
                     Code::ClientsRenew => Some(rotate_ca::awaiting_clients()),
                     Code::VolumeUnread | Code::VolumeUnwritable => None,
                     _ => Some(condition(Subject::Plan(plan.name.to_owned()), reason)),
-                })
+                }
+            })
         })
 }
 

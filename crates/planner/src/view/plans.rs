@@ -60,6 +60,12 @@ impl PlanView {
         let is_idle = matches!(self.waiting, Some(WaitingReason::NotStarted { .. }));
         self.status != Status::Complete && !is_idle
     }
+
+    /// Why the plan and its phases wait.
+    pub(crate) fn waiting_reasons(&self) -> impl Iterator<Item = &WaitingReason> {
+        let of_phases = self.phases.iter().flat_map(|phase| &phase.waiting);
+        self.waiting.iter().chain(of_phases)
+    }
 }
 
 /// A phase of a plan.

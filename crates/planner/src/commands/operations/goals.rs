@@ -17,7 +17,6 @@ use crate::model::overrides::PlanName;
 use crate::model::state::OperationResult::{self, Failed, PlanFailed, Succeeded};
 use crate::model::state::{Goal, Operation, PodGoal, Slot};
 use crate::view::plans::{self, PlanView, Status};
-use crate::words::WaitingReason;
 
 /// How far an operation is that still runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -336,8 +335,9 @@ fn fail_if_left_undone(plan: &PlanView) -> ControlFlow<OperationResult> {
 fn of_plan(model: &Assessment<'_>, name: PlanName) -> Evaluation {
     let plan = view(model, name);
     if has_work(&plan)? {
-        let pause =
-            waiting_reasons(&plan).find(|reason| reason.code().starts_with("clients_"));
+        let pause = plan
+            .waiting_reasons()
+            .find(|reason| reason.code().starts_with("clients_"));
         return match pause {
             Some(reason) => waits(Stage::AwaitingClients, name, Some(reason.to_string())),
             None => follows(name),
@@ -418,8 +418,9 @@ fn of_update(model: &Assessment<'_>) -> Evaluation {
         return follows(PlanName::Update);
     }
     let switch = view(model, PlanName::SwitchTls);
-    if let Some(reason) =
-        waiting_reasons(&switch).find(|reason| reason.code() == "clients_switch")
+    if let Some(reason) = switch
+        .waiting_reasons()
+        .find(|reason| reason.code() == "clients_switch")
     {
         return waits(
             Stage::AwaitingClients,
@@ -438,14 +439,6 @@ fn of_update(model: &Assessment<'_>) -> Evaluation {
     }
     fail_if_left_undone(&update)?;
     once_members_serve(model)
-}
-
-fn waiting_reasons(plan: &PlanView) -> impl Iterator<Item = &WaitingReason> {
-    let of_phases = plan
-        .phases
-        .iter()
-        .filter_map(|phase| phase.waiting.as_ref());
-    plan.waiting.iter().chain(of_phases)
 }
 
 /// A member that is paused or has a fault, such as a host that is off, may never serve, and is not waited for.
