@@ -196,26 +196,24 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
         return Some(not_checked_yet(pod));
     }
     let host = model.state.slots()[pod].hostname()?;
+    let condition =
+        Condition::new(Code::ExecutorSilent, pod, format!("serves, but {missing}"));
     if task.is_none() {
         let check =
             format!("Check the Mesos agent on {host}, and its connection to the master");
-        let condition =
-            Condition::new(Code::ExecutorSilent, pod, format!("serves, but {missing}"));
         return Some(condition.with([Remedy::new(check, [Action::CheckNetwork])]));
     }
     let restart = Action::RestartPod { pod: Pod(pod) };
     Some(
-        Condition::new(Code::ExecutorSilent, pod, format!("serves, but {missing}")).with(
-            [
-                Remedy::manual(format!(
-                    "Check the Mesos agent and the process etcd-executor on {host}"
-                )),
-                Remedy::command(
-                    "If both run, or the executor is older than 1.2.0, run",
-                    restart,
-                )
-                .only_if(Precondition::NothingElseHelps),
-            ],
-        ),
+        condition.with([
+            Remedy::manual(format!(
+                "Check the Mesos agent and the process etcd-executor on {host}"
+            )),
+            Remedy::command(
+                "If both run, or the executor is older than 1.2.0, run",
+                restart,
+            )
+            .only_if(Precondition::NothingElseHelps),
+        ]),
     )
 }

@@ -167,25 +167,19 @@ pub(super) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
             operation: Operation::Defragmentation,
         }
         && model.clock.since(model.finding(pod).since) >= ADVISED_AFTER;
+    let logs = Action::logs(pod);
     let text = if is_slow_start {
-        format!(
-            "Read {} to see how far {pod} has started",
-            Action::logs(pod)
-        )
+        format!("Read {logs} to see how far {pod} has started")
     } else if is_slow_defragmentation {
-        format!(
-            "Read {} to see whether etcd still defragments {pod}",
-            Action::logs(pod)
-        )
+        format!("Read {logs} to see whether etcd still defragments {pod}")
     } else if status.has_failed_for(ADVISED_AFTER, model.clock) {
         format!(
-            "Follow the recovery of {pod} in `events`, and read {} if it does not advance",
-            Action::logs(pod)
+            "Follow the recovery of {pod} in `events`, and read {logs} if it does not advance"
         )
     } else {
         return None;
     };
-    Some(Remedy::new(text, [Action::logs(pod)]))
+    Some(Remedy::new(text, [logs]))
 }
 
 /// Advice for a member that has not served for longer than a start takes.
@@ -251,6 +245,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
         return remedies;
     }
     let executor_logs = Action::executor_logs(pod);
+    let logs = Action::logs(pod);
     // A restart is what has brought it here, so another one is not advised.
     let was_restarted =
         launch.follows_stop && model.clock.since(launch.issued) >= planned::STARTS_WITHIN;
@@ -259,12 +254,9 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     } else {
         Action::RestartPod { pod: Pod(pod) }
     };
-    let text = format!(
-        "If {executor_logs} and {} show no progress, run {repair}",
-        Action::logs(pod)
-    );
+    let text = format!("If {executor_logs} and {logs} show no progress, run {repair}");
     remedies.push(
-        Remedy::new(text, [executor_logs, Action::logs(pod), repair])
+        Remedy::new(text, [executor_logs, logs, repair])
             .only_if(Precondition::NoProgress { pod: Pod(pod) }),
     );
     remedies

@@ -118,14 +118,6 @@ pub(super) fn with_remedies(
     let host = host.map(|host| host.0).unwrap_or_default();
     let replace = Action::replace(pod.0);
     let logs = Action::logs(pod.0);
-    let offers = || {
-        Remedy::command(
-            "See why each offer was refused:",
-            Action::Show {
-                report: Report::Offers,
-            },
-        )
-    };
     let cancel = |alternative: &str| {
         Remedy::command(
             format!("{alternative}, or roll back the options with"),
@@ -195,7 +187,13 @@ pub(super) fn with_remedies(
                 };
                 Remedy::new(text, [Action::AddAgent])
             });
-            [offers()].into_iter().chain(add).chain(cancel).collect()
+            let offers = Remedy::command(
+                "See why each offer was refused:",
+                Action::Show {
+                    report: Report::Offers,
+                },
+            );
+            [offers].into_iter().chain(add).chain(cancel).collect()
         }
         Code::NoCertificates => {
             vec![Remedy::command(
