@@ -311,7 +311,7 @@ fn times(failures: &u32) -> String {
     }
 }
 
-fn listed(pods: &[SlotName]) -> String {
-    let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
+fn listed(items: &[impl ToString]) -> String {
+    let names: Vec<String> = items.iter().map(ToString::to_string).collect();
     names.join(", ")
 }

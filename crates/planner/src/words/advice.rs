@@ -2,7 +2,7 @@
 
 use etcd_conditions::{Action, PlanCommand, Pod, Precondition, Remedy, explanation};
 
-use super::{UNKNOWN_ISSUER, WaitingReason};
+use super::{UNKNOWN_ISSUER, WaitingReason, listed};
 use crate::model::adoption::NotAdopted;
 use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
@@ -198,9 +198,4 @@ fn uninstalled(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
         )));
     }
     ("the service was uninstalled".to_owned(), remedies)
-}
-
-fn listed(hosts: &[Hostname]) -> String {
-    let hosts: Vec<&str> = hosts.iter().map(|host| host.0.as_str()).collect();
-    hosts.join(", ")
 }
