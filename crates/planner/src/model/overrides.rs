@@ -272,15 +272,6 @@ impl Overrides {
         self.forced.retain(|step| step.plan != plan);
     }
 
-    /// The service has another target. What operators said about the last one does not apply
-    /// to it.
-    pub fn target_changed(&mut self, switches_tls: bool) {
-        self.forget_forced(PlanName::Update);
-        if switches_tls {
-            self.tls_approved = None;
-        }
-    }
-
     /// A whole plan has completed. Forgets its pauses.
     pub(crate) fn plan_completed(&mut self, plan: PlanName) {
         self.interruptions.retain(|found| found.at.plan != plan);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::model::adoption::Found;
+use crate::model::overrides::PlanName;
 
 /// The changes that a scheduler may also make at its start, before the planner runs.
 impl PersistedState {
@@ -29,7 +30,10 @@ impl PersistedState {
         previous: PreviousTargets,
         switches_tls: bool,
     ) {
-        self.overrides.target_changed(switches_tls);
+        self.overrides.forget_forced(PlanName::Update);
+        if switches_tls {
+            self.overrides.tls_approved = None;
+        }
         self.target = target;
         self.previous_targets = previous;
     }
