@@ -1,7 +1,6 @@
 //! Why an offer was not used for a pod.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use crate::model::offer::{AgentId, Hostname, Megabytes, MilliCpus};
 
@@ -21,47 +20,58 @@ pub(crate) fn after(before: &str, refusals: &BTreeMap<OfferRefusal, usize>) -> S
 }
 
 /// Why an offer is not suitable for a pod.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum OfferRefusal {
     /// The agent is in another region.
+    #[error("not in {}", region(.wanted.as_deref()))]
     Region {
         /// The wanted region. `None` for the region of the masters.
         wanted: Option<String>,
     },
     /// A placement constraint forbids it.
+    #[error("{rule}")]
     Constraint {
         /// The constraint, as operators wrote it.
         rule: String,
     },
     /// A reservation failed there recently.
+    #[error("a reservation failed there recently")]
     Avoided,
     /// The offer was just used for another pod.
+    #[error("just taken for another pod")]
     Taken,
     /// Another agent with a member advertises the same address, as behind one NAT.
+    #[error("another member's agent advertises the same address")]
     SharedAddress,
     /// The agent's attribute `etcd_address` cannot be used.
+    #[error("attribute etcd_address is not a routable IP address")]
     InvalidAddress,
     /// Not enough CPUs.
+    #[error("fewer than {wanted} cpus")]
     Cpus {
         /// The wanted amount.
         wanted: MilliCpus,
     },
     /// Not enough memory.
+    #[error("less than {wanted} of memory")]
     Mem {
         /// The wanted amount.
         wanted: Megabytes,
     },
     /// Not enough disk.
+    #[error("less than {wanted} of disk")]
     Disk {
         /// The wanted amount.
         wanted: Megabytes,
     },
     /// The offer lacks a port that the pod needs.
+    #[error("port {port} not offered")]
     Port {
         /// The port.
         port: u16,
     },
     /// No disk of the wanted kind is large enough.
+    #[error("no {kind} disk of {wanted}")]
     NoSuchDisk {
         /// The kind.
         kind: String,
@@ -69,39 +79,17 @@ pub enum OfferRefusal {
         wanted: Megabytes,
     },
     /// `pod replace --to` names another host.
+    #[error("not {host}, which --to names")]
     NotChosen {
         /// That host.
         host: Hostname,
     },
 }
 
-impl fmt::Display for OfferRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OfferRefusal::Region {
-                wanted: Some(region),
-            } => write!(f, "not in region {region}"),
-            OfferRefusal::Region { wanted: None } => {
-                f.write_str("not in the masters' region")
-            }
-            OfferRefusal::Constraint { rule } => f.write_str(rule),
-            OfferRefusal::SharedAddress => {
-                f.write_str("another member's agent advertises the same address")
-            }
-            OfferRefusal::InvalidAddress => {
-                f.write_str("attribute etcd_address is not a routable IP address")
-            }
-            OfferRefusal::NotChosen { host } => write!(f, "not {host}, which --to names"),
-            OfferRefusal::Taken => f.write_str("just taken for another pod"),
-            OfferRefusal::Avoided => f.write_str("a reservation failed there recently"),
-            OfferRefusal::Cpus { wanted } => write!(f, "fewer than {wanted} cpus"),
-            OfferRefusal::Mem { wanted } => write!(f, "less than {wanted} of memory"),
-            OfferRefusal::Disk { wanted } => write!(f, "less than {wanted} of disk"),
-            OfferRefusal::Port { port } => write!(f, "port {port} not offered"),
-            OfferRefusal::NoSuchDisk { kind, wanted } => {
-                write!(f, "no {kind} disk of {wanted}")
-            }
-        }
+fn region(wanted: Option<&str>) -> String {
+    match wanted {
+        Some(region) => format!("region {region}"),
+        None => "the masters' region".to_owned(),
     }
 }
 
