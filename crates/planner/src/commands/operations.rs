@@ -310,7 +310,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
         return;
     }
     for operation in running {
-        if let Some(result) = goals::result(model, operation) {
+        if let Some(result) = goals::evaluate(model, operation).break_value() {
             draft
                 .state
                 .operations_mut()

@@ -47,13 +47,6 @@ pub enum Stage {
 /// The result, or the progress.
 type Evaluation = ControlFlow<OperationResult, Progress>;
 
-pub(super) fn result(
-    model: &Assessment<'_>,
-    operation: &Operation,
-) -> Option<OperationResult> {
-    evaluate(model, operation).break_value()
-}
-
 /// The progress of an operation that has no stored result yet.
 pub fn progress(model: &Model, operation: &Operation) -> Progress {
     let evaluation = evaluate(&assess(model), operation);
@@ -85,7 +78,7 @@ fn follows(plan: PlanName) -> Evaluation {
     waits(Stage::Working, plan, None)
 }
 
-fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
+pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     match &operation.goal {
         Goal::Stored | Goal::Announcement(_) => Break(Succeeded),
         Goal::Pod(pod, goal) => of_pod(model, operation, *pod, goal),
