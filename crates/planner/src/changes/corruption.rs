@@ -75,22 +75,18 @@ fn exchange(draft: &mut Draft<'_>, index: SlotName) {
     };
     let refusal =
         replacement::validate(draft.model, index, how, ReplaceCause::Policy).err();
-    if !agree {
-        let why = cause!(
+    let why = if !agree {
+        cause!(
             "etcd reports corrupt data. The member is rebuilt once the others' data \
              agrees"
         )
-        .into();
-        draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
     } else if let Some(refusal) = refusal {
-        let why = cause!(
-            "etcd reports corrupt data, and the member cannot be rebuilt: {refusal}"
-        )
-        .into();
-        draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
+        cause!("etcd reports corrupt data, and the member cannot be rebuilt: {refusal}")
     } else {
-        replacement::repair(draft.slot_mut(index), ReplaceMethod::InPlace);
-    }
+        return replacement::repair(draft.slot_mut(index), ReplaceMethod::InPlace);
+    };
+    let why = why.into();
+    draft.wait(index, WaitingReason::DataDamaged { why, failures: 0 });
 }
 
 /// Whether the other members have equal data and are a majority of the voters.

@@ -80,9 +80,7 @@ fn has_snapshot_for(draft: &Draft<'_>, wanted: Option<EtcdVersion>) -> bool {
         return false;
     }
     match (draft.model.inventory.snapshot_precedes, wanted) {
-        (Some(attempted), Some(wanted)) => {
-            (attempted.major, attempted.minor) == (wanted.major, wanted.minor)
-        }
+        (Some(attempted), Some(wanted)) => attempted.has_same_minor(wanted),
         _ => true,
     }
 }
@@ -204,9 +202,7 @@ fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
 fn needs_a_patch(draft: &Draft<'_>, index: SlotName) -> bool {
     let running = running_versions(draft);
     let is_patch = draft.model.target.program.version.is_some_and(|to| {
-        let is_same_minor =
-            |it: &EtcdVersion| (it.major, it.minor) == (to.major, to.minor);
-        !running.is_empty() && running.iter().all(is_same_minor)
+        !running.is_empty() && running.iter().all(|it| it.has_same_minor(to))
     });
     is_patch && launch_config::failing(draft, index).is_some()
 }
