@@ -9,6 +9,7 @@ use super::{
 };
 use crate::positioned::FileExt;
 
+/// The page size of new files.
 const PAGE: usize = 4096;
 const META_KIND: u16 = 4;
 const BBOLT_VERSION: u32 = 2;
@@ -45,6 +46,10 @@ impl<'a> Reader<'a> {
         })
     }
 
+    pub(crate) fn page_size(&self) -> usize {
+        self.meta.page_size
+    }
+
     /// Names and headers of all buckets. etcd nests none.
     pub(crate) fn buckets(&self) -> io::Result<Vec<Entry>> {
         self.collect(&self.meta.root.to_le_bytes())
@@ -69,11 +74,6 @@ impl<'a> Reader<'a> {
 
     /// The entries on the way to a bucket's last key, as [`Writer`] has them before it ends that bucket.
     pub(crate) fn right_edge(&self, header: &[u8]) -> io::Result<Vec<Vec<Entry>>> {
-        if self.meta.page_size != PAGE {
-            return Err(io::Error::other(
-                "only a database with pages of 4 KiB can be changed in place",
-            ));
-        }
         let (mut header, mut levels) = (header.to_vec(), Vec::new());
         for _ in 0..DEPTH_LIMIT {
             let root = u64_at(&header, 0)
@@ -143,7 +143,7 @@ enum Kind {
     Root,
 }
 
-fn encoded(number: u64, kind: Kind, entries: &[Entry]) -> Vec<u8> {
+fn encoded(number: u64, kind: Kind, entries: &[Entry], page_size: usize) -> Vec<u8> {
     let mut page = vec![0; HEADER + ELEMENT * entries.len()];
     for (at, (key, value)) in (HEADER..).step_by(ELEMENT).zip(entries) {
         let [offset, key_length, value_length] =
@@ -160,7 +160,7 @@ fn encoded(number: u64, kind: Kind, entries: &[Entry]) -> Vec<u8> {
             page.extend(value);
         }
     }
-    let overflow = (page.len().div_ceil(PAGE) - 1) as u32;
+    let overflow = (page.len().div_ceil(page_size) - 1) as u32;
     let flags = if kind == Kind::Branch { BRANCH } else { LEAF };
     page[..8].copy_from_slice(&number.to_le_bytes());
     page[8..12].copy_from_slice(
@@ -182,6 +182,7 @@ fn encoded_length(entries: &[Entry]) -> usize {
 
 pub(crate) struct Writer {
     file: BufWriter<File>,
+    page_size: usize,
     pages: u64,
     /// The unwritten entries of each level of the current bucket, the leaves first.
     levels: Vec<Vec<Entry>>,
@@ -190,10 +191,15 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn new(file: File) -> io::Result<Self> {
+        Self::with_page_size(file, PAGE)
+    }
+
+    pub(crate) fn with_page_size(file: File, page_size: usize) -> io::Result<Self> {
         let mut file = BufWriter::with_capacity(256 << 10, file);
-        file.write_all(&[0; 2 * PAGE])?;
+        file.write_all(&vec![0; 2 * page_size])?;
         Ok(Writer {
             file,
+            page_size,
             pages: 2,
             levels: vec![Vec::new()],
             buckets: Vec::new(),
@@ -202,11 +208,13 @@ impl Writer {
 
     /// Writes behind the pages of an existing database, which has only the new buckets after [`Self::commit`].
     pub(crate) fn append(database: &Reader<'_>) -> io::Result<Self> {
-        let (mut file, pages) = (database.file.try_clone()?, database.meta.pages);
-        file.seek(SeekFrom::Start(pages * PAGE as u64))?;
+        let mut file = database.file.try_clone()?;
+        let end = database.meta.length().ok_or_else(damaged)?;
+        file.seek(SeekFrom::Start(end))?;
         Ok(Writer {
             file: BufWriter::new(file),
-            pages,
+            page_size: database.meta.page_size,
+            pages: database.meta.pages,
             levels: vec![Vec::new()],
             buckets: Vec::new(),
         })
@@ -230,7 +238,8 @@ impl Writer {
         let entries = &mut self.levels[level];
         entries.push(entry);
         let count = entries.len().saturating_sub(2);
-        let pages = |count: usize| encoded_length(&entries[..count]).div_ceil(PAGE);
+        let pages =
+            |count: usize| encoded_length(&entries[..count]).div_ceil(self.page_size);
         match count >= 2 && pages(count + 1) > pages(count) {
             true => self.flush(level, count),
             false => Ok(()),
@@ -248,17 +257,19 @@ impl Writer {
     }
 
     fn write(&mut self, kind: Kind, entries: &[Entry]) -> io::Result<u64> {
-        let (number, mut page) = (self.pages, encoded(self.pages, kind, entries));
-        page.resize(page.len().next_multiple_of(PAGE), 0);
-        self.pages += (page.len() / PAGE) as u64;
+        let number = self.pages;
+        let mut page = encoded(number, kind, entries, self.page_size);
+        page.resize(page.len().next_multiple_of(self.page_size), 0);
+        self.pages += (page.len() / self.page_size) as u64;
         self.file.write_all(&page).map(|()| number)
     }
 
     /// Ends the current bucket. As in bbolt, a small one is stored inline.
     pub(crate) fn end_bucket(&mut self, name: &[u8]) -> io::Result<()> {
         let mut header = vec![0; BUCKET];
-        if self.levels.len() == 1 && encoded_length(&self.levels[0]) <= PAGE / 4 {
-            header.extend(encoded(0, Kind::Leaf, &self.levels[0]));
+        if self.levels.len() == 1 && encoded_length(&self.levels[0]) <= self.page_size / 4
+        {
+            header.extend(encoded(0, Kind::Leaf, &self.levels[0], self.page_size));
         } else {
             let mut level = 0;
             while level == 0
@@ -299,7 +310,7 @@ impl Writer {
             let number = transaction % 2;
             let mut page = [number, META_KIND.into()].map(u64::to_le_bytes).concat();
             page.extend(
-                [MAGIC, BBOLT_VERSION, PAGE as u32, 0]
+                [MAGIC, BBOLT_VERSION, self.page_size as u32, 0]
                     .map(u32::to_le_bytes)
                     .as_flattened(),
             );
@@ -309,7 +320,7 @@ impl Writer {
                     .as_flattened(),
             );
             page.extend(checksum(&page[HEADER..]).to_le_bytes());
-            file.write_all_at(&page, number * PAGE as u64)?;
+            file.write_all_at(&page, number * self.page_size as u64)?;
         }
         Ok(file)
     }

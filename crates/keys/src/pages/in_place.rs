@@ -10,13 +10,34 @@ use super::bulk::{Reader, Writer, damaged};
 
 const KEYS: &[u8] = b"key";
 
+/// bbolt takes the page size of the host that creates a database. These are those of Linux on x86-64 and arm64, and
+/// the merge is tested with each.
+pub const PAGE_SIZES: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
+
+/// Whether a file begins like a database with one of the [`PAGE_SIZES`].
+#[must_use]
+pub fn is_supported(database: &File) -> bool {
+    open_supported(database).is_ok()
+}
+
+fn open_supported(database: &File) -> io::Result<Reader<'_>> {
+    let reader = Reader::open(database)?;
+    let page_size = reader.page_size();
+    if !PAGE_SIZES.contains(&page_size) {
+        return Err(io::Error::other(format!(
+            "a database with pages of {page_size} bytes cannot be changed in place"
+        )));
+    }
+    Ok(reader)
+}
+
 /// Copies all buckets, and of the keys only the newest revision.
 ///
 /// # Errors
 ///
-/// If a file fails, or the database is damaged or has another page size than 4 KiB.
+/// If a file fails, or the database is damaged or has none of the [`PAGE_SIZES`].
 pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
-    let (reader, mut writer) = (Reader::open(database)?, Writer::new(skeleton)?);
+    let (reader, mut writer) = (open_supported(database)?, Writer::new(skeleton)?);
     for (name, header) in reader.buckets()? {
         if name != KEYS {
             reader.scan(&header, &mut |key, value| writer.put(key, value))?;
@@ -35,7 +56,7 @@ pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
 ///
 /// As [`write_skeleton`].
 pub fn merge_skeleton(database: &File, skeleton: &File) -> io::Result<()> {
-    let (original, skeleton) = (Reader::open(database)?, Reader::open(skeleton)?);
+    let (original, skeleton) = (open_supported(database)?, Reader::open(skeleton)?);
     let (_, keys) = original
         .buckets()?
         .into_iter()
@@ -64,9 +85,19 @@ pub fn merge_skeleton(database: &File, skeleton: &File) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::positioned::FileExt;
 
     fn database(revisions: impl Iterator<Item = u64>, member: &[u8]) -> File {
-        let mut writer = Writer::new(tempfile::tempfile().unwrap()).unwrap();
+        with_page_size(4096, revisions, member)
+    }
+
+    fn with_page_size(
+        page_size: usize,
+        revisions: impl Iterator<Item = u64>,
+        member: &[u8],
+    ) -> File {
+        let file = tempfile::tempfile().unwrap();
+        let mut writer = Writer::with_page_size(file, page_size).unwrap();
         for revision in revisions {
             writer.put(&revision.to_be_bytes(), &[7; 300]).unwrap();
         }
@@ -108,6 +139,55 @@ mod tests {
                 "{count}"
             );
             assert!(original.metadata().unwrap().len() <= length + 40_000);
+        }
+    }
+
+    /// The merge appends its pages, and then overwrites one meta page after the other.
+    #[test]
+    fn a_kill_at_each_step_leaves_the_old_database_or_the_new_one() {
+        const PAGE: usize = 4096;
+        let bytes = |file: &File| {
+            let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
+            file.read_exact_at(&mut bytes, 0).unwrap();
+            bytes
+        };
+        let contents_of = |bytes: &[u8]| {
+            let file = tempfile::tempfile().unwrap();
+            file.write_all_at(bytes, 0).unwrap();
+            contents(&file)
+        };
+        let file = database(0..2_050, b"old");
+        let old = bytes(&file);
+        merge_skeleton(&file, &database(2_049..2_051, b"new")).unwrap();
+        let new = bytes(&file);
+        assert!(new[2 * PAGE..].starts_with(&old[2 * PAGE..]));
+
+        for end in (old.len()..=new.len()).step_by(PAGE) {
+            let appended = [&old[..], &new[old.len()..end]].concat();
+            assert!(contents_of(&appended) == contents_of(&old), "{end}");
+        }
+        for meta in [0..PAGE, PAGE..2 * PAGE] {
+            let mut half = new.clone();
+            half[meta.clone()].copy_from_slice(&old[meta]);
+            assert!(contents_of(&half) == contents(&database(0..2_051, b"new")));
+        }
+    }
+
+    #[test]
+    fn only_the_tested_page_sizes_are_changed() {
+        for page_size in [1024, 4096, 8192, 16_384, 65_536] {
+            let original = with_page_size(page_size, 0..1000, b"old");
+            let is_tested = PAGE_SIZES.contains(&page_size);
+            assert_eq!(is_supported(&original), is_tested);
+
+            let merged = merge_skeleton(&original, &database(999..1001, b"new"));
+            assert_eq!(merged.is_ok(), is_tested);
+            let expected = if is_tested {
+                database(0..1001, b"new")
+            } else {
+                database(0..1000, b"old")
+            };
+            assert!(contents(&original) == contents(&expected), "{page_size}");
         }
     }
 }

@@ -1,5 +1,10 @@
 //! A small database for tests, also for those of other crates.
 
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+
+use super::bulk::{Reader, Writer};
 use super::{BRANCH, BUCKET, ELEMENT, HEADER, LEAF, MAGIC, META, checksum};
 
 /// The length of a page.
@@ -82,6 +87,44 @@ pub fn database(live: usize, free: usize, has_users: bool) -> Vec<u8> {
         vec![7; free * PAGE],
     ];
     pages.concat()
+}
+
+/// The keys and values of each bucket, by the bucket's name.
+pub type Buckets = BTreeMap<String, BTreeMap<Vec<u8>, Vec<u8>>>;
+
+/// Reads a whole database into memory.
+///
+/// # Errors
+///
+/// If the file cannot be read, or the database is damaged.
+pub fn read_buckets(database: &File) -> io::Result<Buckets> {
+    let reader = Reader::open(database)?;
+    let mut buckets = Buckets::new();
+    for (name, header) in reader.buckets()? {
+        let name = String::from_utf8_lossy(&name).into_owned();
+        buckets.insert(name, reader.collect(&header)?.into_iter().collect());
+    }
+    Ok(buckets)
+}
+
+/// Writes a database as a host with this page size would have it.
+///
+/// # Errors
+///
+/// If the file cannot be written.
+pub fn write_buckets(
+    database: File,
+    buckets: &Buckets,
+    page_size: usize,
+) -> io::Result<()> {
+    let mut writer = Writer::with_page_size(database, page_size)?;
+    for (name, entries) in buckets {
+        for (key, value) in entries {
+            writer.put(key, value)?;
+        }
+        writer.end_bucket(name.as_bytes())?;
+    }
+    writer.finish().map(drop)
 }
 
 /// A database whose keys have one leaf for each of these pairs, from page 4 on.
