@@ -5,6 +5,7 @@ pub(crate) mod error;
 pub(crate) mod headroom;
 pub(crate) mod lone_etcd;
 pub(crate) mod restoring;
+mod skeleton;
 pub(crate) mod trial;
 pub(crate) mod upload;
 pub(crate) mod user_check;

@@ -29,8 +29,10 @@ const MEMBER_DIRECTORY: &str = "member";
 pub(crate) const DATABASE: &str = "member/snap/db";
 /// The directory on the volume for restored data that is not finished.
 pub(crate) const UNFINISHED: &str = "restoring";
-/// The snapshot that it is made from.
+/// The downloaded snapshot, until it is the database in [`UNFINISHED`].
 pub(crate) const DOWNLOAD: &str = "restoring.db";
+/// The input of `etcdutl` in a restore in place.
+pub(crate) const SKELETON: &str = "restoring-skeleton.db";
 const STAGED_PREFIX: &str = "staged-";
 
 /// Reads the guard file. A guard that cannot be read is an error, and does not count as
@@ -169,6 +171,7 @@ pub(crate) fn remove_staged(data: &Path) -> io::Result<()> {
     let is_left = |error: &io::Error| error.kind() != io::ErrorKind::NotFound;
     let removed = [
         files::remove_file(&data.join(DOWNLOAD)),
+        files::remove_file(&data.join(SKELETON)),
         files::remove_dir_all(&data.join(UNFINISHED)),
     ];
     removed

@@ -45,7 +45,7 @@ pub struct RoomReport {
     pub generation: PodGeneration,
     /// How many bytes can still be written to the volume's file system.
     pub volume_free_bytes: u64,
-    /// How large a snapshot can be that is downloaded into the sandbox and restored on the volume.
+    /// How large a snapshot can be that is downloaded into the sandbox and copied to the volume.
     /// Often both are on one disk.
     #[serde(default)]
     pub snapshot_bytes: Option<u64>,

@@ -93,6 +93,12 @@ impl EtcdVersion {
         self.has_since(Some(27), Some(10))
     }
 
+    /// `snapshot restore` changes no key but the one that it appends, so it can run on a skeleton of the database.
+    /// The tests prove that for 3.5 to 3.7, and a later version may do more.
+    pub const fn restores_in_place(self) -> bool {
+        matches!((self.major, self.minor), (3, 5..=7))
+    }
+
     /// Has the call `AuthStatus` (3.5), by which a continuous backup notices changes of users and roles.
     pub fn supports_continuous_backup(self) -> bool {
         self.has_since(None, Some(0))

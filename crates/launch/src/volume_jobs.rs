@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, PodGeneration, SlotName};
 use crate::spec::{Identity, InitialMember, LogPosition, SupersededIdentity};
+use crate::version::EtcdVersion;
 
 /// etcd preallocates its first WAL file and the next one.
 pub const NEW_WAL_BYTES: u64 = 128 << 20;
@@ -18,8 +19,22 @@ pub const HEADROOM_BYTES: u64 = 64 << 20;
 /// The revision in the URL of an [`Export`] whose WAL could not be applied. The scheduler reads it from the database.
 pub const DATABASE_ONLY: i64 = 0;
 
-/// The free space that the restore of a snapshot needs beside the current data. `copies` is 2 if the download is on the
-/// same disk.
+/// The size of the largest snapshot whose restore needs no space for a second copy, in bytes.
+///
+/// The `etcdutl` of an untested version copies the snapshot. A database that reaches etcd's quota is defragmented,
+/// which copies it too. The margin is for the pages that the restore adds.
+#[must_use]
+pub fn largest_in_place(version: Option<EtcdVersion>, quota_bytes: u64) -> u64 {
+    const MARGIN_BYTES: u64 = 16 << 20;
+    if version.is_some_and(EtcdVersion::restores_in_place) {
+        quota_bytes.saturating_sub(MARGIN_BYTES)
+    } else {
+        0
+    }
+}
+
+/// The free space that the restore of a snapshot needs beside the current data. `copies` is 2 if the snapshot is
+/// copied on the same disk.
 ///
 /// A rollback, or else the safety backup's temporary etcd, gets the spare WAL file of the member that stops.
 #[must_use]
@@ -32,10 +47,10 @@ pub fn restore_bytes(snapshot_bytes: u64, copies: u64, has_safety_backup: bool) 
 /// Space that staging leaves for the new WAL and for the writes of the running member.
 const RESERVED_BYTES: u64 = 256 << 20;
 
-/// The largest snapshot that can be staged in this much free space. `etcdutl` reads one copy and writes
-/// another.
-pub fn largest_staged(free_bytes: u64) -> u64 {
-    free_bytes.saturating_sub(RESERVED_BYTES) / 2
+/// The largest snapshot that can be staged in this much free space. One above [`largest_in_place`] takes twice its size.
+pub fn largest_staged(free_bytes: u64, largest_in_place: u64) -> u64 {
+    let usable = free_bytes.saturating_sub(RESERVED_BYTES);
+    usable.min(largest_in_place).max(usable / 2)
 }
 
 /// The jobs that are wanted now. One that is no longer listed is cancelled.

@@ -2,7 +2,7 @@
 //! whole container at either limit.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::{HEADROOM_BYTES, JobState};
@@ -75,15 +75,13 @@ fn disk_shortage(data: &Path, volume_bytes: u64) -> io::Result<Option<&'static s
     Ok(None)
 }
 
-/// Flushes growing files in small steps. One large flush would hold up the member's WAL on the same disk,
+/// Flushes a growing file in small steps. One large flush would hold up the member's WAL on the same disk,
 /// and dirty pages count against the memory limit.
-pub(crate) async fn keep_flushing(files: &[PathBuf]) -> ! {
+pub(crate) async fn keep_flushing(path: &Path) -> ! {
     loop {
-        for path in files {
-            if let Ok(file) = tokio::fs::File::open(path).await {
-                // Whoever writes the file learns of a failed disk.
-                let _ = file.sync_data().await;
-            }
+        if let Ok(file) = tokio::fs::File::open(path).await {
+            // Whoever writes the file learns of a failed disk.
+            let _ = file.sync_data().await;
         }
         sleep(CHECK_DISK_EVERY / 4).await;
     }

@@ -5,25 +5,27 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use anyhow::{Context, anyhow, ensure};
 use etcd_admin::pages::{Contents, Pages, in_place};
-use etcd_launch::volume_jobs::{NEW_WAL_BYTES, largest_staged};
+use etcd_admin::snapshot::SUM_LENGTH;
+use etcd_launch::volume_jobs::{self, NEW_WAL_BYTES, largest_staged};
 use etcd_launch::{EtcdVersion, LaunchSpec, NEW_REVISIONS, SNAPSHOT_FILE};
 use rustix::process::Signal;
 use tokio::task::spawn_blocking;
 
 use super::error::JobError;
+use super::headroom;
+use super::skeleton::Skeleton;
 use crate::jobs::download::download_snapshot;
 use crate::jobs::lone_etcd::LoneEtcd;
 use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::etcd_process::EtcdProcess;
 use crate::volume::directories::Directories;
-use crate::volume::files::{self, PathContext};
+use crate::volume::files::{self, PathContext, TemporaryFile};
 use crate::volume::{self, UNFINISHED, wal_reserve};
 
 /// `etcdutl` names the new member and its cluster as etcd does.
@@ -34,26 +36,22 @@ const AS_FOR_ETCD: [&str; 4] = [
     "--initial-advertise-peer-urls=",
 ];
 
-/// A file with clients' data. It is deleted on every way out, also if its task is stopped.
-struct TemporaryFile(PathBuf);
-
-impl Drop for TemporaryFile {
-    fn drop(&mut self) {
-        if self.0.exists()
-            && let Err(error) = files::remove_file(&self.0)
-        {
-            tracing::warn!(%error, "cannot delete the snapshot");
-        }
-    }
+/// The size of the largest snapshot that this member restores without a second copy, in bytes.
+pub(crate) fn largest_in_place(spec: &LaunchSpec, version: Option<EtcdVersion>) -> u64 {
+    volume_jobs::largest_in_place(version, spec.tuning.quota_backend_bytes)
 }
 
-/// Whether a download and its restored copy fit beside all that the volume has.
-pub(crate) fn fits_on_volume(spec: &LaunchSpec, data: &Path) -> io::Result<bool> {
+/// Whether a download can be restored beside all that the volume has.
+pub(crate) fn fits_on_volume(
+    spec: &LaunchSpec,
+    version: Option<EtcdVersion>,
+    data: &Path,
+) -> io::Result<bool> {
     if spec.snapshot_url.is_none() {
         return Ok(false);
     }
     let free = volume::free_space(data, spec.history.volume_bytes, 1)?;
-    Ok(spec.restored_bytes <= largest_staged(free))
+    Ok(spec.restored_bytes <= largest_staged(free, largest_in_place(spec, version)))
 }
 
 /// Writes the member's data directory to [`UNFINISHED`].
@@ -68,12 +66,15 @@ pub(crate) async fn prepare(
             .context("the volume has no data of the former member")?;
         return reseed(spec, version, directories, &former).await;
     }
+    let needs_no_copy = spec.restored_bytes <= largest_in_place(spec, version);
     // An agent that enforces disk limits allows the sandbox only `scheduler.executor_disk`.
-    let snapshot = TemporaryFile(if fits_on_volume(spec, data)? {
-        data.join(volume::DOWNLOAD)
-    } else {
-        sandbox.join(SNAPSHOT_FILE)
-    });
+    if let Some(url) = &spec.snapshot_url
+        && (needs_no_copy || fits_on_volume(spec, version, data)?)
+    {
+        let download = download_to_volume(url, data, |_| {}).await?;
+        return restore_download(spec, version, directories, download).await;
+    }
+    let snapshot = TemporaryFile(sandbox.join(SNAPSHOT_FILE));
     match &spec.snapshot_url {
         Some(url) => download_snapshot(url, &snapshot.0, |_| {}).await?,
         None if !snapshot.0.is_file() => {
@@ -82,19 +83,112 @@ pub(crate) async fn prepare(
         // The scheduler has not seen it.
         None => judge(spec, &snapshot.0).await?,
     }
-    build(spec, version, directories, &snapshot.0).await?;
+    restore_copy(spec, version, directories, snapshot).await
+}
+
+/// Downloads a snapshot, and compares its checksum. It reaches the disk while it arrives, since it becomes the database.
+pub(crate) async fn download_to_volume(
+    url: &str,
+    data: &Path,
+    progress: impl Fn(u64),
+) -> Result<TemporaryFile, JobError> {
+    let download = TemporaryFile(data.join(volume::DOWNLOAD));
+    tokio::select! {
+        result = download_snapshot(url, &download.0, progress) => result?,
+        never = headroom::keep_flushing(&download.0) => match never {},
+    }
+    Ok(download)
+}
+
+/// Makes the member's data directory in [`UNFINISHED`] of a snapshot on the volume.
+///
+/// The snapshot keeps its name until it is merged and etcd's own code has checked every page, so neither a kill nor a
+/// fault in the merge can leave a data directory with a wrong database.
+pub(crate) async fn restore_download(
+    spec: &LaunchSpec,
+    version: Option<EtcdVersion>,
+    directories: &Directories,
+    download: TemporaryFile,
+) -> Result<(), JobError> {
+    let Directories { sandbox, data } = directories;
+    let (path, file) = (&download.0, files::open_for_update(&download.0)?);
+    let is_tested = version.is_some_and(EtcdVersion::restores_in_place)
+        && in_place::is_supported(&file);
+    if !is_tested {
+        return restore_copy(spec, version, directories, download).await;
+    }
+    let length = files::metadata(path)?.len();
+    file.set_len(length.saturating_sub(SUM_LENGTH as u64))
+        .with_path("remove the checksum from", path)?;
+
+    let skeleton = Skeleton::write(path, data).await?;
+    build(spec, version, directories, skeleton.path()).await?;
+    let database = data.join(UNFINISHED).join(volume::DATABASE);
+    skeleton.merge(&database).await?;
+
+    let status = [
+        "snapshot".into(),
+        "status".into(),
+        path.display().to_string(),
+    ];
+    run(
+        &tool(&sandbox.join(&spec.etcd.directory))?,
+        &status,
+        sandbox,
+    )
+    .await?;
+    files::rename(path, &database)?;
+    files::sync_directory(&database.with_file_name(""))?;
+    defragment_if_full(spec, directories).await
+}
+
+/// Lets `etcdutl` copy a snapshot into the member's data directory in [`UNFINISHED`].
+async fn restore_copy(
+    spec: &LaunchSpec,
+    version: Option<EtcdVersion>,
+    directories: &Directories,
+    snapshot: TemporaryFile,
+) -> Result<(), JobError> {
+    let database = directories.data.join(UNFINISHED).join(volume::DATABASE);
+    tokio::select! {
+        result = build(spec, version, directories, &snapshot.0) => result?,
+        never = headroom::keep_flushing(&database) => match never {},
+    }
     // The kernel frees a deleted file's pages and blocks at its last close. etcd's start does not wait for that.
     let last_handle = File::open(&snapshot.0);
     drop(snapshot);
     spawn_blocking(move || drop(last_handle));
-    Ok(())
+    defragment_if_full(spec, directories).await
+}
+
+/// etcd would refuse each write to a database that has reached its quota, although most of the pages may be free.
+async fn defragment_if_full(
+    spec: &LaunchSpec,
+    directories: &Directories,
+) -> Result<(), JobError> {
+    let Directories { sandbox, data } = directories;
+    let unfinished = data.join(UNFINISHED);
+    let length = files::metadata(&unfinished.join(volume::DATABASE))?.len();
+    if length < spec.tuning.quota_backend_bytes {
+        return Ok(());
+    }
+    let defrag = [
+        "defrag".into(),
+        format!("--data-dir={}", unfinished.display()),
+    ];
+    run(
+        &tool(&sandbox.join(&spec.etcd.directory))?,
+        &defrag,
+        sandbox,
+    )
+    .await
 }
 
 /// Marks a former data directory whose database has all of its WAL, and may have other members by now.
 const REUSED: &str = "reused";
 
-/// `etcdutl` copies its input. Without the space for that, it gets the database without its keys, and what it makes of
-/// that is written into the former database, which the new member then shares.
+/// The former database stays as it is if the volume has the space for a copy. Otherwise it is restored in place, and the
+/// new member shares it.
 async fn reseed(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
@@ -112,26 +206,11 @@ async fn reseed(
     if volume::free_space(data, spec.history.volume_bytes, 1)?
         >= files::metadata(&database)?.len() + NEW_WAL_BYTES
     {
-        return build(spec, version, directories, &database).await;
+        build(spec, version, directories, &database).await?;
+        return defragment_if_full(spec, directories).await;
     }
     tracing::warn!("the volume has no space for a copy; reusing the former database");
-    let original = File::options()
-        .read(true)
-        .write(true)
-        .open(&database)
-        .with_path("open", &database)?;
-    let skeleton = TemporaryFile(data.join(volume::DOWNLOAD));
-    let file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&skeleton.0)
-        .with_path("create", &skeleton.0)?;
-    in_place::write_skeleton(&original, file).with_path(
-        &format!("copy the metadata of {} to", database.display()),
-        &skeleton.0,
-    )?;
+    let skeleton = Skeleton::write(&database, data).await?;
 
     // Applied to the changed database, the WAL would repeat its writes.
     if !files::exists(&reused)? {
@@ -141,18 +220,16 @@ async fn reseed(
     for file in files::read_dir(&reused)? {
         files::remove_file(&file.path())?;
     }
-    build(spec, version, directories, &skeleton.0).await?;
+    build(spec, version, directories, skeleton.path()).await?;
     let restored = data.join(UNFINISHED).join(volume::DATABASE);
-    in_place::merge_skeleton(&original, &files::open(&restored)?)
-        .with_path(&format!("merge {} into", restored.display()), &database)?;
-    files::remove_file(&restored)?;
+    skeleton.merge(&restored).await?;
     // The former directory keeps its name for the file, in case this cluster never forms.
     files::hard_link(&database, &restored)?;
     Ok(files::sync_directory(&restored.with_file_name(""))?)
 }
 
 /// Has `etcdutl` write the data directory of the member in `spec` to [`UNFINISHED`].
-pub(crate) async fn build(
+async fn build(
     spec: &LaunchSpec,
     version: Option<EtcdVersion>,
     directories: &Directories,
@@ -169,26 +246,16 @@ pub(crate) async fn build(
         // Only snapshots have a checksum. That of a download was compared.
         arguments.push("--skip-hash-check".to_owned());
     }
-    let directory = format!("--data-dir={}", unfinished.display());
-    arguments.push(directory.clone());
+    arguments.push(format!("--data-dir={}", unfinished.display()));
     let for_etcd = etcd_arguments(spec, None, "", false).into_iter();
     arguments.extend(for_etcd.filter(|it| is_for_both(it)));
     if version.is_some_and(EtcdVersion::restore_bumps_revision) {
         let bump = spec.new_revisions.max(NEW_REVISIONS);
         arguments.extend([format!("--bump-revision={bump}"), "--mark-compacted".into()]);
     }
-    let tool = tool(&programs)?;
-    run(&tool, &arguments, sandbox).await?;
-    let database = unfinished.join(volume::DATABASE);
-    let restored = match files::metadata(&database) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(JobError::MissingTool);
-        }
-        restored => restored?,
-    };
-    // Otherwise etcd would refuse each write, although most of the pages may be free.
-    if restored.len() >= spec.tuning.quota_backend_bytes {
-        run(&tool, &["defrag".to_owned(), directory], sandbox).await?;
+    run(&tool(&programs)?, &arguments, sandbox).await?;
+    if !files::exists(&unfinished.join(volume::DATABASE))? {
+        return Err(JobError::MissingTool);
     }
     if let Some(index) = spec.first_raft_index {
         let advance = move || {

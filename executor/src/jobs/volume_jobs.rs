@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use etcd_launch::room::TOLD_EVERY;
 use etcd_launch::volume_jobs::{
     DATABASE_ONLY, Export, Job, JobState, KeptData, Stage, VolumeReport, VolumeRequest,
-    largest_staged,
 };
 use etcd_launch::{ExecutorMessage, FORMAT, LaunchSpec};
 use mesos_v1::ExecutorHandle;
@@ -18,10 +17,8 @@ use tracing::{debug, info, warn};
 use crate::jobs::error::JobError;
 use crate::jobs::upload::upload;
 use crate::jobs::{download, headroom, restoring};
-use crate::process::container_limits::ContainerLimits;
 use crate::process::program_check;
 use crate::volume::directories::Directories;
-use crate::volume::files::PathContext;
 use crate::volume::{self, kept_data, wal_reserve};
 
 /// The state of one kind of job.
@@ -151,6 +148,7 @@ impl Worker<'_> {
             identity: job.identity,
             peers: job.peers,
             snapshot_url: Some(job.url.clone()),
+            restored_bytes: job.bytes,
             reseed_from: None,
             new_revisions: job.new_revisions,
             first_raft_index: job.first_raft_index,
@@ -160,48 +158,28 @@ impl Worker<'_> {
             return Ok(());
         }
         self.remove_staged().await;
-        let limit = self.spec.history.volume_bytes;
-        let free = volume::free_space(&self.directories.data, limit, 1)
+        let Directories { sandbox, data } = self.directories;
+        let version = program_check::check_programs(self.spec, sandbox)
+            .await
+            .map_err(|refusal| headroom::failed(refusal.into()))?;
+        let fits = restoring::fits_on_volume(&next, version, data)
             .map_err(|error| headroom::failed(error.into()))?;
-        if largest_staged(free) < job.bytes {
+        if !fits {
             return Err(JobState::NoCapacity(
-                "the volume has no space for two more copies".to_owned(),
+                "the volume has no space for the backup beside the current data"
+                    .to_owned(),
             ));
         }
-        let file = self.directories.data.join(volume::DOWNLOAD);
-        let mut growing = vec![
-            self.directories
-                .data
-                .join(volume::UNFINISHED)
-                .join(volume::DATABASE),
-        ];
-        // Without a limit, the download may be deleted before it ever reaches the disk.
-        growing.extend(ContainerLimits::read().memory.map(|_| file.clone()));
         let staging = async {
-            let checking = async {
-                Ok(
-                    program_check::check_programs(self.spec, &self.directories.sandbox)
-                        .await?,
-                )
-            };
-            let downloading = download::download_snapshot(&job.url, &file, |bytes| {
-                self.stage.transferred(bytes, job.bytes)
-            });
-            let (version, ()) = tokio::try_join!(checking, downloading)?;
+            let progress = |bytes| self.stage.transferred(bytes, job.bytes);
+            let download =
+                restoring::download_to_volume(&job.url, data, progress).await?;
             self.stage.set(JobState::Processing);
-            restoring::build(&next, version, self.directories, &file).await?;
-            tokio::fs::remove_file(&file)
-                .await
-                .with_path("delete", &file)?;
-            Ok(volume::finish_staging(
-                &self.directories.data,
-                &next.identity,
-            )?)
+            restoring::restore_download(&next, version, self.directories, download)
+                .await?;
+            Ok(volume::finish_staging(data, &next.identity)?)
         };
-        tokio::select! {
-            ended = headroom::guarded(Box::pin(staging), &self.directories.data, limit) => ended,
-            never = headroom::keep_flushing(&growing) => match never {},
-        }
+        headroom::guarded(Box::pin(staging), data, self.spec.history.volume_bytes).await
     }
 
     async fn remove_staged(&self) {

@@ -28,6 +28,9 @@ const WEBSOCKET_FRAMES: [&[u8]; 2] = [b"[read] read payload:", b"[write] scanned
 /// A warning about a slow login has the session token after this.
 const SESSION_TOKEN: &[u8] = b"simple_token:";
 
+/// `etcdutl snapshot status` quotes a record that it cannot decode after this, with its key and value.
+const UNDECODABLE_RECORD: &[u8] = b"cannot unmarshal value, ";
+
 /// Works for JSON lines, and for the console format, which ends with the same fields.
 pub(crate) fn redact(line: &mut Vec<u8>) {
     let head = &line[..line.len().min(48)];
@@ -48,6 +51,10 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
         if let Some(value) = string_of(line, field) {
             line.splice(value, MASK.iter().copied());
         }
+    }
+    if let Some(at) = find(line, UNDECODABLE_RECORD) {
+        let record = at + UNDECODABLE_RECORD.len()..;
+        line.splice(record, MASK.iter().copied());
     }
     if let Some(start) = find(line, SESSION_TOKEN).map(|at| at + SESSION_TOKEN.len()) {
         let length = line[start..]
@@ -90,6 +97,7 @@ mod tests {
             r#"{"level":"debug","msg":"handling HTTP request","request-uri":"</v2/keys/k?value=s>"}"#,
             r#"{"level":"debug","msg":"[write] scanned<{\"value\":\"cw==\"}>"}"#,
             "2026-01-01T00:00:00.000000Z\tdebug\tserve.go:1\t[read] read payload:<{\"value\":\"cw==\"}>\n",
+            r#"Error: name: "key" err: cannot unmarshal value, <key: "\x00" value: "s" err: EOF>"#,
             "panic: no JSON",
         ] {
             // The secret stands between the outermost angle brackets.

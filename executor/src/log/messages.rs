@@ -78,6 +78,8 @@ const WRONG_DATABASE: &[&str] = &[
     "range failed to find revision pair",
     // mvcc: the record of a key cannot be decoded.
     "failed to unmarshal mvccpb.KeyValue",
+    // `etcdutl snapshot status`, in the same case.
+    "cannot unmarshal value",
 ];
 
 const DAMAGED: &[&str] = &[

@@ -153,7 +153,7 @@ fn quiet_log(data: &Path, last: Option<QuietLog>) -> Option<QuietLog> {
     Some(QuietLog { since, end })
 }
 
-/// How many copies of a snapshot are on the volume's disk while it is restored: the new data, and the
+/// How many copies of a snapshot are on the volume's disk while `etcdutl` copies it: the new data, and the
 /// download if the sandbox is on the same disk.
 pub(crate) fn copies_of_snapshot(directories: &Directories) -> io::Result<u64> {
     let disk = |path: &Path| {

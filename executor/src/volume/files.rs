@@ -33,8 +33,26 @@ impl<T, E: Into<io::Error>> PathContext<T> for Result<T, E> {
     }
 }
 
+/// A file with clients' data. It is deleted on every way out, also if its task is stopped.
+pub(crate) struct TemporaryFile(pub(crate) PathBuf);
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if self.0.exists()
+            && let Err(error) = remove_file(&self.0)
+        {
+            tracing::warn!(%error, "cannot delete the snapshot");
+        }
+    }
+}
+
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     File::open(path).with_path("open", path)
+}
+
+pub(crate) fn open_for_update(path: &Path) -> io::Result<File> {
+    let file = File::options().read(true).write(true).open(path);
+    file.with_path("open", path)
 }
 
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {

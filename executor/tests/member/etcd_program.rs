@@ -17,7 +17,7 @@ pub(crate) fn etcd_directory() -> &'static Path {
     FOUND.get_or_init(|| {
         let directory = match std::env::var_os("ETCD_TEST_BIN_DIR") {
             Some(directory) => PathBuf::from(directory),
-            None => newest_in_cache().expect(MISSING),
+            None => newest_in_cache(|_| true).expect(MISSING),
         };
         for program in ["etcd", "etcdctl"] {
             let path = directory.join(program);
@@ -27,7 +27,13 @@ pub(crate) fn etcd_directory() -> &'static Path {
     })
 }
 
-fn newest_in_cache() -> Option<PathBuf> {
+/// The directory with etcd 3.`minor`, which `make test-system` has put into the cache.
+pub(crate) fn etcd_of_minor(minor: u16) -> PathBuf {
+    newest_in_cache(|version| version.minor == minor)
+        .unwrap_or_else(|| panic!("etcd 3.{minor} is missing: run `make setup-tests`"))
+}
+
+fn newest_in_cache(is_wanted: impl Fn(EtcdVersion) -> bool) -> Option<PathBuf> {
     let cache = std::env::var_os("ETCD_LOCAL_CACHE")
         .map(PathBuf::from)
         .or_else(|| {
@@ -38,6 +44,7 @@ fn newest_in_cache() -> Option<PathBuf> {
         .ok()?
         .flatten()
         .filter_map(|entry| Some((version_in(&entry.path())?, entry.path())))
+        .filter(|(version, _)| is_wanted(*version))
         .max()
         .map(|(_, directory)| directory)
 }

@@ -9,6 +9,7 @@
 //! | paused, and what an operator did meanwhile | `paused.rs` |
 //! | older and damaged data | `data_signs.rs` |
 //! | a new cluster that begins with a snapshot | `restoring.rs` |
+//! | a download that becomes the database | `in_place.rs`, `snapshots.rs` |
 //! | a volume with directories that the member may not use | `foreign_files.rs` |
 //! | programs, ports and specs that cannot be used | `refusals.rs` |
 //! | options that are tried beside the member | `trial.rs` |
@@ -25,10 +26,12 @@ mod data_signs;
 mod etcd_program;
 mod executor;
 mod foreign_files;
+mod in_place;
 mod life;
 mod paused;
 mod refusals;
 mod restoring;
 mod sandbox;
 mod set_aside;
+mod snapshots;
 mod trial;

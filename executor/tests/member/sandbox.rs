@@ -32,12 +32,15 @@ pub(crate) struct Sandbox {
 impl Sandbox {
     /// A new one, with etcd in it and an empty volume.
     pub(crate) fn new() -> Self {
+        Sandbox::with_etcd(etcd_directory())
+    }
+
+    /// A new one with the etcd from the directory `binaries`.
+    pub(crate) fn with_etcd(binaries: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
         for program in ["etcd", "etcdctl", "etcdutl"] {
-            let (program, link) = (
-                etcd_directory().join(program),
-                directory.path().join(program),
-            );
+            let (program, link) =
+                (binaries.join(program), directory.path().join(program));
             // Before 3.5, there is no etcdutl.
             if program.exists() {
                 std::os::unix::fs::symlink(program, link).unwrap();

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use etcd_api::backups::{Backup, BackupList};
 use etcd_api::status::ServiceStatus;
-use etcd_local::cluster::{ClusterOptions, Isolation};
+use etcd_local::cluster::{ClusterOptions, Host, Isolation};
 use etcd_tests::service::{is_healthy, task_ids};
 use etcd_tests::{Service, etcd};
 use rustix::process::Signal;
@@ -364,6 +364,35 @@ async fn staging_and_saving_stay_within_the_limits_of_a_member() {
     )
     .await;
     assert_eq!(value.trim(), acknowledged.to_string());
+}
+
+/// The current database is as large as the backup.
+#[tokio::test]
+async fn a_large_database_is_staged_on_the_default_volume() {
+    let hosts = vec![Host::new().root_disk(12_000); 3];
+    let mut service = Service::on(ClusterOptions::of(hosts)).await.unwrap();
+    for (section, option) in [("node", "mem"), ("node", "disk"), ("etcd", "quota")] {
+        service.remove_option(section, option);
+    }
+    service.set_option("backup", "verify", json!(false));
+    service.start_scheduler(None).unwrap();
+    fill(&service.wait_until_healthy().await.unwrap(), 1_810).await;
+    service.wait_until_healthy().await.unwrap();
+    let backup: Backup =
+        serde_json::from_str(&run(&service, "backup create --json").await).unwrap();
+    assert!(backup.database_bytes >= 1_800 << 20, "{backup:?}");
+
+    let preview = run(&service, "restore latest --dry-run").await;
+    assert!(!preview.contains("so clients wait longer"), "{preview}");
+    let progress = Shell::for_service(&service, "")
+        .run("dcos-etcd restore latest --yes --wait 2>&1");
+    assert!(!progress.contains("not staged"), "{progress}");
+    assert_eq!(downloads(&service), 3, "only staging downloads");
+    for agent in 0..3 {
+        let etcd = service.process_on("etcd", agent).unwrap().as_raw_nonzero();
+        let log = fs::read_to_string(format!("/proc/{etcd}/cwd/stderr")).unwrap();
+        assert!(!log.contains("starting etcdutl"), "restored after the stop");
+    }
 }
 
 #[tokio::test]

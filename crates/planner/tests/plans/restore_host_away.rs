@@ -199,7 +199,8 @@ fn the_space_check_counts_wal_files_and_the_safety_backup() {
             without_saving,
         };
         assert_eq!(
-            disk_space::validate_all(disks, 30 * MB, flags, true).is_ok(),
+            disk_space::validate_all(&run.model.target, disks, 30 * MB, flags, true)
+                .is_ok(),
             fits,
             "{free_mb} MB"
         );

@@ -1,7 +1,8 @@
 //! A restore is staged while members serve, and the data that it replaces is saved afterwards.
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
-use etcd_launch::{FORMAT, LogPosition, SupersededIdentity};
+use etcd_launch::{EtcdVersion, FORMAT, LogPosition, SupersededIdentity};
+use etcd_planner::changes::restore::disk_space::{Flags, validate_all};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
@@ -316,6 +317,57 @@ fn a_silent_or_ended_executor_ends_the_restore() {
     drop(run.decides());
     run.ends(1);
     assert_eq!(run.outcome(), "the task of etcd-1 ended during staging");
+}
+
+/// Each volume has 5120 MB, of which the current database and its WAL take 2200 MB. The quota is 2048 MB.
+#[test]
+fn a_tested_etcd_stages_a_full_database_on_the_default_volume() {
+    for (version, megabytes, expected) in [
+        ("3.7.4", 1800, "staging 1800 MB"),
+        ("3.5.36", 2000, "staging 2000 MB"),
+        // It needs a defragmentation.
+        ("3.7.4", 2100, "stops"),
+        ("3.8.0", 1800, "stops"),
+        ("3.8.0", 1300, "staging 1300 MB"),
+    ] {
+        let mut run = Run::restoring(megabytes * MB, |model| run_etcd(model, version));
+        (0..3).for_each(|pod| run.report_disk(pod, 1 << 40, 2200 * MB));
+        let outcome = run.outcome();
+        assert!(outcome.starts_with(expected), "{version}: {outcome}");
+    }
+}
+
+#[test]
+fn a_disk_that_the_sandbox_shares_needs_space_for_one_copy() {
+    let flags = Flags {
+        fenced: &[],
+        deletes_old: false,
+        without_saving: false,
+    };
+    for (version, free_mb, fits) in [
+        ("3.7.4", 1192, true),
+        ("3.7.4", 1191, false),
+        ("3.8.0", 2127, false),
+        ("3.8.0", 2128, true),
+    ] {
+        let mut run = Run::new(|_| {});
+        run_etcd(&mut run.model, version);
+        run.report_disk(0, free_mb * MB, 0);
+        let mut disk = run.model.seen(SlotName::of(0)).disk_room.unwrap();
+        disk.snapshot_bytes /= 2;
+        let disks = [(SlotName::of(0), disk)];
+        let result = validate_all(&run.model.target, disks, 1000 * MB, flags, true);
+        assert_eq!(result.is_ok(), fits, "{version}, {free_mb} MB: {result:?}");
+    }
+}
+
+/// All members run this version, with the default quota.
+fn run_etcd(model: &mut Model, version: &str) {
+    model.target.program.version = EtcdVersion::parse(version);
+    model.target.tuning.quota_backend_bytes = 2048 * MB;
+    for slot in model.state.edit_slots().values_mut() {
+        *slot.edit_launch_config() = Some(model.target.launch_config(model.target.tls));
+    }
 }
 
 #[test]

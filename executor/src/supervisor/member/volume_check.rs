@@ -100,7 +100,7 @@ impl<R: Reporter> Member<'_, R> {
         }
         self.remove_leftovers();
         if self.spec.restore_from.is_none()
-            || !restoring::fits_on_volume(self.spec, self.data())?
+            || !restoring::fits_on_volume(self.spec, self.version, self.data())?
         {
             return Ok(true);
         }
@@ -195,9 +195,11 @@ impl<R: Reporter> Member<'_, R> {
             database => restore_bytes(database, 1, true),
         };
 
-        let copies = match needed {
-            0 => 1,
-            _ => volume_room::copies_of_snapshot(self.directories)?,
+        let largest_in_place = restoring::largest_in_place(self.spec, self.version);
+        let copies = if self.spec.restored_bytes <= largest_in_place {
+            1
+        } else {
+            volume_room::copies_of_snapshot(self.directories)?
         };
         let is_kept = volume::directories_set_aside(data)?
             .iter()

@@ -213,7 +213,7 @@ impl RestoreChecker {
             .iter()
             .map(|(pod, disk)| (*pod, *disk))
             .filter(|(pod, _)| is_there(*pod));
-        disk_space::validate_all(disks, bytes, flags, is_served)
+        disk_space::validate_all(&published.target, disks, bytes, flags, is_served)
     }
 
     fn source(

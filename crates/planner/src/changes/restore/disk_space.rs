@@ -3,30 +3,25 @@
 use std::time::Duration;
 
 use etcd_launch::SlotName;
-use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
+use etcd_launch::volume_jobs::{self, NEW_WAL_BYTES, restore_bytes};
 
 use super::staging::{self, Verdict};
 use crate::changes::lifecycle::fencing;
 use crate::health::alarms::megabytes;
 use crate::model::observed::DiskRoom;
 use crate::model::state::{Restore, RestoreSource};
+use crate::model::target::Target;
 use crate::turn::draft::Draft;
 
 /// Executors before 1.4.0 report only every 30 s.
 const REPORTED_WITHIN: Duration = Duration::from_secs(70);
 
-/// Checks that a backup of this size can be restored on a pod's disk, with a safety backup.
-///
-/// # Errors
-///
-/// What is missing, and what to do.
-pub fn validate(
-    pod: SlotName,
-    disk: &DiskRoom,
-    bytes: u64,
-    deletes_old: bool,
-) -> Result<(), String> {
-    validate_disk(pod, disk, bytes, deletes_old, false)
+/// The size of the largest backup that the members of a target restore without a second copy, in bytes.
+pub(super) fn largest_in_place(target: &Target) -> u64 {
+    volume_jobs::largest_in_place(
+        target.program.version,
+        target.tuning.quota_backend_bytes,
+    )
 }
 
 /// Checks the disks for the restore of a backup of this size. The dry run and the restore both ask this.
@@ -35,6 +30,7 @@ pub fn validate(
 ///
 /// What is missing, and what to do.
 pub fn validate_all(
+    target: &Target,
     disks: impl IntoIterator<Item = (SlotName, DiskRoom)>,
     bytes: u64,
     flags: Flags<'_>,
@@ -47,7 +43,11 @@ pub fn validate_all(
     disks
         .into_iter()
         .filter(|(pod, _)| !flags.fenced.contains(pod))
-        .try_for_each(|(pod, disk)| {
+        .try_for_each(|(pod, mut disk)| {
+            // The download goes to the volume, and becomes the database.
+            if bytes <= largest_in_place(target) {
+                disk.snapshot_bytes = disk.free_bytes;
+            }
             validate_disk(pod, &disk, bytes, flags.deletes_old, flags.without_saving)
         })
 }
@@ -157,7 +157,14 @@ fn obstacle(
                 deletes_old: restore.deletes_old,
                 without_saving: restore.without_saving,
             };
-            validate_all([(pod, *disk)], *bytes, flags, is_served).err()
+            validate_all(
+                &draft.model.target,
+                [(pod, *disk)],
+                *bytes,
+                flags,
+                is_served,
+            )
+            .err()
         }
         RestoreSource::Reseed(source) | RestoreSource::Rollback(source) => {
             let bytes = draft.model.readings(pod)?.db_size_bytes();

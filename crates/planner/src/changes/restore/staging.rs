@@ -10,7 +10,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::{JobState, Stage, largest_staged};
 use etcd_launch::{Identity, SlotName};
 
-use super::jobs;
+use super::{disk_space, jobs};
 use crate::changes::lifecycle::bootstrap;
 use crate::floor::stopping;
 use crate::health::alarms::megabytes;
@@ -78,6 +78,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         let free = (place.volume_size().0 << 20).saturating_sub(used);
         largest = largest.min(largest_staged(
             room.map_or(free, |it| it.free_bytes.min(free)),
+            disk_space::largest_in_place(target),
         ));
     }
     Ok(largest)
