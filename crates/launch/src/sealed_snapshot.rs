@@ -28,6 +28,11 @@ pub const ARCHIVE_TYPE: &str = "application/gzip";
 /// The response header with a sealed [`StreamKey`].
 pub const STREAM_KEY_HEADER: &str = "snapshot-stream-key";
 
+/// The response header with the result of [`SnapshotRequest::seal_proof`].
+pub const PROOF_HEADER: &str = "snapshot-proof";
+
+const PROOF: &[u8] = b"the snapshot has passed its checksum";
+
 /// Of a public key, and of what tells its owner the key of a message.
 const KEY_BYTES: usize = 32;
 /// What one piece holds.
@@ -140,6 +145,23 @@ impl SnapshotRequest {
         let (EncapsulatedSecret(begin), sealer) = sealer?;
         Ok((begin, Sealing(sealer)))
     }
+
+    /// The value of [`PROOF_HEADER`], by which the scheduler says that the snapshot in this very archive has passed its
+    /// checksum before. The stream ends well only if the archive still has its own checksum, and the encryption and
+    /// gzip's CRC cover the rest of the way, so the executor need not hash the snapshot again.
+    ///
+    /// # Errors
+    ///
+    /// If the request has no good key.
+    pub fn seal_proof(&self) -> Result<String, SealError> {
+        self.seal_header(PROOF)
+    }
+
+    fn seal_header(&self, value: &[u8]) -> Result<String, SealError> {
+        let (mut sealed, mut sealing) = self.answer()?;
+        sealed.extend(sealing.seal(value)?);
+        Ok(hex::encode(sealed))
+    }
 }
 
 /// The secret key of one stream that several executors read.
@@ -171,9 +193,7 @@ impl StreamKey {
     ///
     /// If the request has no good key.
     pub fn seal_for(&self, request: &SnapshotRequest) -> Result<String, SealError> {
-        let (mut sealed, mut sealing) = request.answer()?;
-        sealed.extend(sealing.seal(self.0.secret_bytes())?);
-        Ok(hex::encode(sealed))
+        request.seal_header(self.0.secret_bytes())
     }
 }
 
@@ -319,10 +339,20 @@ impl Opening {
     /// # Errors
     ///
     /// If the key was not sealed for this request.
-    pub fn with_stream_key(mut self, sealed: &[u8]) -> Result<Self, SealError> {
-        let sealed = hex::decode(sealed).map_err(|_| SealError::Damaged)?;
-        let secret = self.open(&sealed)?.into();
+    pub fn with_stream_key(self, sealed: &[u8]) -> Result<Self, SealError> {
+        let secret = self.open_header(sealed)?.into();
         Ok(Opening::new(&self.path, &secret))
+    }
+
+    /// Whether the value of [`PROOF_HEADER`] was sealed for this request. Ask before [`Self::with_stream_key`].
+    #[must_use]
+    pub fn is_proof(&self, sealed: &[u8]) -> bool {
+        self.open_header(sealed).is_ok_and(|value| value == PROOF)
+    }
+
+    fn open_header(&self, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
+        let sealed = hex::decode(sealed).map_err(|_| SealError::Damaged)?;
+        Opening::new(&self.path, &self.secret).open(&sealed)
     }
 
     /// Decrypts as much as there is.
@@ -463,6 +493,21 @@ mod tests {
                 let data = open(opening, &sent, at_once).unwrap();
                 assert!(data == pieces.concat(), "{at_once} bytes at once");
             }
+        }
+    }
+
+    #[test]
+    fn a_proof_holds_only_for_its_request() {
+        let key = SchedulerKey::new().unwrap();
+        let [(url, opening), (_, other)] = [(); 2].map(|()| ask(&key));
+        let request = read(&key, &url).unwrap();
+        let proof = request.seal_proof().unwrap();
+        assert!(opening.is_proof(proof.as_bytes()));
+        assert!(!other.is_proof(proof.as_bytes()));
+
+        let (stream_key, ..) = StreamKey::generate(PATH).unwrap();
+        for forged in ["", "true", &stream_key.seal_for(&request).unwrap()] {
+            assert!(!opening.is_proof(forged.as_bytes()), "{forged}");
         }
     }
 

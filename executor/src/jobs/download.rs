@@ -9,7 +9,7 @@ use anyhow::Context;
 use etcd_admin::SnapshotSum;
 use etcd_backup::unpacking::Unpacker;
 use etcd_launch::sealed_snapshot::{
-    ARCHIVE_TYPE, ExecutorKey, Opening, STREAM_KEY_HEADER, SealError,
+    ARCHIVE_TYPE, ExecutorKey, Opening, PROOF_HEADER, STREAM_KEY_HEADER, SealError,
 };
 use etcd_launch::status_labels::SNAPSHOT_KEY;
 use mesos_v1::v1;
@@ -49,21 +49,27 @@ pub(crate) fn key_label() -> v1::Labels {
     }
 }
 
-/// Downloads a snapshot of etcd. Its checksum is compared while it comes, so nobody has to read the file
-/// again for that.
+/// Downloads a snapshot of etcd. Its checksum is compared while it comes, unless the scheduler has proven it, so nobody
+/// has to read the file again for that.
 pub(crate) async fn download_snapshot(
     url: &str,
     into: &Path,
     progress: impl Fn(u64),
 ) -> Result<(), JobError> {
     let attempt = async || {
-        let mut sum = SnapshotSum::default();
-        download(url, into, |piece| {
-            sum.feed(piece);
-            progress(sum.length());
-        })
-        .await?;
-        sum.finish().map_err(anyhow::Error::msg)
+        let download = Download::begin(url).await?;
+        let mut sum = (!download.is_proven).then(SnapshotSum::default);
+        let mut received = 0;
+        let look_at = |piece: &[u8]| {
+            if let Some(sum) = &mut sum {
+                sum.feed(piece);
+            }
+            received += piece.len() as u64;
+            progress(received);
+        };
+        download.save(into, look_at).await?;
+        sum.map_or(Ok(()), SnapshotSum::finish)
+            .map_err(anyhow::Error::msg)
     };
     let mut result = attempt().await;
     // The scheduler ends the stream of an executor that holds up the others.
@@ -92,73 +98,106 @@ pub(crate) fn client_for(
     }
 }
 
-/// A scheduler with a key in its URL encrypts what it sends, and its archives are unpacked. Errors never have the
-/// URL, which can be secret.
-pub(crate) async fn download(
-    url: &str,
-    into: &Path,
-    mut look_at: impl FnMut(&[u8]),
-) -> anyhow::Result<()> {
-    let client = client_for(url, Some(SILENT_AT_MOST))?;
-    let (url, mut opening) = match Opening::ask_as(url, KEY.as_ref()?)? {
-        Some((url, opening)) => (url, Some(opening)),
-        None => (url.to_owned(), None),
-    };
-    let mut request = client.get(url);
-    if opening.is_some() {
-        request = request.header(ACCEPT, format!("{ARCHIVE_TYPE}, */*"));
-    }
-    let response = request.send().await;
-    let response = response.and_then(reqwest::Response::error_for_status);
-    let mut response = response.map_err(reqwest::Error::without_url)?;
-    if let Some(key) = response.headers().get(STREAM_KEY_HEADER) {
-        opening = opening
-            .map(|opening| opening.with_stream_key(key.as_bytes()))
-            .transpose()?;
-    }
-    let is_archive = response
-        .headers()
-        .get(CONTENT_TYPE)
-        .is_some_and(|media_type| media_type == ARCHIVE_TYPE);
-    let mut unpacker = (is_archive && opening.is_some()).then(Unpacker::for_agents);
-    let file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(into)
-        .await
-        .with_path("create", into)?;
-    let mut file = BufWriter::with_capacity(WRITTEN_AT_ONCE, file);
-    while let Some(piece) = response
-        .chunk()
-        .await
-        .map_err(reqwest::Error::without_url)?
-    {
-        let opened = opening.as_mut().map(|it| it.open(&piece)).transpose()?;
-        let piece = opened.as_deref().unwrap_or(&piece);
-        for part in piece.chunks(UNPACKED_AT_ONCE) {
-            let unpacked = unpacker
-                .as_mut()
-                .map(|unpacker| unpacker.unpack(part))
-                .transpose()?;
-            let part = unpacked.as_deref().unwrap_or(part);
-            look_at(part);
-            file.write_all(part).await.with_path("write", into)?;
+pub(crate) async fn download(url: &str, into: &Path) -> anyhow::Result<()> {
+    Download::begin(url).await?.save(into, |_| {}).await
+}
+
+/// A response whose body is still to come. A scheduler with a key in its URL encrypts what it sends, and its archives are
+/// unpacked. Errors never have the URL, which can be secret.
+struct Download {
+    response: reqwest::Response,
+    opening: Option<Opening>,
+    unpacker: Option<Unpacker>,
+    /// Whether the scheduler vouches for the checksum of the snapshot in its archive.
+    is_proven: bool,
+}
+
+impl Download {
+    async fn begin(url: &str) -> anyhow::Result<Self> {
+        let client = client_for(url, Some(SILENT_AT_MOST))?;
+        let (url, mut opening) = match Opening::ask_as(url, KEY.as_ref()?)? {
+            Some((url, opening)) => (url, Some(opening)),
+            None => (url.to_owned(), None),
+        };
+        let mut request = client.get(url);
+        if opening.is_some() {
+            request = request.header(ACCEPT, format!("{ARCHIVE_TYPE}, */*"));
         }
+        let response = request.send().await;
+        let response = response.and_then(reqwest::Response::error_for_status);
+        let response = response.map_err(reqwest::Error::without_url)?;
+
+        let headers = response.headers();
+        let is_proven = match (&opening, headers.get(PROOF_HEADER)) {
+            (Some(opening), Some(proof)) => opening.is_proof(proof.as_bytes()),
+            _ => false,
+        };
+        if let Some(key) = headers.get(STREAM_KEY_HEADER) {
+            opening = opening
+                .map(|opening| opening.with_stream_key(key.as_bytes()))
+                .transpose()?;
+        }
+        let is_archive = headers
+            .get(CONTENT_TYPE)
+            .is_some_and(|media_type| media_type == ARCHIVE_TYPE);
+        Ok(Download {
+            unpacker: (is_archive && opening.is_some()).then(Unpacker::for_agents),
+            response,
+            opening,
+            is_proven,
+        })
     }
-    opening.map_or(Ok(()), Opening::finish)?;
-    if let Some(mut unpacker) = unpacker {
-        let last = unpacker.finish()?;
-        look_at(&last);
-        file.write_all(&last).await.with_path("write", into)?;
+
+    async fn save(
+        mut self,
+        into: &Path,
+        mut look_at: impl FnMut(&[u8]),
+    ) -> anyhow::Result<()> {
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(into)
+            .await
+            .with_path("create", into)?;
+        let mut file = BufWriter::with_capacity(WRITTEN_AT_ONCE, file);
+        while let Some(piece) = self
+            .response
+            .chunk()
+            .await
+            .map_err(reqwest::Error::without_url)?
+        {
+            let opened = self
+                .opening
+                .as_mut()
+                .map(|it| it.open(&piece))
+                .transpose()?;
+            let piece = opened.as_deref().unwrap_or(&piece);
+            for part in piece.chunks(UNPACKED_AT_ONCE) {
+                let unpacked = self
+                    .unpacker
+                    .as_mut()
+                    .map(|unpacker| unpacker.unpack(part))
+                    .transpose()?;
+                let part = unpacked.as_deref().unwrap_or(part);
+                look_at(part);
+                file.write_all(part).await.with_path("write", into)?;
+            }
+        }
+        self.opening.map_or(Ok(()), Opening::finish)?;
+        if let Some(mut unpacker) = self.unpacker {
+            let last = unpacker.finish()?;
+            look_at(&last);
+            file.write_all(&last).await.with_path("write", into)?;
+        }
+        Ok(file.flush().await.with_path("write", into)?)
     }
-    Ok(file.flush().await.with_path("write", into)?)
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::sealed_snapshot::SchedulerKey;
+    use etcd_launch::sealed_snapshot::{SchedulerKey, SnapshotRequest};
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 
@@ -174,6 +213,7 @@ mod tests {
         key: SchedulerKey,
         missing: usize,
         as_archive: bool,
+        proof: fn(&SnapshotRequest) -> String,
     ) -> Vec<u8> {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut heard = Vec::new();
@@ -198,7 +238,8 @@ mod tests {
         body.extend(sealing.finish().unwrap());
         body.truncate(body.len() - missing);
         let head = format!(
-            "HTTP/1.1 200 OK\r\ncontent-type: {media_type}\r\ncontent-length: {}\r\n\r\n",
+            "HTTP/1.1 200 OK\r\ncontent-type: {media_type}\r\n{}content-length: {}\r\n\r\n",
+            proof(&request),
             body.len()
         );
         stream.write_all(head.as_bytes()).await.unwrap();
@@ -219,8 +260,8 @@ mod tests {
                 format!("http://{}/artifacts/{PATH}", listener.local_addr().unwrap());
             let key = SchedulerKey::new().unwrap();
             let url = key.add_to(&url);
-            let heard = answer(listener, key, missing, as_archive);
-            let (downloaded, heard) = tokio::join!(download(&url, &file, |_| {}), heard);
+            let heard = answer(listener, key, missing, as_archive, |_| String::new());
+            let (downloaded, heard) = tokio::join!(download(&url, &file), heard);
             for secret in [&b"secret"[..], DATA] {
                 assert!(!heard.windows(secret.len()).any(|it| it == secret));
             }
@@ -230,6 +271,34 @@ mod tests {
             } else {
                 assert!(downloaded.unwrap_err().to_string().contains("is truncated"));
             }
+        }
+    }
+
+    /// [`DATA`] has no checksum, so its download succeeds only if that is not compared.
+    #[tokio::test]
+    async fn only_a_sealed_proof_replaces_the_checksum() {
+        type Header = fn(&SnapshotRequest) -> String;
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("etcd_snapshot.db");
+        let sealed: Header =
+            |request| format!("{PROOF_HEADER}: {}\r\n", request.seal_proof().unwrap());
+        let cases: [(Header, usize, bool); 4] = [
+            (sealed, 0, true),
+            (sealed, 20, false),
+            (|_| format!("{PROOF_HEADER}: true\r\n"), 0, false),
+            (|_| String::new(), 0, false),
+        ];
+        for (case, (proof, missing, succeeds)) in cases.into_iter().enumerate() {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let key = SchedulerKey::new().unwrap();
+            let address = listener.local_addr().unwrap();
+            let url = key.add_to(&format!("http://{address}/artifacts/{PATH}"));
+            let (downloaded, _) = tokio::join!(
+                download_snapshot(&url, &file, |_| {}),
+                answer(listener, key, missing, true, proof)
+            );
+            assert_eq!(downloaded.is_ok(), succeeds, "{case}: {downloaded:?}");
         }
     }
 }

@@ -234,7 +234,7 @@ async fn fetch(program: &TrialProgram, directory: &Path) -> Result<(), String> {
         Some(_) => "archive",
         None => "etcd",
     });
-    let downloaded = download(&program.uri, &fetched, |_| {}).await;
+    let downloaded = download(&program.uri, &fetched).await;
     downloaded.map_err(|error| format!("{error:#}"))?;
     std::fs::set_permissions(&fetched, Permissions::from_mode(0o755))
         .map_err(|error| error.to_string())?;

@@ -113,7 +113,7 @@ async fn verify(request: &VerifyBackup, sandbox: &Path) -> Result<DataSeen, JobE
     arguments.extend(of_member.clone());
     let tool = restoring::tool(&programs)?;
     let file = sandbox.join(SNAPSHOT_FILE);
-    let downloaded = download(&request.snapshot_url, &file, |_| {}).await;
+    let downloaded = download(&request.snapshot_url, &file).await;
     downloaded.map_err(JobError::Download)?;
     restoring::run(&tool, &arguments, sandbox).await?;
     if !sandbox.join(DIRECTORY).exists() {

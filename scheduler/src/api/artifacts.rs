@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::requests::artifacts::{FetchArtifact, UploadArtifact};
-use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, STREAM_KEY_HEADER};
+use etcd_launch::sealed_snapshot::{ARCHIVE_TYPE, PROOF_HEADER, STREAM_KEY_HEADER};
 use etcd_planner::model::state::{Membership, RestoreSource, RestoreStage};
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
@@ -89,7 +89,12 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
         (header::CONTENT_TYPE.as_str(), ARCHIVE_TYPE),
         (STREAM_KEY_HEADER, &key),
     ];
-    Some((headers, Body::from_stream(pieces)).into_response())
+    let proof = if state.backups.repository.is_proven(&manifest) {
+        Some([(PROOF_HEADER, request.seal_proof().ok()?)])
+    } else {
+        None
+    };
+    Some((headers, proof, Body::from_stream(pieces)).into_response())
 }
 
 pub(crate) async fn fetch(

@@ -157,7 +157,7 @@ impl FullBackups {
             let stored = async |backup, job: Job| {
                 let manifest = self.copy(&backup, upload, true, manifest, &job).await?;
                 match job
-                    .interruptible(Box::pin(self.repository.check(&manifest, &job)))
+                    .interruptible(Box::pin(self.repository.read_back(&manifest, &job)))
                     .await
                 {
                     Err(damage @ NoBackup::Damaged { .. }) => return Err(damage),

@@ -46,6 +46,28 @@ impl Repository {
             .collect()
     }
 
+    /// Whether the snapshot in the archive with the manifest's checksum has passed its own checksum: in a verification, or
+    /// while this scheduler wrote it.
+    pub(crate) fn is_proven(&self, manifest: &Manifest) -> bool {
+        let is_verified = manifest
+            .verified
+            .as_ref()
+            .is_some_and(|result| result.error.is_none());
+        is_verified
+            || self.state().last_written.as_ref() == Some(&manifest.archive_sha256)
+    }
+
+    /// Checks an archive that has just been written. Its snapshot was hashed on the way in, so the archive's checksum
+    /// proves it.
+    pub(crate) async fn read_back(
+        &self,
+        manifest: &Manifest,
+        job: &Job,
+    ) -> Result<(), NoBackup> {
+        self.state().last_written = Some(manifest.archive_sha256.clone());
+        self.check(manifest, job).await.map(drop)
+    }
+
     /// Compares all checksums of an archive, and marks it if it is damaged.
     pub(crate) async fn check(
         &self,
@@ -53,11 +75,7 @@ impl Repository {
         job: &Job,
     ) -> Result<Option<Contents>, NoBackup> {
         let manifest = &self.fetched_copy(manifest);
-        let is_proven = manifest
-            .verified
-            .as_ref()
-            .is_some_and(|result| result.error.is_none())
-            || self.state().last_written.as_ref() == Some(&manifest.archive_sha256);
+        let is_proven = self.is_proven(manifest);
         let checked = check(&self.store().await?, manifest, is_proven, job).await;
         if let Err(NoBackup::Damaged { why, .. }) = &checked {
             self.note_verified(manifest.clone(), Some(why.clone()))
@@ -228,8 +246,7 @@ async fn unpack(
 
 /// Reads the whole archive, and compares all checksums. Tells what is in it, if that is understood.
 ///
-/// `is_proven` means that the snapshot in the archive with the manifest's checksum has passed its own, which
-/// costs most of the time. Executors compare that one in any case.
+/// The snapshot's own checksum costs most of the time, and is left out if it [is proven](Repository::is_proven).
 async fn check(
     store: &Store,
     manifest: &Manifest,
