@@ -7,19 +7,18 @@ use etcd_launch::{DRAIN_EXPIRES_AFTER, DRAIN_TIME, SlotName};
 
 use crate::health::member_list::SETTLED_AFTER;
 use crate::health::quorum;
+use crate::model::Model;
 use crate::model::effect::Effect;
+use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
+use crate::words::WaitingReason;
 
-/// Drains the member that stops next during the last seconds of settling, once for each task.
-pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
+/// Drains the member that stops next during the last seconds of settling.
+pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {
     let (model, now) = (draft.model, draft.now());
-    let voters = quorum::voters(&draft.state);
-    if voters.len() < 3 || !voters.iter().all(|voter| model.status(*voter).is_serving()) {
-        return;
-    }
-    let answering = voters
-        .iter()
-        .filter_map(|voter| model.seen(*voter).answering_since());
+    let answering = quorum::voters(&draft.state)
+        .into_iter()
+        .filter_map(|voter| model.seen(voter).answering_since());
     let Some(newest) = answering
         .max()
         .filter(|since| now.since(*since) < SETTLED_AFTER)
@@ -31,9 +30,57 @@ pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
     let begin = newest.plus(SETTLED_AFTER.saturating_sub(DRAIN_TIME));
     if now < begin {
         draft.wake_at(begin);
-    } else if model.seen(pod).drained.is_none() {
+    } else {
+        begin_early(draft, pod);
+    }
+}
+
+/// Drains the member that stops next, once for each task, if a majority of the voters stays in the load balancers.
+pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
+    let voters = quorum::voters(&draft.state);
+    let all_serve = voters.iter().all(|voter| draft.status(*voter).is_serving());
+    if all_serve && draft.model.seen(pod).drained.is_none() && leaves_majority(draft, pod)
+    {
         drain(draft, pod);
     }
+}
+
+/// When load balancers have a member again that was drained and has not stopped. `None` if they have it now.
+pub(crate) fn returns_at(model: &Model, pod: SlotName) -> Option<Timestamp> {
+    let returns_at = model
+        .seen(pod)
+        .drained?
+        .plus(DRAIN_EXPIRES_AFTER + DRAIN_TIME);
+    (returns_at > model.clock).then_some(returns_at)
+}
+
+fn leaves_majority(draft: &Draft<'_>, pod: SlotName) -> bool {
+    let voters = quorum::voters(&draft.state);
+    let backends = voters.iter().filter(|&&voter| {
+        voter != pod
+            && draft.status(voter).is_serving()
+            && returns_at(draft.model, voter).is_none()
+    });
+    backends.count() >= quorum::majority(voters.len())
+}
+
+/// Lets a serving member wait while the drain of another one would leave the load balancers without a majority of the
+/// voters. That happens if the next member changes after its early drain. Returns whether the member waits.
+pub(crate) fn wait_for_others(draft: &mut Draft<'_>, pod: SlotName) -> bool {
+    let is_backend =
+        draft.status(pod).is_serving() && returns_at(draft.model, pod).is_none();
+    if !is_backend || leaves_majority(draft, pod) {
+        return false;
+    }
+    for other in quorum::voters(&draft.state) {
+        if let Some(time) = returns_at(draft.model, other) {
+            let why = cause!("waiting until load balancers have {other} again");
+            draft.wait(pod, WaitingReason::WaitingForOthers { why });
+            draft.wake_at(time);
+            return true;
+        }
+    }
+    false
 }
 
 /// Drains a member, unless that is done and has not expired. Returns whether it needs more time.

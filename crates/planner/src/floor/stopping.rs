@@ -106,6 +106,7 @@ pub(crate) fn stop(draft: &mut Draft<'_>, index: SlotName, cause: StopCause) {
         Err(reason) => {
             draft.poll(index, reason);
         }
+        Ok(_) if super::draining::wait_for_others(draft, index) => {}
         Ok(_) if move_leader_away(draft, index) => {}
         Ok(_) if super::draining::is_in_progress(draft, index) => {
             draft.wait(index, WaitingReason::Stopping);

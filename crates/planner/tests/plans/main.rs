@@ -13,6 +13,7 @@ mod counting;
 mod deadlines;
 mod declined_offers;
 mod disk_room;
+mod draining;
 mod emptied_hosts;
 mod failures;
 mod flapping;

@@ -7,7 +7,7 @@
 use etcd_launch::SlotName;
 
 use super::trial::{self, TrialPermit, Tried};
-use super::{apply, failure, moving};
+use super::{Method, apply, failure, method, moving};
 use crate::changes::pause;
 use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, member_list, member_status, quorum};
@@ -75,6 +75,9 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     // Begins the check early, since it takes some seconds in which the other members
     // settle.
     let tried = trial::run_trial(draft, index, plan, launch_config.as_ref());
+    // A member that moves serves until its successor has joined.
+    let stops = plan != PlanName::Update
+        || method(draft.model, draft.slot(index)) != Some(Method::Move);
     if let Tried::Refused(why) = tried {
         match plan {
             PlanName::Update => {
@@ -88,8 +91,8 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         }
     } else if let Some(why) = obstacle(draft, index) {
         draft.wait(index, WaitingReason::WaitingForOthers { why });
-        if matches!(tried, Tried::GoOn(_)) {
-            draining::begin_early(draft, index);
+        if stops {
+            draining::begin_while_settling(draft, index);
         }
     } else if let Tried::GoOn(permit) = tried {
         match procedure.prepare(draft, index) {
@@ -97,6 +100,9 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
             Next::Move => moving::begin(draft, index, permit),
             Next::Wait => {}
         }
+    } else if stops {
+        // Only the trial is left, and no rule makes the drain wait for it.
+        draining::begin_early(draft, index);
     }
 }
 
@@ -172,17 +178,18 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
 }
 
 /// The order of the restarts. Pods without a running etcd are first, since the others may
-/// need them for quorum. Then come unhealthy members, whose restart costs nothing, then
-/// followers, then the leader.
+/// need them for quorum. Then come unhealthy members, whose restart costs nothing, then one
+/// that is drained already, then followers, then the leader.
 fn order(
     model: &Assessment<'_>,
     state: &PersistedState,
     index: SlotName,
-) -> (bool, bool, bool, SlotName) {
+) -> (bool, bool, bool, bool, SlotName) {
     let is_healthy = model.status(index).is_serving();
     let has_etcd = !stopping::runs_no_etcd(model, state, index);
     let leads = quorum::leads(model, state, index);
-    (has_etcd, is_healthy, leads, index)
+    let is_backend = draining::returns_at(model, index).is_none();
+    (has_etcd, is_healthy, is_backend, leads, index)
 }
 
 /// All pods, in the order in which a restart would go through them at this moment.

@@ -1,0 +1,85 @@
+//! The drain before a rolling restart: when it begins, and that load balancers keep a majority of the voters.
+
+use std::time::Duration;
+
+use etcd_planner::Effect;
+use etcd_planner::model::command::Command;
+
+use super::changes::{taken_by_all, untried};
+use super::*;
+
+/// Lets `seconds` pass in which all members answer, and returns the drains and kills of the next pass.
+fn after(seconds: u64, model: &mut Model) -> String {
+    let now = model.clock.plus(Duration::from_secs(seconds));
+    model.clock = now;
+    model.observed.probes_mut().for_each(|probe| probe.at = now);
+    let decision = plan(model, &turn_at(now));
+    let effects = model.absorb(decision, now).into_iter();
+    let acts: Vec<String> = effects
+        .filter_map(|(_, effect)| match effect {
+            Effect::Drain { pod, .. } => Some(format!("drain {pod}")),
+            Effect::Kill { pod: Some(pod), .. } => Some(format!("kill {pod}")),
+            _ => None,
+        })
+        .collect();
+    acts.join(", ")
+}
+
+/// An update whose first member, etcd-1, is drained while its trial runs.
+fn trying(members: u16) -> Model {
+    let mut model = service(Parallel, members);
+    model.target.members = members;
+    let mut model = untried(model, Serial);
+    assert_eq!(after(0, &mut model), "drain etcd-1");
+    model
+}
+
+#[test]
+fn the_first_member_drains_during_its_trial_and_for_the_whole_time() {
+    let mut model = trying(3);
+    taken_by_all(&mut model);
+    assert_eq!(after(2, &mut model), "");
+    assert_eq!(after(1, &mut model), "kill etcd-1");
+}
+
+#[test]
+fn the_only_member_stays_in_the_load_balancers_during_its_trial() {
+    let mut model = service(Parallel, 1);
+    model.target.members = 1;
+    assert_eq!(after(0, &mut untried(model, Serial)), "");
+}
+
+#[test]
+fn the_next_member_drains_once_load_balancers_have_the_last_one_again() {
+    let mut model = untried(service(Parallel, 3), Serial);
+    taken_by_all(&mut model);
+    model.see(SlotName::of(2), |seen| seen.set_answering_since(Some(NOW)));
+    assert_eq!(after(1, &mut model), "");
+    assert_eq!(after(1, &mut model), "drain etcd-1");
+    assert_eq!(after(2, &mut model), "");
+    assert_eq!(after(1, &mut model), "kill etcd-1");
+}
+
+#[test]
+fn a_drained_member_stays_the_next_one_if_it_becomes_the_leader() {
+    let mut model = trying(3);
+    for probe in model.observed.probes_mut() {
+        probe.answer.as_mut().unwrap().leader = Some(member_id(1));
+    }
+    assert_eq!(after(1, &mut model), "");
+    assert_eq!(etcd_planner::restart_order(&model)[0], SlotName::of(1));
+}
+
+#[test]
+fn another_member_stops_only_if_load_balancers_keep_a_majority() {
+    for (members, waits) in [(3, true), (5, false)] {
+        let mut model = trying(members);
+        let pod = SlotName::of(2);
+        model.apply(Command::RestartPod { pod }.by("alice"), NOW);
+        if waits {
+            // The drain expires after 20 s, and load balancers need 3 s more.
+            assert_eq!(after(22, &mut model), "");
+        }
+        assert_eq!(after(1, &mut model), "kill etcd-2", "{members} members");
+    }
+}
