@@ -1,48 +1,57 @@
 //! What the two commands of the README take in a fresh clone of the last commit, and of the previous release.
 //! Crates, Go's modules and Debian's packages stay as the machine has them; all else is fetched and built from scratch.
+//!
+//! The two releases build and test side by side, so that a change of the machine's speed affects both alike.
 
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use etcd_tests::previous_release;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::spent::{Spent, Stopwatch};
-use crate::{Goal, Row};
-
-/// As long as CI may take.
-const LIMIT: Duration = Duration::from_secs(90 * 60);
+use crate::{Goal, Row, process_tree};
 
 /// It needs the ports of `make up`, so no other may run.
 pub(crate) async fn rows() -> Result<Vec<Row>> {
-    let before = FreshClone::new(previous_release::COMMIT)
-        .await?
-        .first_use()
-        .await?;
-    let clone = FreshClone::new("HEAD").await?;
-    let now = clone.first_use().await?;
-    let built = clone.make(&["test"]).await?;
-    let ratio = now.cpu.div_duration_f64(before.cpu);
+    const UP_AND_DOWN: &str = "make up; status=$?; make down CLEAN=1 && exit $status";
+    let previous = FreshClone::new(previous_release::COMMIT).await?;
+    let current = FreshClone::new("HEAD").await?;
+    let side_by_side =
+        async |script| tokio::try_join!(previous.cpu_of(script), current.cpu_of(script));
+    let build = side_by_side("make build").await?;
+    // Both need the same ports.
+    let up = (
+        previous.cpu_of(UP_AND_DOWN).await?,
+        current.cpu_of(UP_AND_DOWN).await?,
+    );
+    let test = side_by_side("make test").await?;
+    let before = (build.0 + up.0 + test.0).as_secs_f64();
+    let now = (build.1 + up.1 + test.1).as_secs_f64();
+
+    let started = Instant::now();
+    let cpu = current.cpu_of("make test").await?.as_secs_f64();
+    let time = started.elapsed();
     Ok(vec![
         Row {
             figure: "`make up` and `make test`".to_owned(),
             measured: format!(
-                "{now}; previous release {before}: {ratio:.2} times the CPU"
+                "{now:.0} s of CPU; previous release {before:.0} s: {:.2} times",
+                now / before
             ),
             goal: Some(Goal {
-                text: "at most 1.05 times",
-                met: ratio <= 1.05,
+                text: "no more than the previous release",
+                met: now <= before,
             }),
         },
         Row {
             figure: "`make test`, built".to_owned(),
-            measured: built.to_string(),
+            measured: format!("{:.0} s, {cpu:.0} s of CPU", time.as_secs_f64()),
             goal: Some(Goal {
                 text: "under 5 minutes",
-                met: built.time < Duration::from_secs(5 * 60),
+                met: time < Duration::from_secs(5 * 60),
             }),
         },
     ])
@@ -67,32 +76,23 @@ impl FreshClone {
         self.0.path().join("project")
     }
 
-    async fn make(&self, words: &[&str]) -> Result<Spent> {
-        let mut make = Command::new("make");
-        make.args(words)
+    async fn cpu_of(&self, script: &str) -> Result<Duration> {
+        let mut command = process_tree::command(script)?;
+        command
             .current_dir(self.project())
             .env_remove("CARGO_TARGET_DIR")
+            .env_remove("CARGO_INCREMENTAL")
             .env_remove("MAKEFLAGS")
             .env("ETCD_LOCAL_CACHE", self.0.path().join("cache"))
             .env("GOCACHE", self.0.path().join("go"));
-        let stopwatch = Stopwatch::start()?;
-        run(&mut make).await?;
-        stopwatch.spent()
-    }
-
-    async fn first_use(&self) -> Result<Spent> {
-        let up = self.make(&["up"]).await;
-        let down = self.make(&["down", "CLEAN=1"]).await;
-        let (up, _) = (up?, down?);
-        Ok(up + self.make(&["test"]).await?)
+        process_tree::cpu_of(&mut command).await
     }
 }
 
 /// What it says goes to standard error, since the figures go to standard output.
 async fn run(command: &mut Command) -> Result<()> {
     let command = command.stdin(Stdio::null()).stdout(std::io::stderr());
-    let ended = tokio::time::timeout(LIMIT, command.kill_on_drop(true).status()).await;
-    let ended = ended.with_context(|| format!("{command:?} takes too long"))??;
-    ensure!(ended.success(), "{command:?} ended with {ended}");
+    let status = command.status().await?;
+    ensure!(status.success(), "{command:?} ended with {status}");
     Ok(())
 }

@@ -30,7 +30,7 @@
 //! | leaks of the scheduler in half an hour of routine work | `soak.rs` |
 //! | speed of the simulation | `simulation.rs` |
 //! | `make up` and `make test` in a fresh clone | `fresh_clone.rs` |
-//! | seconds of CPU | `spent.rs` |
+//! | seconds of CPU | `spent.rs`, `process_tree.rs` |
 
 mod backups;
 mod bare_etcd;
@@ -50,6 +50,7 @@ mod migration;
 mod offers;
 mod package;
 mod pairs;
+mod process_tree;
 mod readers;
 mod recovery;
 mod replacement;
@@ -132,6 +133,11 @@ const DOCUMENTED: [&str; 14] = [
 
 #[tokio::main]
 async fn main() -> Result<()> {
+    if let [_, mode, script] = &std::env::args().collect::<Vec<_>>()[..]
+        && mode == process_tree::MODE
+    {
+        return process_tree::run_as_subreaper(script);
+    }
     // A second call in the same process only says that it was done.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let builds = builds()?;
@@ -184,7 +190,7 @@ async fn sample(group: &str, builds: &[Build]) -> Result<Option<Vec<Measurement>
         "backups" => backups::rows(build).await,
         "fetch" => Box::pin(fetch::rows(build)).await,
         "recovery" => recovery::rows(build, rounds(pairs::LONG)?).await,
-        "restore" => restore::rows(build, rounds(pairs::LONG)?).await,
+        "restore" => restore::rows(build, rounds(pairs::SHORT)?).await,
         "migration" => migration::rows(build).await,
         "continuous" => Box::pin(continuous::rows(build)).await,
         "soak" => Box::pin(soak::rows(build)).await,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::measurement::{Measurement, seconds};
 use crate::median;
 
-/// How many pairs an operation of seconds gets.
+/// How many pairs an operation of seconds gets, and each figure of the README.
 pub(crate) const SHORT: usize = 5;
-/// The same for one of minutes.
+/// How many pairs another operation of minutes gets.
 pub(crate) const LONG: usize = 3;
 
 #[derive(Default)]

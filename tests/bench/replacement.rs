@@ -38,8 +38,7 @@ pub(crate) enum Way {
     InPlace,
 }
 
-const SMALL_ROUNDS: u8 = 5;
-const LARGE_ROUNDS: u8 = 3;
+const ROUNDS: u8 = 5;
 
 /// Without those that are to spare.
 const MEMBERS: u8 = 3;
@@ -73,12 +72,12 @@ pub(crate) async fn rows() -> Result<Vec<Measurement>> {
 
 /// A small database.
 pub(crate) async fn small(way: Way) -> Result<Vec<Measurement>> {
-    let mut service = Service::on_agents(way.hosts(SMALL_ROUNDS)).await?;
+    let mut service = Service::on_agents(way.hosts(ROUNDS)).await?;
     service.start_scheduler(None)?;
     service.wait_until_healthy().await?;
     let mut bare = ByHand::founded(&service, SMALL_QUOTA_MB).await?;
     let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
-    for _ in 0..SMALL_ROUNDS {
+    for _ in 0..ROUNDS {
         by_hand.push(bare.replace_a_follower(way).await?);
         ours.push(replace_by_service(&mut service, way).await?);
         told("small", &ours, &by_hand);
@@ -90,14 +89,14 @@ pub(crate) async fn small(way: Way) -> Result<Vec<Measurement>> {
 /// A database of 1 GB.
 pub(crate) async fn large(way: Way) -> Result<Vec<Measurement>> {
     let host = Host::new().root_disk(LARGE_VOLUME_MB + 2048);
-    let hosts = std::iter::repeat_n(host, usize::from(way.hosts(LARGE_ROUNDS)));
+    let hosts = std::iter::repeat_n(host, usize::from(way.hosts(ROUNDS)));
     let mut service = Service::on(ClusterOptions::of(hosts)).await?;
     let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
     let mut bare = ByHand::founded(&service, LARGE_QUOTA_MB).await?;
     fill(&bare.urls(), Values::Json, LARGE_MB).await?;
     start_large(&mut service, Values::Json).await?;
     wait_until_idle(&service).await?;
-    for _ in 0..LARGE_ROUNDS {
+    for _ in 0..ROUNDS {
         // What the other side has written would be flushed during this run.
         rustix::fs::sync();
         by_hand.push(bare.replace_a_follower(way).await?);

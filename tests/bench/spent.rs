@@ -1,7 +1,6 @@
 //! Seconds, and seconds of CPU. Where other machines share the processors, the latter vary less.
 
 use std::fmt;
-use std::ops::Add;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -36,17 +35,6 @@ impl Stopwatch {
             time: self.started.elapsed(),
             cpu: busy()?.saturating_sub(self.busy),
         })
-    }
-}
-
-impl Add for Spent {
-    type Output = Spent;
-
-    fn add(self, other: Spent) -> Spent {
-        Spent {
-            time: self.time + other.time,
-            cpu: self.cpu + other.cpu,
-        }
     }
 }
 

@@ -1,0 +1,63 @@
+//! The CPU time of one script with all that it starts, while other work runs on the machine.
+//!
+//! The kernel adds the time of a process to that of whoever waits for it. Daemons leave their parent, so this binary
+//! runs once more for each script, as the subreaper that inherits them.
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, wait};
+
+use crate::spent::TICK;
+
+/// The first argument that makes this binary call [`run_as_subreaper`] with the second one.
+pub(crate) const MODE: &str = "--cpu-of";
+
+/// As long as CI may take.
+const LIMIT: Duration = Duration::from_secs(90 * 60);
+
+/// The command for [`cpu_of`]. The script gets its directory and environment.
+pub(crate) fn command(script: &str) -> Result<tokio::process::Command> {
+    let mut command = tokio::process::Command::new(std::env::current_exe()?);
+    command.args([MODE, script]);
+    Ok(command)
+}
+
+pub(crate) async fn cpu_of(command: &mut tokio::process::Command) -> Result<Duration> {
+    let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let output = command.kill_on_drop(true).spawn()?.wait_with_output();
+    let output = tokio::time::timeout(LIMIT, output).await;
+    let output = output.with_context(|| format!("{command:?} takes too long"))??;
+    ensure!(output.status.success(), "{command:?} has failed");
+    Ok(TICK * String::from_utf8(output.stdout)?.trim().parse::<u32>()?)
+}
+
+/// Runs a script, and prints the ticks of all its processes that have ended. The script's output goes to stderr.
+pub(crate) fn run_as_subreaper(script: &str) -> Result<()> {
+    set_child_subreaper(Some(getpid()))?;
+    let mut shell = Command::new("sh");
+    let shell = shell.args(["-c", script]).stdout(std::io::stderr());
+    let shell = Pid::from_child(&shell.spawn()?);
+    let status = loop {
+        if let Some((pid, status)) = wait(WaitOptions::empty())?
+            && pid == shell
+        {
+            break status;
+        }
+    };
+    ensure!(status.exit_status() == Some(0), "`{script}` has failed");
+    while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+
+    // `cutime` and `cstime` are the fields 16 and 17 (proc_pid_stat(5)). The second one is the name, in parentheses.
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    let (_, after_name) = stat.rsplit_once(") ").context("no process status")?;
+    let ticks = after_name
+        .split(' ')
+        .skip(13)
+        .take(2)
+        .map(str::parse::<u32>);
+    println!("{}", ticks.sum::<Result<u32, _>>()?);
+    Ok(())
+}
