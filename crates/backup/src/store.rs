@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetResult, GetResultPayload, ObjectStore, ObjectStoreExt};
@@ -51,9 +51,10 @@ const ENCRYPTED: &str = ".age";
 pub(crate) const MANIFEST: &str = "manifest.json";
 const ID_FORMAT: &str = "%Y%m%d-%H%M%S";
 
-/// A file is read in pieces of so many bytes. Each costs a switch to another thread, and what is
-/// unpacked of it can be a thousand times as large.
+/// A file is passed on in pieces of so many bytes. What is unpacked of one can be a thousand times as large.
 const PIECE_BYTES: usize = 64 << 10;
+/// Each read of a file goes to another thread and back, which costs more than to hash one piece.
+const READ_BYTES: usize = 8 * PIECE_BYTES;
 /// Files that are deleted at once.
 const DELETED_AT_ONCE: usize = 8;
 
@@ -492,8 +493,14 @@ fn pieces(
         GetResultPayload::File(mut file, _) => {
             file.seek(SeekFrom::Start(found.range.start))?;
             let file = tokio::fs::File::from_std(file);
-            let pieces = ReaderStream::with_capacity(file, PIECE_BYTES);
-            pieces.map_err(Into::into).boxed()
+            let in_pieces = |read: Bytes| {
+                let starts = (0..read.len()).step_by(PIECE_BYTES);
+                stream::iter(starts.map(move |start| {
+                    Ok(read.slice(start..read.len().min(start + PIECE_BYTES)))
+                }))
+            };
+            let reads = ReaderStream::with_capacity(file, READ_BYTES);
+            reads.map_ok(in_pieces).try_flatten().boxed()
         }
         GetResultPayload::Stream(pieces) => {
             pieces.map_err(move |why| not_read(&place, why)).boxed()
