@@ -164,9 +164,9 @@ impl RestoreChecker {
         published.state.restore()?.unchecked.as_ref()?;
 
         job.wait_for(self.repository.look()).await.ok()?;
-        let resolved = self.snapshots.resolve(id).await.ok()?;
+        let resolved = self.snapshots.resolve_listed(id).await.ok()?;
         let has_users = resolved.point.base.auth.is_none_or(|auth| auth.is_enabled);
-        let manifest = self.snapshots.find(id, job).await.ok()?;
+        let manifest = self.snapshots.find_listed(id, job).await.ok()?;
         let at_most = Contents {
             live_bytes: manifest.database_bytes,
             has_users,
@@ -431,11 +431,12 @@ impl RestoreChecker {
         let mut attempts = 0..self.repository.catalog().listing().backups.len();
         loop {
             let read = async {
-                let manifest = self.snapshots.find(id, job).await?;
+                job.wait_for(self.repository.fetch_first(id)).await;
+                let manifest = self.snapshots.find_listed(id, job).await?;
                 announce(&manifest);
                 Ok(Intact {
                     contents: self.repository.check(&manifest, job).await?,
-                    skipped: self.snapshots.resolve(id).await?.skipped,
+                    skipped: self.snapshots.resolve_listed(id).await?.skipped,
                     manifest,
                 })
             };

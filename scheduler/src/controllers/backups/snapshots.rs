@@ -95,9 +95,19 @@ impl Snapshots {
         job: &Job,
     ) -> Result<Manifest, NoBackup> {
         job.wait_for(self.repository.fetch_first(id)).await;
+        self.list_for(id).await?;
+        self.find_listed(id, job).await
+    }
+
+    /// [`Self::find`] for a caller that has just listed the store.
+    pub(crate) async fn find_listed(
+        self: &Arc<Self>,
+        id: &str,
+        job: &Job,
+    ) -> Result<Manifest, NoBackup> {
         let mut attempts = 1..ATTEMPTS;
         loop {
-            let resolved = self.resolve(id).await?;
+            let resolved = self.resolve_listed(id).await?;
             let has_alternatives = backup_id::is_moment(&resolved.manifest.id);
             match Box::pin(self.derive(resolved, job.clone())).await {
                 Err(NoBackup::DamagedSegment { .. } | NoBackup::Damaged { .. })

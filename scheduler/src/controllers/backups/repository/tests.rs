@@ -171,3 +171,30 @@ async fn manifests_are_read_once() {
     assert_eq!(looks_at(&first).await, 3 * 2);
     assert_eq!(looks_at(&backups(state.path(), published)).await, 3 * 2);
 }
+
+/// A listing takes most of the time if the store has thousands of backups.
+#[tokio::test]
+async fn the_check_of_a_restore_lists_the_store_once() {
+    let state = tempfile::tempdir().unwrap();
+    let backups = backups(state.path(), samples::published(&samples::healthy_model()));
+    let mut snapshot = etcd_admin::pages::sample::database(9, 0, false);
+    snapshot.extend(<sha2::Sha256 as sha2::Digest>::digest(&snapshot));
+    let store = backups.repository.store().await.unwrap();
+    let (cluster_id, begun_at_ms) = (backups.context.cluster_id(), samples::NOW.0);
+    let length = snapshot.len() as u64;
+    let mut writing = store.begin(&cluster_id, begun_at_ms, length).unwrap();
+    writing.put(&snapshot).await.unwrap();
+    let manifest = Manifest {
+        id: etcd_backup::store::id(begun_at_ms),
+        cluster_id,
+        begun_at_ms,
+        ..Manifest::default()
+    };
+    writing.finish(manifest).await.unwrap();
+    backups.repository.ensure_listed().await.unwrap();
+
+    let before = backups.repository.manifests.heard();
+    backups.restore.check_stored("latest", None).await.unwrap();
+    // The backup has two files.
+    assert_eq!(backups.repository.manifests.heard() - before, 2);
+}

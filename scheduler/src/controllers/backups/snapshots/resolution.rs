@@ -28,6 +28,20 @@ pub(crate) struct Resolved {
 impl Snapshots {
     /// Builds nothing.
     pub(crate) async fn resolve(&self, id: &str) -> Result<Resolved, NoBackup> {
+        self.list_for(id).await?;
+        self.resolve_listed(id).await
+    }
+
+    /// Lists the store if the ID names no backup, as `latest` does.
+    pub(super) async fn list_for(&self, id: &str) -> Result<(), NoBackup> {
+        match catalog::Target::parse(id) {
+            Some(target) if target.backup.is_none() => self.repository.listed().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// [`Self::resolve`] for a caller that has just listed the store.
+    pub(crate) async fn resolve_listed(&self, id: &str) -> Result<Resolved, NoBackup> {
         let target =
             catalog::Target::parse(id).ok_or_else(|| NoBackup::Unknown(id.to_owned()))?;
         let mut attempts = 1..super::ATTEMPTS;
@@ -101,7 +115,7 @@ impl Snapshots {
     ) -> Result<Latest, NoBackup> {
         let named = match &target.backup {
             Some(id) => Some(self.repository.find_full(store, id).await?),
-            None => self.repository.listed().await.map(|()| None)?,
+            None => None,
         };
         if let (Some(named), None) = (&named, target.point) {
             return Ok(Latest {
