@@ -36,6 +36,12 @@ pub(super) fn failed(error: JobError) -> JobState {
     JobState::Failed(error.fault().annotate(error))
 }
 
+/// The bytes that a job may still allocate before it is dropped. `None` without a memory limit.
+pub(super) fn free_memory() -> Option<u64> {
+    let allowed = ContainerLimits::read().memory? / 100 * MEMORY_PERCENT;
+    Some(allowed.saturating_sub(memory_in_use()?))
+}
+
 async fn memory_is_short() -> String {
     let Some(limit) = ContainerLimits::read().memory else {
         return std::future::pending().await;

@@ -114,10 +114,13 @@ pub(crate) async fn restore_download(
     let (path, file) = (&download.0, files::open_for_update(&download.0)?);
     let is_tested = version.is_some_and(EtcdVersion::restores_in_place)
         && in_place::is_supported(&file);
-    if !is_tested {
+    let length = files::metadata(path)?.len();
+    // The download has taken its space already.
+    let free = volume::free_space(data, spec.history.volume_bytes, 1)? + length;
+    let fits_twice = length <= largest_staged(free, 0);
+    if !is_tested || fits_twice && !can_check(path, headroom::free_memory()).await? {
         return restore_copy(spec, version, directories, download).await;
     }
-    let length = files::metadata(path)?.len();
     file.set_len(length.saturating_sub(SUM_LENGTH as u64))
         .with_path("remove the checksum from", path)?;
 
@@ -126,20 +129,29 @@ pub(crate) async fn restore_download(
     let database = data.join(UNFINISHED).join(volume::DATABASE);
     skeleton.merge(&database).await?;
 
-    let status = [
-        "snapshot".into(),
-        "status".into(),
-        path.display().to_string(),
-    ];
-    run(
-        &tool(&sandbox.join(&spec.etcd.directory))?,
-        &status,
-        sandbox,
-    )
-    .await?;
+    let status = ["snapshot", "status", &path.to_string_lossy()].map(str::to_owned);
+    let tool = tool(&sandbox.join(&spec.etcd.directory))?;
+    run(&tool, &status, sandbox).await?;
     files::rename(path, &database)?;
     files::sync_directory(&database.with_file_name(""))?;
     defragment_if_full(spec, directories).await
+}
+
+/// Whether `etcdutl snapshot status` has enough memory for a database, beside a member that serves.
+///
+/// From 3.6 on it keeps every key in a map, whereas a copy needs no memory for the keys. A check that is cancelled would
+/// leave the whole restore until after the stop.
+async fn can_check(database: &Path, free_memory: Option<u64>) -> io::Result<bool> {
+    /// etcdutl 3.7.4 takes 172 MB for a million keys of 48 bytes.
+    const BYTES_PER_KEY: u64 = 200;
+    let Some(free_memory) = free_memory else {
+        return Ok(true);
+    };
+    let file = files::open(database)?;
+    let revisions = spawn_blocking(move || in_place::count_revisions(&file))
+        .await?
+        .with_path("count the keys of", database)?;
+    Ok(revisions * BYTES_PER_KEY <= free_memory)
 }
 
 /// Lets `etcdutl` copy a snapshot into the member's data directory in [`UNFINISHED`].
@@ -379,5 +391,25 @@ pub(crate) async fn run(
     match process.status {
         Some(status) if status.success() => Ok(()),
         _ => Err(JobError::Exited("etcdutl", exit, process.cause.into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_admin::pages::sample::{Buckets, PAGE, write_buckets};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn many_keys_are_checked_only_with_enough_memory() {
+        let keys = (0..50_000_u32).map(|key| (key.to_be_bytes().to_vec(), Vec::new()));
+        let buckets = Buckets::from([("key".to_owned(), keys.collect())]);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        write_buckets(file.reopen().unwrap(), &buckets, PAGE).unwrap();
+        for (free_memory, fits) in
+            [(None, true), (Some(12 << 20), true), (Some(8 << 20), false)]
+        {
+            assert_eq!(can_check(file.path(), free_memory).await.unwrap(), fits);
+        }
     }
 }

@@ -72,6 +72,30 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// The number of a bucket's entries. Of its leaves, only the headers are read.
+    pub(crate) fn count(&self, header: &[u8]) -> io::Result<u64> {
+        match u64_at(header, 0).ok_or_else(damaged)? {
+            0 => Ok(self.collect(header)?.len() as u64),
+            root => self.count_below(root, 0),
+        }
+    }
+
+    fn count_below(&self, number: u64, depth: u8) -> io::Result<u64> {
+        let offset = number.checked_mul(self.meta.page_size as u64);
+        let mut header = [0; HEADER];
+        self.file
+            .read_exact_at(&mut header, offset.ok_or_else(damaged)?)?;
+        if u16_at(&header, 8) == Some(LEAF) {
+            return Ok(elements(&header).count() as u64);
+        }
+        let (branch, mut count) = (self.page(number)?, 0);
+        for at in elements(&branch) {
+            let child = u64_at(&branch, at + 8).filter(|_| depth < DEPTH_LIMIT);
+            count += self.count_below(child.ok_or_else(damaged)?, depth + 1)?;
+        }
+        Ok(count)
+    }
+
     /// The entries on the way to a bucket's last key, as [`Writer`] has them before it ends that bucket.
     pub(crate) fn right_edge(&self, header: &[u8]) -> io::Result<Vec<Vec<Entry>>> {
         let (mut header, mut levels) = (header.to_vec(), Vec::new());

@@ -31,6 +31,22 @@ fn open_supported(database: &File) -> io::Result<Reader<'_>> {
     Ok(reader)
 }
 
+/// The number of stored revisions, which is at least that of the keys.
+///
+/// # Errors
+///
+/// If the file cannot be read, or the database is damaged.
+pub fn count_revisions(database: &File) -> io::Result<u64> {
+    let reader = Reader::open(database)?;
+    reader.count(&keys_header(&reader)?)
+}
+
+fn keys_header(database: &Reader<'_>) -> io::Result<Vec<u8>> {
+    let mut buckets = database.buckets()?.into_iter();
+    let (_, header) = buckets.find(|(name, _)| name == KEYS).ok_or_else(damaged)?;
+    Ok(header)
+}
+
 /// Copies all buckets, and of the keys only the newest revision.
 ///
 /// # Errors
@@ -57,11 +73,7 @@ pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
 /// As [`write_skeleton`].
 pub fn merge_skeleton(database: &File, skeleton: &File) -> io::Result<()> {
     let (original, skeleton) = (open_supported(database)?, Reader::open(skeleton)?);
-    let (_, keys) = original
-        .buckets()?
-        .into_iter()
-        .find(|(name, _)| name == KEYS)
-        .ok_or_else(damaged)?;
+    let keys = keys_header(&original)?;
     let mut writer = Writer::append(&original)?;
     for (name, header) in skeleton.buckets()? {
         let mut newest = Vec::new();
@@ -121,6 +133,7 @@ mod tests {
         const BUMPED: u64 = 1 << 30;
         for count in (0..40).chain(2_030..2_080) {
             let (original, newest) = (database(0..count, b"old"), count.checked_sub(1));
+            assert_eq!(count_revisions(&original).unwrap(), count);
             let skeleton = tempfile::tempfile().unwrap();
             write_skeleton(&original, skeleton.try_clone().unwrap()).unwrap();
             assert!(
