@@ -50,6 +50,19 @@ fn the_only_member_stays_in_the_load_balancers_during_its_trial() {
 }
 
 #[test]
+fn no_member_drains_while_it_could_get_no_certificates() {
+    let mut model = service(Parallel, 3);
+    model.target.tls = etcd_launch::TlsStage::On;
+    for slot in model.state.edit_slots().values_mut() {
+        *slot.edit_launch_config() = Some(model.target.launch_config(model.target.tls));
+    }
+    let mut model = untried(model, Serial);
+    assert_eq!(after(0, &mut model.clone()), "drain etcd-1");
+    model.observed.cannot_sign = Some("the CA does not respond".into());
+    assert_eq!(after(0, &mut model), "");
+}
+
+#[test]
 fn the_next_member_drains_once_load_balancers_have_the_last_one_again() {
     let mut model = untried(service(Parallel, 3), Serial);
     taken_by_all(&mut model);

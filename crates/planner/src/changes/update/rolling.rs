@@ -76,8 +76,9 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     // settle.
     let tried = trial::run_trial(draft, index, plan, launch_config.as_ref());
     // A member that moves serves until its successor has joined.
-    let stops = plan != PlanName::Update
-        || method(draft.model, draft.slot(index)) != Some(Method::Move);
+    let moves = plan == PlanName::Update
+        && method(draft.model, draft.slot(index)) == Some(Method::Move);
+    let stops_soon = !moves && tried != Tried::LacksCertificates;
     if let Tried::Refused(why) = tried {
         match plan {
             PlanName::Update => {
@@ -91,7 +92,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         }
     } else if let Some(why) = obstacle(draft, index) {
         draft.wait(index, WaitingReason::WaitingForOthers { why });
-        if stops {
+        if stops_soon {
             draining::begin_while_settling(draft, index);
         }
     } else if let Tried::GoOn(permit) = tried {
@@ -100,7 +101,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
             Next::Move => moving::begin(draft, index, permit),
             Next::Wait => {}
         }
-    } else if stops {
+    } else if stops_soon {
         // Only the trial is left, and no rule makes the drain wait for it.
         draining::begin_early(draft, index);
     }

@@ -49,6 +49,8 @@ pub(crate) enum Tried {
     GoOn(TrialPermit),
     /// The agent has not answered yet.
     Waits,
+    /// The member could not get certificates, so no agent is asked.
+    LacksCertificates,
     /// etcd ended with an error during the check.
     Refused(String),
 }
@@ -72,7 +74,7 @@ pub(crate) fn run_trial(
     if let Some(why) = cannot_sign.filter(|_| needs_some).cloned() {
         // The member could not start again.
         draft.wait(index, WaitingReason::NoCertificates { why });
-        return Tried::Waits;
+        return Tried::LacksCertificates;
     }
     let Some(request) = request(draft, index, plan, launch_config) else {
         return Tried::GoOn(TrialPermit(()));
