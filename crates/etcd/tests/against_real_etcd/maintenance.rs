@@ -126,11 +126,14 @@ async fn an_alarm_is_taken_back_by_member_and_kind() {
     let before = client.status().await.unwrap();
     let newest = client.linearizable_read().await.unwrap();
     client.compact_and_clear(newest, LIMIT).await.unwrap();
-    // etcd counts pages as free one commit later. A full database still takes a deletion.
-    kv.delete("key", None).await.unwrap();
-    let cleared = async || match client.status().await.unwrap() {
-        status if status.db_size_in_use < before.db_size_in_use / 2 => Ok(status),
-        _ => Err(EtcdError::LearnerNotReady),
+    // etcd counts pages as free only in a commit that begins after its older readers have ended. A full database
+    // still takes a deletion, which causes such a commit.
+    let cleared = async || {
+        kv.clone().delete("key", None).await.unwrap();
+        match client.status().await.unwrap() {
+            status if status.db_size_in_use < before.db_size_in_use / 2 => Ok(status),
+            _ => Err(EtcdError::LearnerNotReady),
+        }
     };
     let cleared = retry_while(cleared, |_| true).await.unwrap();
     assert!(
