@@ -100,6 +100,10 @@ fn enable_tls(machine: &Machine, shell: &Shell) {
     let (before, after) = block_below("Try TLS on the local cluster", TLS_PAGE)
         .split_once("make up && ")
         .unwrap();
+    for command in [before, after.lines().nth(1).unwrap()] {
+        let command = command.split('#').next().unwrap().trim();
+        assert!(README.contains(command), "the README lacks {command}");
+    }
     shell.run(before);
     machine.up(&[]).unwrap();
     shell.run(after);
@@ -116,6 +120,10 @@ fn enable_tls(machine: &Machine, shell: &Shell) {
 
 fn back_up_with_curl(shell: &Shell) {
     shell.run("etcdctl put /curl saved");
+    shell.run_from_readme(
+        r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" -o etcd.db $DCOS_URL/service/etcd/v1/snapshot"#,
+    );
+    shell.run("dcos-etcd backup get etcd.db /curl | grep saved && rm etcd.db");
     let requests = block_below("Try curl on the local cluster", BACKUP_PAGE);
     let started: Backup = serde_json::from_str(&shell.run(requests)).unwrap();
     assert!(
