@@ -62,6 +62,8 @@ pub struct Contents {
 struct Meta {
     page_size: usize,
     root: u64,
+    /// The page with the list of free pages, which etcd stores only on other systems than Linux.
+    freelist: u64,
     /// The number of pages that were ever in use.
     pages: u64,
     transaction: u64,
@@ -198,6 +200,7 @@ impl Meta {
         is_possible.then_some(Meta {
             page_size,
             root: u64_at(page, 32)?,
+            freelist: u64_at(page, 48)?,
             pages: u64_at(page, 56)?,
             transaction: u64_at(page, 64)?,
         })

@@ -50,6 +50,10 @@ impl<'a> Reader<'a> {
         self.meta.page_size
     }
 
+    pub(crate) fn has_freelist(&self) -> bool {
+        self.meta.freelist != NO_FREELIST
+    }
+
     /// Names and headers of all buckets. etcd nests none.
     pub(crate) fn buckets(&self) -> io::Result<Vec<Entry>> {
         self.collect(&self.meta.root.to_le_bytes())

@@ -14,10 +14,11 @@ const KEYS: &[u8] = b"key";
 /// the merge is tested with each.
 pub const PAGE_SIZES: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
 
-/// Whether a file begins like a database with one of the [`PAGE_SIZES`].
+/// Whether a file begins like the database of an etcd on Linux: with one of the [`PAGE_SIZES`], and without a stored
+/// freelist. The merge would drop that list, and so hide a damage that etcd refuses.
 #[must_use]
 pub fn is_supported(database: &File) -> bool {
-    open_supported(database).is_ok()
+    open_supported(database).is_ok_and(|reader| !reader.has_freelist())
 }
 
 fn open_supported(database: &File) -> io::Result<Reader<'_>> {
