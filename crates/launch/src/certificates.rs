@@ -45,6 +45,8 @@ pub enum SchedulerMessage {
     RenewCertificates,
     /// The member is about to be removed from the cluster, so its task has to become unhealthy.
     Drain,
+    /// The drained member stays after all, so its task becomes healthy with its next check.
+    EndDrain,
     /// The jobs to do on the volume.
     Volume(Box<crate::volume_jobs::VolumeRequest>),
     /// The executor has to send its health report now. Those before 1.4.0 ignore this.

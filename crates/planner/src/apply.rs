@@ -336,6 +336,7 @@ impl Model {
             | Effect::Reconcile { .. }
             | Effect::RunTrial { .. }
             | Effect::Drain { .. }
+            | Effect::EndDrain { .. }
             | Effect::RenewCertificates { .. }
             | Effect::AskVolume { .. }
             | Effect::ReconcileAll => {}
@@ -421,6 +422,7 @@ impl Model {
                 self.observed.leader_moved_at = Some(now);
             }
             Effect::Drain { pod, .. } => self.see(*pod, |seen| seen.drained = Some(now)),
+            Effect::EndDrain { pod, .. } => self.see(*pod, |seen| seen.drained = None),
             Effect::RunTrial { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
             }

@@ -11,7 +11,7 @@ use crate::changes::{
     verification,
 };
 use crate::commands::{finished, operations};
-use crate::floor::stopping;
+use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, history, newer_members};
 use crate::members::{
     by_hand, ended_launches, joining, launching, own_places, reconciling,
@@ -137,6 +137,7 @@ fn recover_cluster(draft: &mut Draft<'_>) {
 /// Before new work, which the guard admits only when no stop or membership change is in progress.
 fn continue_started_work(draft: &mut Draft<'_>) {
     stopping::finish_stops(draft);
+    draining::end_if_needed(draft);
     joining::change_one_member(draft, replacement::due_removals(draft));
     replacement::observe_membership(draft);
     by_hand::stop_former_members(draft);

@@ -331,6 +331,7 @@ impl Listener<'_> {
         if let Ok(message) = serde_json::from_slice::<SchedulerMessage>(data) {
             match message {
                 SchedulerMessage::Drain => drop(self.reporter.drain()),
+                SchedulerMessage::EndDrain => self.reporter.end_drain(),
                 // Both also bring a report of the free disk space.
                 SchedulerMessage::ReportHealth => {
                     self.reporter.links.send_modify(|_| {});

@@ -210,6 +210,14 @@ pub(crate) fn mesos_call(
             let data = serde_json::to_vec(&SchedulerMessage::Drain)?;
             Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
         }
+        Effect::EndDrain {
+            agent_id,
+            executor_id,
+            ..
+        } => {
+            let data = serde_json::to_vec(&SchedulerMessage::EndDrain)?;
+            Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
+        }
         Effect::RenewCertificates {
             agent_id,
             executor_id,

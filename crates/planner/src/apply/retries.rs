@@ -52,6 +52,7 @@ fn call_of(effect: &Effect) -> Option<Call> {
         | Effect::ReconcileAll
         | Effect::RunTrial { .. }
         | Effect::Drain { .. }
+        | Effect::EndDrain { .. }
         | Effect::RenewCertificates { .. }
         | Effect::AskVolume { .. } => return None,
     })

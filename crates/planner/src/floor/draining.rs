@@ -83,6 +83,28 @@ pub(crate) fn wait_for_others(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     false
 }
 
+/// Ends the drain of a member that load balancers need for a majority, because another voter has failed since. The
+/// quorum guard does not let it stop then.
+pub(crate) fn end_if_needed(draft: &mut Draft<'_>) {
+    let voters = quorum::voters(&draft.state);
+    if voters.iter().all(|voter| draft.status(*voter).is_serving()) {
+        return;
+    }
+    for pod in voters {
+        let is_needed = returns_at(draft.model, pod).is_some()
+            && draft.status(pod).is_serving()
+            && !draft.slot(pod).is_told_to_stop()
+            && !leaves_majority(draft, pod);
+        if is_needed && let Some(launch) = draft.model.running(pod) {
+            draft.effects.push(Effect::EndDrain {
+                pod,
+                agent_id: launch.agent_id.clone(),
+                executor_id: launch.executor_id.clone(),
+            });
+        }
+    }
+}
+
 /// Drains a member, unless that is done and has not expired. Returns whether it needs more time.
 pub(crate) fn drain(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let drained = draft.model.seen(pod).drained;

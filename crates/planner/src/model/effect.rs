@@ -140,6 +140,15 @@ pub enum Effect {
         /// The pod's executor.
         executor_id: ExecutorId,
     },
+    /// Tell an executor to put its drained member back into load balancers.
+    EndDrain {
+        /// The pod.
+        pod: SlotName,
+        /// The pod's agent.
+        agent_id: AgentId,
+        /// The pod's executor.
+        executor_id: ExecutorId,
+    },
     /// Clear an alarm.
     Disarm {
         /// The alarm.
@@ -356,6 +365,7 @@ impl Effect {
             | Effect::Reconcile { .. }
             | Effect::RunTrial { .. }
             | Effect::Drain { .. }
+            | Effect::EndDrain { .. }
             | Effect::RenewCertificates { .. }
             | Effect::AskVolume { .. }
             | Effect::ReconcileAll => false,
@@ -425,6 +435,7 @@ impl Effect {
             Effect::Disarm { .. } => EffectKind::Disarm,
             Effect::RunTrial { .. } => EffectKind::RunTrial,
             Effect::Drain { .. } => EffectKind::Drain,
+            Effect::EndDrain { .. } => EffectKind::EndDrain,
             Effect::Defragment { .. } => EffectKind::Defragment,
             Effect::Compact { .. } => EffectKind::Compact,
             Effect::TakeSnapshot { .. } => EffectKind::TakeSnapshot,
@@ -487,6 +498,8 @@ named! {
         RunTrial = "try-recipe",
         /// A member leaves load balancers before its stop.
         Drain = "drain",
+        /// A drained member returns to load balancers.
+        EndDrain = "end-drain",
         /// A database is defragmented.
         Defragment = "defragment",
         /// Old revisions are compacted.
@@ -560,6 +573,7 @@ impl fmt::Display for Effect {
                 write!(f, "renew the certificates of {pod}")
             }
             Effect::Drain { pod, .. } => write!(f, "drain {pod}"),
+            Effect::EndDrain { pod, .. } => write!(f, "end the drain of {pod}"),
             Effect::AskVolume { pod, .. } => write!(f, "send the volume jobs of {pod}"),
             Effect::Disarm { alarm } => {
                 let (kind, member_id) = (alarm.kind.as_str(), alarm.member_id);

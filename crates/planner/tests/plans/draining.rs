@@ -18,6 +18,7 @@ fn after(seconds: u64, model: &mut Model) -> String {
     let acts: Vec<String> = effects
         .filter_map(|(_, effect)| match effect {
             Effect::Drain { pod, .. } => Some(format!("drain {pod}")),
+            Effect::EndDrain { pod, .. } => Some(format!("end the drain of {pod}")),
             Effect::Kill { pod: Some(pod), .. } => Some(format!("kill {pod}")),
             _ => None,
         })
@@ -94,5 +95,15 @@ fn another_member_stops_only_if_load_balancers_keep_a_majority() {
             assert_eq!(after(22, &mut model), "");
         }
         assert_eq!(after(1, &mut model), "kill etcd-2", "{members} members");
+    }
+}
+
+#[test]
+fn a_drained_member_returns_if_load_balancers_need_it_after_a_failure() {
+    for (members, expected) in [(3, "end the drain of etcd-1"), (5, "")] {
+        let mut model = trying(members);
+        fail(&mut model, 2);
+        assert_eq!(after(1, &mut model), expected, "{members} members");
+        assert_eq!(after(1, &mut model), "", "{members} members");
     }
 }

@@ -47,6 +47,11 @@ pub(super) fn arguments(effect: &Effect) -> Value {
             executor_id,
             ..
         }
+        | Effect::EndDrain {
+            agent_id,
+            executor_id,
+            ..
+        }
         | Effect::Drain {
             agent_id,
             executor_id,

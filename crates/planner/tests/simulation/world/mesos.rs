@@ -410,7 +410,9 @@ impl World {
                 }
                 Ok(())
             }
-            Effect::Drain { .. } | Effect::SwitchAuthentication { .. } => Ok(()),
+            Effect::Drain { .. }
+            | Effect::EndDrain { .. }
+            | Effect::SwitchAuthentication { .. } => Ok(()),
             Effect::RunTrial {
                 agent_id,
                 id,
