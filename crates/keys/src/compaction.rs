@@ -107,7 +107,9 @@ impl SafeRevisionSearch {
     ///
     /// If a page in use was not read, or no revision is safe.
     pub fn finish(self) -> Result<i64, CompactionError> {
-        self.pages.finish().map_err(CompactionError::Unreadable)?;
+        self.pages
+            .finish()
+            .map_err(|why| CompactionError::Unreadable(why.to_string()))?;
         let wanted = *self.candidates.end();
         let is_safe = |candidate: &i64| {
             !self

@@ -406,10 +406,8 @@ impl Pages {
     /// # Errors
     ///
     /// If it is no database, or pages are missing.
-    pub fn finish(self) -> Result<Contents, String> {
-        self.tree()
-            .map(|tree| tree.contents)
-            .map_err(|why| why.to_string())
+    pub fn finish(self) -> Result<Contents, KeysError> {
+        self.tree().map(|tree| tree.contents)
     }
 
     pub(crate) fn tree(mut self) -> Result<Tree, KeysError> {
@@ -479,7 +477,7 @@ mod tests {
                     cluster_version: Some("3.5.0".to_owned()),
                     ..Contents::default()
                 };
-                assert_eq!(pages.finish(), Ok(expected), "{size}");
+                assert_eq!(pages.finish().unwrap(), expected, "{size}");
             }
         }
     }
@@ -493,7 +491,9 @@ mod tests {
         let judge = |data: &[u8]| {
             let mut pages = Pages::default();
             pages.feed(data);
-            pages.finish().map_err(|why| why.contains("missing"))
+            pages
+                .finish()
+                .map_err(|why| why.to_string().contains("missing"))
         };
         assert_eq!(judge(&whole[..6 * PAGE]), Err(true));
         assert_eq!(judge(&whole[..2 * PAGE]), Err(true));

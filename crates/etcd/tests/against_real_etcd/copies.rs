@@ -20,7 +20,7 @@ pub(crate) async fn copied(cluster: &TestCluster) -> Vec<u8> {
 fn looked_into(copy: &[u8]) -> Result<Contents, String> {
     let mut pages = Pages::default();
     copy.chunks(3000).for_each(|piece| pages.feed(piece));
-    pages.finish()
+    pages.finish().map_err(|why| why.to_string())
 }
 
 #[tokio::test]

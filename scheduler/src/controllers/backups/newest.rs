@@ -251,7 +251,7 @@ impl NewestFinder {
             index = batch.raft_index.max(index);
         }
         let contents = self.repository.check(&point.base, job).await?;
-        Ok(contents.map(|contents| LogPosition {
+        Ok(contents.ok().map(|contents| LogPosition {
             term: contents.applied_term.max(term),
             index: contents.applied_index.max(index),
         }))

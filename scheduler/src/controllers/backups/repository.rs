@@ -16,6 +16,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+pub(crate) use archives::{PageScan, page_damage};
 use etcd_api::backup_id;
 use etcd_api::backup_id::LATEST;
 use etcd_backup::catalog::{

@@ -24,7 +24,7 @@ use uuid::Uuid;
 use super::decision::SpaceClaim;
 use super::full::FullBackups;
 use super::full::importing::{Scanned, Upload};
-use super::repository::Repository;
+use super::repository::{PageScan, Repository, page_damage};
 use super::restored_users::RestoredUsers;
 use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
@@ -283,9 +283,16 @@ impl RestoreChecker {
     ) -> Result<RestoreCheck, NoKeys> {
         let Scanned {
             mut contents,
+            damage,
             database,
             bytes,
         } = self.full.inspect(upload).await?;
+        if let Some(damage) = damage.filter(|_| self.is_serving()) {
+            let why = format!(
+                "{damage}. To let etcd check it, use `backup import` and `backup verify`"
+            );
+            return Err(NoBackup::NotImported(why).into());
+        }
         let etcd_version = contents.cluster_version.clone().unwrap_or_default();
         let keeps_users = choice == Some(UserChoice::Current);
         contents.has_users &= !keeps_users;
@@ -350,7 +357,7 @@ impl RestoreChecker {
         job.wait_for(self.repository.look()).await?;
         let Intact {
             manifest,
-            mut contents,
+            scan,
             skipped,
         } = match self.read_intact(id, announce, job).await {
             Err(NoBackup::Damaged {
@@ -392,6 +399,16 @@ impl RestoreChecker {
                 why,
             });
         }
+        if let Some(damage) = page_damage(&scan)
+            && self.is_serving()
+            && manifest.verified.is_none()
+        {
+            let id = manifest.id;
+            let why =
+                format!("{damage}. If `backup verify {id}` succeeds, restore it again");
+            return Err(NoBackup::Damaged { id, why });
+        }
+        let mut contents = scan.ok();
         let keeps_users = choice == Some(UserChoice::Current);
         if keeps_users && let Some(contents) = &mut contents {
             // The scheduler can log in with the current users, whatever the backup has.
@@ -435,7 +452,7 @@ impl RestoreChecker {
                 let manifest = self.snapshots.find_listed(id, job).await?;
                 announce(&manifest);
                 Ok(Intact {
-                    contents: self.repository.check(&manifest, job).await?,
+                    scan: self.repository.check(&manifest, job).await?,
                     skipped: self.snapshots.resolve_listed(id).await?.skipped,
                     manifest,
                 })
@@ -446,6 +463,12 @@ impl RestoreChecker {
                 read => return read,
             }
         }
+    }
+
+    /// Without staging, `etcdutl` sees a database only after the members have stopped, so one with damaged pages would cost
+    /// a serving cluster an outage. A cluster that is down loses nothing by trying.
+    fn is_serving(&self) -> bool {
+        !self.context.published.borrow().healthy.is_empty()
     }
 
     /// Contents that cannot be parsed are left to etcd.
@@ -477,7 +500,7 @@ pub(crate) struct Checked {
 /// Data whose checksums are right.
 struct Intact {
     manifest: Manifest,
-    contents: Option<Contents>,
+    scan: PageScan,
     skipped: Vec<(RecoveryPoint, Defect)>,
 }
 

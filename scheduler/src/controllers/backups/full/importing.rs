@@ -20,6 +20,7 @@ use futures_util::{StreamExt, TryStreamExt};
 
 use super::{FullBackups, upload_format};
 use crate::controllers::backups::decision::SpaceClaim;
+use crate::controllers::backups::repository::page_damage;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::spawn_parser;
@@ -53,6 +54,8 @@ struct Source {
 /// A snapshot that has arrived whole.
 pub(crate) struct Scanned {
     pub(crate) contents: Contents,
+    /// Set if a page in use is missing or damaged, although the checksum is right.
+    pub(crate) damage: Option<String>,
     /// `None` if its keys were not wanted, or cannot be parsed.
     pub(crate) database: Option<Database>,
     pub(crate) bytes: u64,
@@ -315,9 +318,12 @@ impl FullBackups {
             }
         }
         drop(sender);
+        let scan = pages.finish();
+        let damage = page_damage(&scan);
+        let scan = scan.map_err(|why| why.to_string());
         Ok(Scanned {
-            contents: judge(sum, pages.finish(), length, is_plain_copy)
-                .map_err(broken)?,
+            contents: judge(sum, scan, length, is_plain_copy).map_err(broken)?,
+            damage,
             database: OptionFuture::from(parser).await.and_then(Result::ok),
             bytes: length,
         })

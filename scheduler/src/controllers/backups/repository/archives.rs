@@ -12,8 +12,8 @@ use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified, PinR
 use etcd_backup::catalog::{BackupKind, Catalog, Trigger};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store, manifest};
-use etcd_keys::Wanted;
 use etcd_keys::report::KeyCounts;
+use etcd_keys::{KeysError, Wanted};
 use futures_util::TryStreamExt;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc;
@@ -27,6 +27,17 @@ use crate::controllers::errors::NoKeys;
 use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::{aside, spawn_parser};
 use crate::told::events::NewEvent;
+
+/// What is in a database, or why its pages cannot be followed. Only etcd's own verdict marks a backup for that.
+pub(crate) type PageScan = Result<Contents, KeysError>;
+
+/// A file that does not even begin like a database may have a format that only etcd knows, and is left to it.
+pub(crate) fn page_damage(scan: &PageScan) -> Option<String> {
+    match scan {
+        Err(damage @ KeysError::Damaged { .. }) => Some(damage.to_string()),
+        _ => None,
+    }
+}
 
 impl Repository {
     /// A backup as the API shows it.
@@ -73,7 +84,7 @@ impl Repository {
         &self,
         manifest: &Manifest,
         job: &Job,
-    ) -> Result<Option<Contents>, NoBackup> {
+    ) -> Result<PageScan, NoBackup> {
         let manifest = &self.fetched_copy(manifest);
         let is_proven = self.is_proven(manifest);
         let checked = check(&self.store().await?, manifest, is_proven, job).await;
@@ -252,7 +263,7 @@ async fn check(
     manifest: &Manifest,
     is_proven: bool,
     job: &Job,
-) -> Result<Option<Contents>, NoBackup> {
+) -> Result<PageScan, NoBackup> {
     let damaged = |why: String| NoBackup::Damaged {
         id: manifest.id.clone(),
         why,
@@ -298,9 +309,9 @@ async fn check(
     }
     let contents = pages.finish();
     if let Err(why) = &contents {
-        warn!(id = manifest.id, why, "cannot look into the backup");
+        warn!(id = manifest.id, %why, "cannot look into the backup");
     }
-    Ok(contents.ok())
+    Ok(contents)
 }
 
 fn shown(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {

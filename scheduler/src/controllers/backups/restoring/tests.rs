@@ -97,6 +97,43 @@ async fn damaged_and_strange_archives_are_refused() {
     check(&archive, "it is from etcd 99.0").await;
 }
 
+/// The checksum is right, since the damage was at the source.
+#[tokio::test]
+async fn damaged_pages_stop_no_serving_cluster() {
+    let mut snapshot = database(9, 0, false);
+    snapshot[4 * PAGE..5 * PAGE].fill(0);
+    snapshot.extend(Sha256::digest(&snapshot));
+    let upload = || Upload {
+        data: stream::iter([Ok(snapshot.clone().into())]).boxed(),
+        length: Some(snapshot.len() as u64),
+    };
+    let serving = samples::published(&samples::healthy_model());
+    for (published, is_refused) in [(serving, true), (without_data(), false)] {
+        let state = tempfile::tempdir().unwrap();
+        let backups = samples::backups(state.path(), published);
+        let uploaded = backups.restore.check_upload(upload(), None).await;
+        let id = backups
+            .full
+            .import(upload(), "alice", false)
+            .await
+            .unwrap()
+            .id;
+        let stored = backups.restore.check_stored(&id, None).await;
+        let refusals = [
+            uploaded.err().map(|why| why.to_string()),
+            stored.err().map(|why| why.to_string()),
+        ];
+        for refusal in refusals {
+            assert_eq!(refusal.is_some(), is_refused, "{refusal:?}");
+            assert!(refusal.is_none_or(|why| why.contains("page 4 of its database")));
+        }
+
+        let manifest = backups.snapshots.find(&id, &Job::default()).await.unwrap();
+        backups.repository.note_verified(manifest, None).await;
+        backups.restore.check_stored(&id, None).await.unwrap();
+    }
+}
+
 /// Nothing has stopped then. Each sentence names the option.
 #[test]
 fn data_that_the_service_cannot_use() {

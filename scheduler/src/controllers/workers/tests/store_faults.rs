@@ -301,7 +301,7 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
 
             let next = back_up(&service).await;
             let repository = &service.backups.repository;
-            repository.check(&next, &Job::default()).await.unwrap();
+            drop(repository.check(&next, &Job::default()).await.unwrap());
             repository.look().await.unwrap();
             assert_eq!(service.ids(), [first.id.as_str(), &next.id], "{case}");
             service.backups.delete(&next.id).await.unwrap();
@@ -564,10 +564,8 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
     let [_, kept] = &catalog.listing().backups[..] else {
         panic!("{:?}", service.ids());
     };
-    repository
-        .check(&kept.manifest, &Job::default())
-        .await
-        .unwrap();
+    let checked = repository.check(&kept.manifest, &Job::default()).await;
+    drop(checked.unwrap());
 }
 
 #[tokio::test]
