@@ -125,6 +125,12 @@ impl Manifest {
             .is_some_and(|url| url.starts_with(crate::sandbox::SANDBOX_SCHEME))
     }
 
+    /// Whether the newest verification has succeeded.
+    #[must_use]
+    pub fn is_verified(&self) -> bool {
+        self.verified.is_some() && self.verification_error().is_none()
+    }
+
     /// Why the newest verification failed, if it did.
     #[must_use]
     pub fn verification_error(&self) -> Option<&str> {

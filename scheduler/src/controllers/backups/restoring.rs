@@ -401,7 +401,7 @@ impl RestoreChecker {
         }
         if let Some(damage) = page_damage(&scan)
             && self.is_serving()
-            && manifest.verified.is_none()
+            && !manifest.is_verified()
         {
             let id = manifest.id;
             let why =

@@ -60,11 +60,7 @@ impl Repository {
     /// Whether the snapshot in the archive with the manifest's checksum has passed its own checksum: in a verification, or
     /// while this scheduler wrote it.
     pub(crate) fn is_proven(&self, manifest: &Manifest) -> bool {
-        let is_verified = manifest
-            .verified
-            .as_ref()
-            .is_some_and(|result| result.error.is_none());
-        is_verified
+        manifest.is_verified()
             || self.state().last_written.as_ref() == Some(&manifest.archive_sha256)
     }
 

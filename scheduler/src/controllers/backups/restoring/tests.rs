@@ -129,6 +129,13 @@ async fn damaged_pages_stop_no_serving_cluster() {
         }
 
         let manifest = backups.snapshots.find(&id, &Job::default()).await.unwrap();
+        let failure = Some("etcdutl has panicked".to_owned());
+        backups
+            .repository
+            .note_verified(manifest.clone(), failure)
+            .await;
+        let after_failure = backups.restore.check_stored(&id, None).await;
+        assert_eq!(after_failure.is_err(), is_refused, "{after_failure:?}");
         backups.repository.note_verified(manifest, None).await;
         backups.restore.check_stored(&id, None).await.unwrap();
     }
