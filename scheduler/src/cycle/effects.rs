@@ -43,8 +43,9 @@ const ASK_FOR_VOTE_EVERY: Duration = Duration::from_millis(100);
 /// ten thousand in ten milliseconds or so, unless the disk is busy.
 const COMPACTION_LIMIT: Duration = Duration::from_secs(300);
 
-/// How long etcd has from SIGTERM to SIGKILL where nobody needs it any more.
-const SHORT_GRACE_NANOSECONDS: i64 = 1_000_000_000;
+/// How long etcd has from SIGTERM to SIGKILL where nobody needs it any more. Clients wait for all of it, since the leader
+/// first tries to hand over to members that are stopping too (`Stop` in etcdserver). Its WAL is synced either way.
+const SHORT_GRACE_NANOSECONDS: i64 = 300_000_000;
 
 /// One thing for the master, in the order of the decisions.
 #[derive(Debug)]
