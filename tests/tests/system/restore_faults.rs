@@ -376,7 +376,18 @@ async fn a_large_database_is_staged_on_the_default_volume() {
     }
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();
-    fill(&service.wait_until_healthy().await.unwrap(), 1_810).await;
+    let status = service.wait_until_healthy().await.unwrap();
+    fill(&status, 1_500).await;
+    // The file is larger than its values, by a share that varies.
+    let mut client = etcd::client(&status).await.unwrap();
+    for number in 0..3_000 {
+        if client.status().await.unwrap().db_size() >= 1_820 << 20 {
+            break;
+        }
+        let (key, value) = (format!("more/{number}"), vec![b'x'; 100 << 10]);
+        // A write may time out on a busy disk, and only the size counts.
+        let _ = client.put(key, value, None).await;
+    }
     service.wait_until_healthy().await.unwrap();
     let backup: Backup =
         serde_json::from_str(&run(&service, "backup create --json").await).unwrap();
