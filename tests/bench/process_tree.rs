@@ -1,6 +1,6 @@
 //! The CPU time of one script with all that it starts, while other work runs on the machine.
 //!
-//! The kernel adds the time of a process to that of whoever waits for it. Daemons leave their parent, so this binary
+//! The kernel adds the time of a process to that of the one that waits for it. Daemons leave their parent, so this binary
 //! runs once more for each script, as the subreaper that inherits them.
 
 use std::fs;
