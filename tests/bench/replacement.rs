@@ -53,8 +53,17 @@ type Allowed = (&'static str, fn(Duration) -> Duration);
 const SMALL_ALLOWED: Allowed = ("at most by hand + 2 s", |by_hand| {
     by_hand + Duration::from_secs(2)
 });
-const LARGE_ALLOWED: Allowed =
-    ("at most 1.7 times by hand", |by_hand| by_hand.mul_f64(1.7));
+const LARGE_ALLOWED: Allowed = (
+    "at most 1.7 times by hand, or etcd's publish timeout + 1.5 s",
+    |by_hand| {
+        let after_retry = PUBLISH_TIMEOUT + Duration::from_millis(1500);
+        by_hand.mul_f64(1.7).max(after_retry)
+    },
+);
+
+/// A new member serves once it has applied its own proposal (`publishV3` in etcd's `server.go`). If the leader's
+/// snapshot already contains that, the member proposes again after this time, however fast the machine is.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(7);
 
 const LARGE_MB: u64 = 1024;
 pub(crate) const LARGE_QUOTA_MB: u64 = 2048;
