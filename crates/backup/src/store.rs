@@ -484,6 +484,11 @@ impl Store {
     }
 }
 
+/// All of a small file. `GetResult::bytes` compares with a length, which `rclone` does not tell in advance.
+async fn read_whole(found: GetResult) -> object_store::Result<Bytes> {
+    object_store::collect_bytes(found.into_stream(), None).await
+}
+
 /// What the store sends of an archive.
 fn pieces(
     found: GetResult,

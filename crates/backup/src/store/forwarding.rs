@@ -4,7 +4,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupError, SILENT_FOR, Store};
+use super::{BackupError, SILENT_FOR, Store, read_whole};
 use crate::Manifest;
 
 const FORMAT: u32 = 1;
@@ -59,7 +59,7 @@ impl Store {
             .await
             .ok()
             .filter(|file| file.meta.size <= LIMIT_BYTES)?;
-        let content = self.answer(SILENT_FOR, file.bytes()).await.ok()?;
+        let content = self.answer(SILENT_FOR, read_whole(file)).await.ok()?;
         let note: Forwarding = serde_json::from_slice(&content).ok()?;
         (note.format == FORMAT && last.begun_at_ms <= note.after_ms).then_some(note.to)
     }

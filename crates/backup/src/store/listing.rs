@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::archive_name;
 use super::halves::Half;
-use super::{BackupError, MANIFEST, PinFile, Store, placeholders};
+use super::{BackupError, MANIFEST, PinFile, Store, placeholders, read_whole};
 use crate::manifest::Verified;
 use crate::place::is_archived;
 use crate::{Doubt, Manifest};
@@ -381,7 +381,7 @@ impl Store {
     ) -> Result<Option<Option<Manifest>>, BackupError> {
         let reading = async {
             match self.store.get(path).await {
-                Ok(found) => found.bytes().await.map(Some),
+                Ok(found) => read_whole(found).await.map(Some),
                 Err(why) => Err(why),
             }
         };

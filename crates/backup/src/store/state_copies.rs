@@ -9,7 +9,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupError, SILENT_FOR, Store};
+use super::{BackupError, SILENT_FOR, Store, read_whole};
 
 /// A larger file is not ours.
 const LIMIT_BYTES: u64 = 4 << 20;
@@ -75,7 +75,8 @@ impl Store {
         &self,
         id: &StateCopyId,
     ) -> Result<Vec<u8>, BackupError> {
-        let read = async { self.store.get(&self.state_path(id)).await?.bytes().await };
+        let read =
+            async { read_whole(self.store.get(&self.state_path(id)).await?).await };
         self.answer(SILENT_FOR, read).await.map(Vec::from)
     }
 

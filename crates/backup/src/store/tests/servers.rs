@@ -76,6 +76,25 @@ async fn a_folder_goes_with_its_backup_even_if_the_archive_is_gone() {
 }
 
 #[tokio::test]
+async fn small_files_are_read_back() {
+    for (_directory, store) in [on_disk(), behind_rclone()] {
+        let written = write(&store, b"data", NOW).await;
+        let listed = store.list().await.unwrap();
+        assert_eq!(listed, std::slice::from_ref(&written));
+
+        store.put_forwarding(&written, "s3://next").await.unwrap();
+        assert_eq!(store.forwarding(&written).await.unwrap(), "s3://next");
+
+        let id = StateCopyId {
+            installation: "i1".to_owned(),
+            number: 1,
+        };
+        store.put_state_copy(&id, b"state".into()).await.unwrap();
+        assert_eq!(store.read_state_copy(&id).await.unwrap(), b"state");
+    }
+}
+
+#[tokio::test]
 async fn only_old_and_empty_folders_of_backups_are_removed() {
     for (directory, store) in [on_disk(), behind_rclone()] {
         let cluster = directory.path().join("etcd/c1");
