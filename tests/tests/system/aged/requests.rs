@@ -27,8 +27,9 @@ pub(super) async fn change_and_undo(service: &mut Service) {
 }
 
 /// A value for a required argument.
-fn example(route: &Route, argument: &str) -> &'static str {
+fn example<'a>(route: &Route, argument: &str, operation: &'a str) -> &'a str {
     match argument {
+        "id" if route.path.starts_with("/v1/operations") => operation,
         "id" if !route.path.starts_with("/v1/configurations") => "latest",
         "id" | "other" => "target",
         "key" => "/step/0",
@@ -50,6 +51,9 @@ pub(super) async fn read_all(service: &Service, has_tls: bool) {
         "/v1/state/properties/",
         "/v1/agents/",
     ];
+    let (_, operations) = service.get("/v1/operations").await.unwrap();
+    let operations: serde_json::Value = serde_json::from_str(&operations).unwrap();
+    let operation = operations[0]["id"].as_str().unwrap();
     for request in catalog::all() {
         let route = &request.route;
         let is_left_out = left_out.iter().any(|path| route.path.starts_with(path))
@@ -61,9 +65,10 @@ pub(super) async fn read_all(service: &Service, has_tls: bool) {
         for field in &request.parameters {
             let name = field.name;
             if route.has_in_path(name) {
-                path = path.replace(&format!("{{{name}}}"), example(route, name));
+                path =
+                    path.replace(&format!("{{{name}}}"), example(route, name, operation));
             } else if field.is_required || ["key", "on"].contains(&name) {
-                query += &format!("{name}={}&", example(route, name));
+                query += &format!("{name}={}&", example(route, name, operation));
             }
         }
         let path = format!("{path}?{query}");
