@@ -70,6 +70,7 @@ impl Catalog {
         });
         let damaged = self.with_defects(damaged);
         latest.skipped.extend(damaged);
+        latest.notes.extend(self.newer_backup_with_less_data(at_ms));
         if self.is_current(chosen) {
             return latest;
         }
@@ -105,6 +106,17 @@ impl Catalog {
             latest.notes.push(format!("The import {id} is newer. If it was migrated or restored, use `restore {id}`."));
         }
         latest
+    }
+
+    /// Names the newest backup after this time that `latest` leaves out because it lacks data.
+    fn newer_backup_with_less_data(&self, at_ms: u64) -> Option<String> {
+        let mut newest_first = self.listing.backups.iter().rev();
+        newest_first.find_map(|Entry { id, manifest, .. }| {
+            let why = &manifest.doubt.as_ref()?.why;
+            (manifest.begun_at_ms > at_ms).then(|| {
+                format!("Backup {id} is newer, but {why}. To restore {id}, type that ID.")
+            })
+        })
     }
 
     /// Sentences on segments that are newer than `latest`, and whose timeline has no full backup.

@@ -3,6 +3,7 @@
 use etcd_api::backup_id::Point;
 
 use super::*;
+use crate::doubt::Doubt;
 use crate::manifest::Verified;
 
 /// As release 1.1.0 wrote it. Its revision is its time.
@@ -192,6 +193,36 @@ fn latest_of_a_serving_cluster_names_what_is_newer() {
     assert!(latest.notes[0].contains("b1100_r1150"));
     assert_eq!(catalog.warnings(None, None)[0].code(), "unrestorable");
     assert_eq!(catalog.next_scheduled_ms(Some), Some(1100));
+}
+
+#[test]
+fn latest_names_a_backup_with_less_data_only_if_that_is_newer() {
+    let with_less_data = |at_ms| Manifest {
+        doubt: Some(Doubt {
+            better: "b1100".to_owned(),
+            why: "it has 3 keys, and b1100 has 9".to_owned(),
+            begins_anew: false,
+        }),
+        ..backup("new", at_ms)
+    };
+    let notes = |backups| {
+        let mut notes = catalog(backups, &[], Origin::Empty).latest().unwrap().notes;
+        notes.retain(|note| note.starts_with("Backup "));
+        notes
+    };
+    let mut backups = vec![
+        backup("new", 1100),
+        with_less_data(1200),
+        with_less_data(1300),
+    ];
+    assert_eq!(
+        notes(backups.clone()),
+        [
+            "Backup b1300 is newer, but it has 3 keys, and b1100 has 9. To restore b1300, type that ID."
+        ]
+    );
+    backups.push(backup("new", 1400));
+    assert_eq!(notes(backups), [""; 0]);
 }
 
 #[test]

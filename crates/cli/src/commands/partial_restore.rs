@@ -3,12 +3,10 @@
 use std::time::Instant;
 
 use clap::Subcommand;
-use etcd_api::backups::{Backup, BackupList};
 use etcd_api::keys::{
     KeyLine, KeyRemark, NamedKeys, PartialRestore, PartialState, PrefixOrder,
     PrefixPreview, Tally,
 };
-use etcd_api::requests::backups::ListBackups;
 use etcd_api::requests::restores::{GetPartialRestore, RestoreKeys, StopPartialRestore};
 
 use super::Context;
@@ -18,7 +16,6 @@ use crate::client::Client;
 use crate::client::request::Request;
 use crate::commands::backup::{import, is_elsewhere};
 use crate::commands::key_lines;
-use crate::commands::restore::left_out;
 use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN};
 use crate::failure::Failure;
 use crate::output::progress::{Progress, Row};
@@ -100,16 +97,6 @@ pub(crate) async fn restore(
     let order = &preview.order;
     let mut said = previewed(&preview);
     said.extend(notes.into_iter().map(|note| note + "\n"));
-    if wanted == "latest" {
-        let list: BackupList = client.read(&Request::of(&ListBackups {})).await?;
-        let chosen = |it: &&Backup| it.id == order.backup;
-        said.extend(
-            list.backups
-                .iter()
-                .find(chosen)
-                .map(|it| left_out(&list, it)),
-        );
-    }
     if request.dry_run {
         let revision = order.revision;
         let backup = &order.backup;

@@ -3,10 +3,9 @@
 mod arguments;
 
 use etcd_api::backup_id::{UserChoice, is_moment};
-use etcd_api::backups::{Backup, BackupList, RESTORE_IMPACT, RestoreCheck, name_some};
+use etcd_api::backups::{Backup, RESTORE_IMPACT, RestoreCheck, name_some};
 use etcd_api::diagnostic::Diagnostic;
 use etcd_api::keys::{KeyCounts, KeyLine};
-use etcd_api::requests::backups::ListBackups;
 use etcd_api::requests::plan_starts::Restore;
 use etcd_api::requests::restores::{CheckRestore, DiscardKeptData};
 use etcd_api::requests::service::{GetDiagnostic, ListEvents};
@@ -82,10 +81,6 @@ async fn restore(
         let left = client.call(&GetDiagnostic {}).await?;
         let mut notes =
             preview(&backup, &left) + &outage(&left, Some(backup.database_bytes));
-        if wanted == "latest" {
-            let list: BackupList = client.read(&Request::of(&ListBackups {})).await?;
-            notes += &left_out(&list, &backup);
-        }
         notes.extend(backup.notes.iter().map(|note| format!("{note}\n")));
         if is_shown {
             let counts = count_keys(client, &backup.id).await;
@@ -357,19 +352,6 @@ fn preview(backup: &Backup, left: &Diagnostic) -> String {
     tested.into_iter().chain(content).chain(now).collect()
 }
 
-/// `latest` leaves out newer backups that lack data.
-pub(crate) fn left_out(list: &BackupList, chosen: &Backup) -> String {
-    let newer = list.backups.iter();
-    let newer = newer.filter(|it| it.begun_at_ms > chosen.begun_at_ms);
-    let newest = newer
-        .filter_map(|it| Some((&it.id, it.doubt.as_ref()?)))
-        .next_back();
-    let newest = newest.map(|(id, doubt)| {
-        format!("Backup {id} is newer, but {doubt}. To restore {id}, type that ID.\n")
-    });
-    newest.unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use etcd_api::backups::BackupContent;
@@ -396,24 +378,5 @@ mod tests {
         left.status.push(status);
         let expected = format!("{expected}The service is at revision 10.\n");
         assert_eq!(preview(&backup, &left), expected);
-    }
-
-    #[test]
-    fn newer_backups_that_lack_data() {
-        let backup = |id: &str, begun_at_ms, doubt: Option<&str>| Backup {
-            id: id.into(),
-            begun_at_ms,
-            doubt: doubt.map(str::to_owned),
-            ..Backup::default()
-        };
-        let newer = backup("1", 5, Some("it has 3 keys, and 0 has 9"));
-        let list = BackupList {
-            backups: vec![newer, backup("2", 0, None)],
-            ..BackupList::default()
-        };
-        let expected = "Backup 1 is newer, but it has 3 keys, and 0 has 9. To restore 1, type \
-            that ID.\n";
-        assert_eq!(left_out(&list, &Backup::default()), expected);
-        assert_eq!(left_out(&list, &list.backups[0]), "");
     }
 }
