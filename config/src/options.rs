@@ -361,13 +361,13 @@ section! {
         /// NOSPACE all the same. If etcd or a client compacts, it acts only at NOSPACE.
         reclaim_history: bool = true, Kind::Switch, FREE;
 
-        /// For how many seconds etcd keeps old revisions of keys; 0 for no limit. Watches
-        /// and backups that need older revisions fail.
+        /// For how many seconds etcd keeps old revisions of keys. Watches and backups that need older
+        /// revisions fail. With 0, only `etcd.reclaim_history` limits their age.
         auto_compaction_period: Seconds = Seconds(0),
             Kind::Whole { unit: "seconds", min: 0, max: 31_536_000 }, RESTART;
 
-        /// How many revisions etcd keeps; 0 for all. etcd checks every five minutes. It
-        /// cannot be combined with `etcd.auto_compaction_period`.
+        /// How many revisions etcd keeps. etcd checks every five minutes. With 0, only `etcd.reclaim_history`
+        /// limits their number. It cannot be combined with `etcd.auto_compaction_period`.
         auto_compaction_revisions: u64 = 0,
             Kind::Whole { unit: "", min: 0, max: 1_000_000_000 }, RESTART;
 
