@@ -178,7 +178,7 @@ const WORK: [(&str, &str, &str); 21] = [
     ),
     (
         "backup-pins",
-        "dcos-etcd restore latest --prefix /none --yes",
+        "etcdctl del key; dcos-etcd restore latest --prefix key --yes",
         "ls store/*/*/*/pin.restore_source.*",
     ),
     (
