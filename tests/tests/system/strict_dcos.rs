@@ -2,6 +2,7 @@
 //! with a real Mesos, ZooKeeper and `dcos` client.
 
 mod faults;
+mod refused_upgrade;
 mod sandboxes;
 
 use std::fs;

@@ -2,25 +2,34 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::services::{Service, Services, TaskState, app_id};
 use super::{Gateway, cosmos};
+
+#[derive(Deserialize)]
+pub(super) struct UpdateQuery {
+    /// Overrides a running deployment, as in Marathon's REST API reference.
+    #[serde(default)]
+    force: bool,
+}
 
 /// `/marathon/v2/...`
 pub(super) async fn answer(
     State(gateway): State<Gateway>,
     method: Method,
     Path(path): Path<String>,
+    Query(query): Query<UpdateQuery>,
     body: Bytes,
 ) -> Response {
     let services = &gateway.services;
     let path = path.trim_end_matches('/');
     if let Some(app) = path.strip_prefix("apps/") {
-        return answer_about_app(&gateway, &method, app, &body).await;
+        return answer_about_app(&gateway, &method, app, query.force, &body).await;
     }
     let all = services.all();
     let body = match (method, path) {
@@ -33,6 +42,8 @@ pub(super) async fn answer(
             .iter()
             .filter_map(|service| deployment(services, service))
             .collect(),
+        // No app waits for offers.
+        (Method::GET, "queue") => json!({"queue": []}),
         (Method::GET, "info") => json!({"name": "marathon", "version": "1.11.0"}),
         _ => return StatusCode::NOT_FOUND.into_response(),
     };
@@ -43,6 +54,7 @@ async fn answer_about_app(
     gateway: &Gateway,
     method: &Method,
     path: &str,
+    force: bool,
     body: &[u8],
 ) -> Response {
     let services = &gateway.services;
@@ -56,7 +68,7 @@ async fn answer_about_app(
         (&Method::GET, None) => {
             return Json(json!({"app": app(services, &service)})).into_response();
         }
-        (&Method::PUT, None) => return update(gateway, &service, body).await,
+        (&Method::PUT, None) => return update(gateway, &service, force, body).await,
         (&Method::DELETE, None) => services.forget(&service),
         (&Method::POST, Some(_)) => services.restart(&service),
         _ => return StatusCode::METHOD_NOT_ALLOWED.into_response(),
@@ -66,7 +78,12 @@ async fn answer_about_app(
 }
 
 /// Takes only a whole app of a package, as an upgrade on open DC/OS sends it. Marathon also takes parts of one.
-async fn update(gateway: &Gateway, before: &Service, body: &[u8]) -> Response {
+async fn update(
+    gateway: &Gateway,
+    before: &Service,
+    force: bool,
+    body: &[u8],
+) -> Response {
     let app = serde_json::from_slice(body).unwrap_or_default();
     let after = cosmos::service_from_labels(gateway, app).await;
     let Some(after) = after.filter(|after| after.id() == before.id()) else {
@@ -74,7 +91,8 @@ async fn update(gateway: &Gateway, before: &Service, body: &[u8]) -> Response {
         return (StatusCode::UNPROCESSABLE_ENTITY, Json(body)).into_response();
     };
     let body = json!({"deploymentId": after.deployment_id(), "version": after.version});
-    if gateway.services.instance(before).is_deploying || !gateway.services.change(after) {
+    let is_locked = !force && gateway.services.instance(before).is_deploying;
+    if is_locked || !gateway.services.change(after) {
         let body = json!({"message": "App is locked by one or more deployments."});
         return (StatusCode::CONFLICT, Json(body)).into_response();
     }

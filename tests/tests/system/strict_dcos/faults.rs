@@ -63,7 +63,7 @@ impl Shell {
         ));
     }
 
-    fn wait_for_app(&self, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    pub(super) fn wait_for_app(&self, is_wanted: impl Fn(&Value) -> bool) -> Value {
         let line = r#"curl -sS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/marathon/v2/apps/etcd"#;
         let app = |text: &str| {
             serde_json::from_str::<Value>(text).unwrap_or_default()["app"].take()
