@@ -105,9 +105,17 @@ pub(crate) fn connect(
         ObjectStoreScheme::MicrosoftAzure => Arc::new(
             built!(MicrosoftAzureBuilder, url, settings, connector).map_err(wrong)?,
         ),
-        ObjectStoreScheme::GoogleCloudStorage => Arc::new(
-            built!(GoogleCloudStorageBuilder, url, settings, connector).map_err(wrong)?,
-        ),
+        ObjectStoreScheme::GoogleCloudStorage => {
+            // As for S3. Failures within a batch are not retried either.
+            settings.insert(
+                0,
+                ("google_disable_bulk_delete".to_owned(), true.to_string()),
+            );
+            Arc::new(
+                built!(GoogleCloudStorageBuilder, url, settings, connector)
+                    .map_err(wrong)?,
+            )
+        }
         _ => {
             let why = format!("backups cannot be kept at {}://", url.scheme());
             return Err(BackupError::Url(why));

@@ -144,31 +144,49 @@ async fn a_refused_upload_has_its_cause_and_spares_the_earlier_file() {
     );
 }
 
-#[tokio::test]
-async fn s3_deletes_without_delete_objects() {
+/// The first request that a deletion sends to a server, up to its path. `settings` gets the server's URL.
+async fn request_of_a_deletion<const N: usize>(
+    url: &str,
+    settings: impl Fn(String) -> [(&'static str, String); N],
+) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let settings = [
-        (
-            "AWS_ENDPOINT",
-            format!("http://{}", listener.local_addr().unwrap()),
-        ),
-        ("AWS_ACCESS_KEY_ID", "tester".to_owned()),
-        ("AWS_SECRET_ACCESS_KEY", "hunter22".to_owned()),
-    ];
+    let settings = settings(format!("http://{}", listener.local_addr().unwrap()));
     let settings = settings.map(|(name, value)| (name.to_owned(), value));
-    let store = Store::open("s3://bucket", settings, "etcd").unwrap();
+    let store = Store::open(url, settings, "etcd").unwrap();
     let deleting = tokio::spawn(async move { store.delete(&manifest("1")).await });
     let accepted = timeout(Duration::from_secs(60), listener.accept()).await;
     let mut start = [0; 25];
-    accepted
-        .unwrap()
-        .unwrap()
-        .0
-        .read_exact(&mut start)
-        .await
-        .unwrap();
+    let (mut connection, _) = accepted.unwrap().unwrap();
+    connection.read_exact(&mut start).await.unwrap();
     deleting.abort();
-    assert_eq!(String::from_utf8_lossy(&start), "DELETE /bucket/etcd/c1/1/");
+    String::from_utf8_lossy(&start).into_owned()
+}
+
+#[tokio::test]
+async fn s3_deletes_without_delete_objects() {
+    let request = request_of_a_deletion("s3://bucket", |server| {
+        [
+            ("AWS_ENDPOINT", server),
+            ("AWS_ACCESS_KEY_ID", "tester".to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", "hunter22".to_owned()),
+        ]
+    });
+    assert_eq!(request.await, "DELETE /bucket/etcd/c1/1/");
+}
+
+#[tokio::test]
+async fn google_cloud_storage_deletes_without_a_batch() {
+    let request = request_of_a_deletion("gs://bucket", |server| {
+        let account = serde_json::json!({
+            "private_key": "none", "private_key_id": "none", "client_email": "none",
+            "disable_oauth": true, "gcs_base_url": server,
+        });
+        [
+            ("GOOGLE_SERVICE_ACCOUNT_KEY", account.to_string()),
+            ("GOOGLE_ALLOW_HTTP", "true".to_owned()),
+        ]
+    });
+    assert_eq!(request.await, "DELETE /bucket/etcd%2Fc1%");
 }
 
 #[test]
