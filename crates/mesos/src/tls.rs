@@ -57,7 +57,9 @@ impl TlsSettings {
     /// Accepts a certificate for either name from a server that is dialed by the other. Both must come from Mesos,
     /// and not from DNS.
     pub fn add_alias(&self, address: &str, hostname: &str) {
-        let [address, hostname] = [address, hostname].map(str::to_ascii_lowercase);
+        // A `ServerName` has no trailing dot.
+        let [address, hostname] = [address, hostname]
+            .map(|name| name.trim_end_matches('.').to_ascii_lowercase());
         self.aliases.send_modify(|aliases| {
             aliases.extend([(address.clone(), hostname.clone()), (hostname, address)])
         });
@@ -230,5 +232,21 @@ pub(crate) fn advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
             Some("scheduler.mesos_ca needs the CA of that certificate")
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alias_is_found_by_the_name_of_the_handshake() {
+        for hostname in ["master.example", "master.example."] {
+            let settings = TlsSettings::default();
+            settings.add_alias("10.0.0.1", hostname);
+            let dialed = ServerName::try_from(hostname).unwrap();
+            let aliases = settings.aliases.borrow();
+            assert_eq!(aliases[&*dialed.to_str()], "10.0.0.1", "{hostname}");
+        }
     }
 }
