@@ -198,6 +198,9 @@ mod tests {
         for (text, next) in [
             ("0/30 * * * *", "2026-12-18T03:30:00Z"),
             ("1 2/2 * * *", "2026-12-18T04:01:00Z"),
+            // A step from one weekday ends on Saturday. The 18th is a Friday.
+            ("0 3 * * 1/2", "2026-12-21T03:00:00Z"),
+            ("0 3 * * 1-7/2", "2026-12-20T03:00:00Z"),
             ("@midnight", "2026-12-19T00:00:00Z"),
             ("@every 1h30m", "2026-12-18T04:31:00Z"),
             ("CRON_TZ=Europe/Berlin 0 3 * * *", "2026-12-19T02:00:00Z"),
