@@ -106,7 +106,7 @@ pub(crate) fn connect(
             built!(MicrosoftAzureBuilder, url, settings, connector).map_err(wrong)?,
         ),
         ObjectStoreScheme::GoogleCloudStorage => {
-            // As for S3. Failures within a batch are not retried either.
+            // Compatible servers may lack the batch API, and object_store does not retry a failure within a batch.
             settings.insert(
                 0,
                 ("google_disable_bulk_delete".to_owned(), true.to_string()),

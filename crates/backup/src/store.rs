@@ -484,7 +484,7 @@ impl Store {
     }
 }
 
-/// All of a small file. `GetResult::bytes` compares with a length, which `rclone` does not tell in advance.
+/// Reads a small file. `GetResult::bytes` fails unless the store has announced the length, which our `rclone` store does not.
 async fn read_whole(found: GetResult) -> object_store::Result<Bytes> {
     object_store::collect_bytes(found.into_stream(), None).await
 }

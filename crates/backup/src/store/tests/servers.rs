@@ -144,7 +144,7 @@ async fn a_refused_upload_has_its_cause_and_spares_the_earlier_file() {
     );
 }
 
-/// The first request that a deletion sends to a server, up to its path. `settings` gets the server's URL.
+/// The first 25 bytes that a deletion sends to a server. `settings` gets the server's URL.
 async fn request_of_a_deletion<const N: usize>(
     url: &str,
     settings: impl Fn(String) -> [(&'static str, String); N],
