@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use etcd_api::ServiceStatus;
+use etcd_local::cluster::{ClusterOptions, Host};
 use etcd_tests::Service;
 
 use crate::emptied_volumes::empty;
@@ -34,7 +35,9 @@ async fn only_unchanged_binaries_are_linked() {
 
 #[tokio::test]
 async fn the_restore_of_a_lost_cluster_links_its_binaries() {
-    let mut service = Service::on_agents(1).await.unwrap();
+    // An executor offers its binaries only if 15% of the disk are free.
+    let hosts = ClusterOptions::of([Host::new().own_work_disk()]);
+    let mut service = Service::on(hosts).await.unwrap();
     service.set_option("node", "count", 1.into());
     service.set_option("backup", "verify", false.into());
     service.start_scheduler(None).unwrap();
@@ -51,11 +54,5 @@ async fn the_restore_of_a_lost_cluster_links_its_binaries() {
 
     shell.run("dcos-etcd restore latest --yes --wait");
     let sandbox = service.processes("etcd").unwrap().remove(0).1;
-    let disk = rustix::fs::statvfs(&sandbox).unwrap();
-    let links = if disk.f_bavail < disk.f_blocks / 100 * 15 {
-        1
-    } else {
-        2
-    };
-    assert_eq!(fs::metadata(sandbox.join("etcd")).unwrap().nlink(), links);
+    assert_eq!(fs::metadata(sandbox.join("etcd")).unwrap().nlink(), 2);
 }

@@ -16,6 +16,7 @@ pub struct Host {
     domain: Option<FaultDomain>,
     resources: HostResources,
     flags: Vec<String>,
+    has_own_work_disk: bool,
 }
 
 impl Host {
@@ -67,6 +68,13 @@ impl Host {
         self
     }
 
+    /// With its work directory on an empty file system, so that its free space does not depend on the machine's. Needs root.
+    #[must_use]
+    pub fn own_work_disk(mut self) -> Self {
+        self.has_own_work_disk = true;
+        self
+    }
+
     /// With these port ranges instead of etcd's two ports and 31000 to 32000.
     #[must_use]
     pub fn ports(mut self, ranges: impl Into<Vec<(u16, u16)>>) -> Self {
@@ -105,6 +113,9 @@ impl Host {
 
     /// Makes its disks below `directory`.
     pub(super) fn make_disks(&self, directory: &Path) -> Result<()> {
+        if self.has_own_work_disk {
+            mounts::mount_disk(&directory.join("work"), self.resources.disk_mb)?;
+        }
         for disk in &self.resources.disks {
             let root = disk.root(directory);
             match disk.kind {
