@@ -134,8 +134,9 @@ impl Daemon {
             .with_context(|| format!("cannot start {}", spec.name))?;
         // Not yet waited for, so the id is still its own even if it has ended.
         let Some(identity) = ProcessIdentity::of(Pid::from_child(&child)) else {
+            // The caller learns of this end like of a later one, when it waits for the program.
             let _ = child.wait();
-            return Err(self.ended());
+            return Ok(());
         };
         if spec.lifetime == Lifetime::Detached {
             write_pid_file(spec, &identity)?;
