@@ -46,8 +46,9 @@ define build_and_setup
 	$(CARGO) build --workspace $(1); built=$$?; wait; exit $$built
 endef
 
+# With the feature that the tests enable, so that `make test` need not build the planner and the scheduler again.
 build: preflight
-	$(call build_and_setup,--bin etcd-scheduler --bin etcd-executor --bin dcos-etcd)
+	$(call build_and_setup,--bin etcd-scheduler --bin etcd-executor --bin dcos-etcd --features etcd-planner/test-support)
 
 setup: build
 	@$(LOCAL) setup
