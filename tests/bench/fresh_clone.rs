@@ -14,13 +14,19 @@ use tokio::process::Command;
 
 use crate::{Goal, Row, process_tree};
 
+/// The tests of 1.7.0 look for our programs where Cargo put them before 1.100.
+const OLD_LAYOUT: (&str, &str) = ("__CARGO_TEMPORARY_BUILD_DIR_NEW_LAYOUT_OPT_OUT", "1");
+
 /// It needs the ports of `make up`, so no other may run.
 pub(crate) async fn rows() -> Result<Vec<Row>> {
     const UP_AND_DOWN: &str = "make up; status=$?; make down CLEAN=1 && exit $status";
-    let previous = FreshClone::new(previous_release::COMMIT).await?;
-    let current = FreshClone::new("HEAD").await?;
-    let side_by_side =
-        async |script| tokio::try_join!(previous.cpu_of(script), current.cpu_of(script));
+    let previous = FreshClone::new(previous_release::COMMIT, &[OLD_LAYOUT]).await?;
+    let current = FreshClone::new("HEAD", &[]).await?;
+    // If one fails, the other still ends before its directory is removed.
+    let side_by_side = async |script| {
+        let (before, now) = tokio::join!(previous.cpu_of(script), current.cpu_of(script));
+        anyhow::Ok((before?, now?))
+    };
     let build = side_by_side("make build").await?;
     // Both need the same ports.
     let up = (
@@ -58,11 +64,22 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
 }
 
 /// Removed when it is dropped.
-struct FreshClone(TempDir);
+struct FreshClone {
+    directory: TempDir,
+    commit: &'static str,
+    environment: &'static [(&'static str, &'static str)],
+}
 
 impl FreshClone {
-    async fn new(commit: &str) -> Result<Self> {
-        let clone = FreshClone(tempfile::tempdir()?);
+    async fn new(
+        commit: &'static str,
+        environment: &'static [(&str, &str)],
+    ) -> Result<Self> {
+        let clone = FreshClone {
+            directory: tempfile::tempdir()?,
+            commit,
+            environment,
+        };
         let mut git = Command::new("git");
         git.args(["clone", concat!(env!("CARGO_MANIFEST_DIR"), "/..")]);
         run(git.arg(clone.project())).await?;
@@ -73,7 +90,7 @@ impl FreshClone {
     }
 
     fn project(&self) -> PathBuf {
-        self.0.path().join("project")
+        self.directory.path().join("project")
     }
 
     async fn cpu_of(&self, script: &str) -> Result<Duration> {
@@ -83,9 +100,12 @@ impl FreshClone {
             .env_remove("CARGO_TARGET_DIR")
             .env_remove("CARGO_INCREMENTAL")
             .env_remove("MAKEFLAGS")
-            .env("ETCD_LOCAL_CACHE", self.0.path().join("cache"))
-            .env("GOCACHE", self.0.path().join("go"));
-        process_tree::cpu_of(&mut command).await
+            .env("ETCD_LOCAL_CACHE", self.directory.path().join("cache"))
+            .env("GOCACHE", self.directory.path().join("go"))
+            .envs(self.environment.iter().copied());
+        let cpu = process_tree::cpu_of(&mut command).await?;
+        eprintln!("{}: {} s of CPU for `{script}`", self.commit, cpu.as_secs());
+        Ok(cpu)
     }
 }
 
