@@ -70,11 +70,11 @@ status: | $(LOCAL)
 # tests, since Cargo would build some libraries again for another set of targets.
 build-tests: preflight
 	$(call build_and_setup,--profile test --bins --tests,--profile test --test options_page)
-	@$(CARGO) build --workspace --profile test --config .cargo/simulation.toml --test simulation
 
 # What the system tests need beyond `make up`: older etcd releases, ZooKeeper, a browser.
 setup-tests: build-tests
 	@$(CARGO) build --workspace --profile test --test system
+	@$(CARGO) build --workspace --profile test --config .cargo/simulation.toml --test simulation
 	@$(LOCAL) setup --for-tests >/dev/null
 
 test: build-tests
