@@ -14,14 +14,17 @@ use tokio::process::Command;
 
 use crate::{Goal, Row, process_tree};
 
-/// The tests of 1.7.0 look for our programs where Cargo put them before 1.100.
-const OLD_LAYOUT: (&str, &str) = ("__CARGO_TEMPORARY_BUILD_DIR_NEW_LAYOUT_OPT_OUT", "1");
+/// The commits that the tests of the previous release need to pass with Cargo 1.100 and Python 3.15.
+const BACKPORTS: [&str; 2] = ["6b72d24b", "6629bded"];
 
 /// It needs the ports of `make up`, so no other may run.
 pub(crate) async fn rows() -> Result<Vec<Row>> {
     const UP_AND_DOWN: &str = "make up; status=$?; make down CLEAN=1 && exit $status";
-    let previous = FreshClone::new(previous_release::COMMIT, &[OLD_LAYOUT]).await?;
-    let current = FreshClone::new("HEAD", &[]).await?;
+    let previous = FreshClone::new(previous_release::COMMIT).await?;
+    for commit in BACKPORTS {
+        previous.backport(commit).await?;
+    }
+    let current = FreshClone::new("HEAD").await?;
     // If one fails, the other still ends before its directory is removed.
     let side_by_side = async |script| {
         let (before, now) = tokio::join!(previous.cpu_of(script), current.cpu_of(script));
@@ -67,18 +70,13 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
 struct FreshClone {
     directory: TempDir,
     commit: &'static str,
-    environment: &'static [(&'static str, &'static str)],
 }
 
 impl FreshClone {
-    async fn new(
-        commit: &'static str,
-        environment: &'static [(&str, &str)],
-    ) -> Result<Self> {
+    async fn new(commit: &'static str) -> Result<Self> {
         let clone = FreshClone {
             directory: tempfile::tempdir()?,
             commit,
-            environment,
         };
         let mut git = Command::new("git");
         git.args(["clone", concat!(env!("CARGO_MANIFEST_DIR"), "/..")]);
@@ -87,6 +85,13 @@ impl FreshClone {
         checkout.args(["checkout", "--quiet", commit]);
         run(checkout.current_dir(clone.project())).await?;
         Ok(clone)
+    }
+
+    /// Applies what a later commit changes in the code.
+    async fn backport(&self, commit: &str) -> Result<()> {
+        let script = format!("git show {commit} -- '*.rs' | git apply");
+        let mut shell = Command::new("sh");
+        run(shell.args(["-c", &script]).current_dir(self.project())).await
     }
 
     fn project(&self) -> PathBuf {
@@ -101,8 +106,7 @@ impl FreshClone {
             .env_remove("CARGO_INCREMENTAL")
             .env_remove("MAKEFLAGS")
             .env("ETCD_LOCAL_CACHE", self.directory.path().join("cache"))
-            .env("GOCACHE", self.directory.path().join("go"))
-            .envs(self.environment.iter().copied());
+            .env("GOCACHE", self.directory.path().join("go"));
         let cpu = process_tree::cpu_of(&mut command).await?;
         eprintln!("{}: {} s of CPU for `{script}`", self.commit, cpu.as_secs());
         Ok(cpu)
