@@ -13,7 +13,7 @@ use etcd_tests::witness::client_urls;
 use etcd_tests::{Service, programs, service};
 use rustix::process::Signal;
 
-use crate::backups::{PEAK_MEMORY_MB, reset_peak, save_by_hand, wait_until_idle};
+use crate::backups::{reset_peak, save_by_hand, wait_until_idle};
 use crate::by_hand::{ByHand, Source};
 use crate::data::{Values, fill};
 use crate::footprint::resident_at_most;
@@ -28,6 +28,8 @@ const MEGABYTES: u64 = 500;
 const MEMBERS: usize = 3;
 /// For random values, which Python packs fastest.
 const AGAINST_PYTHON: f64 = 0.35;
+/// The most that one of five backups adds: the median of the four cases that 1.7.0 has published.
+const ADDED_MEMORY_MB: f64 = 25.6;
 /// An operator needs longer to decide. Meanwhile the scheduler notices the loss.
 const DOWN_FOR: Duration = Duration::from_secs(15);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -179,7 +181,7 @@ async fn measure(
             Unit::Megabytes,
             added_memory.into_iter().reduce(f64::max),
         )
-        .near(PEAK_MEMORY_MB),
+        .near(ADDED_MEMORY_MB),
         recoveries
             .measurement(
                 format!("All members lost, until the first write, {case}"),
