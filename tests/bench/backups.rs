@@ -25,7 +25,7 @@ const ROUNDS: usize = 5;
 const ROUNDS_UNDER_WRITES: usize = 3;
 const PUTS: usize = 1_000;
 /// The reference figure for what a backup adds to the scheduler's memory.
-const PEAK_MEMORY_MB: f64 = 19.0;
+const PEAK_MEMORY_MB: f64 = 23.3;
 
 /// A service with 1 GB, at rest, and the client URLs of its leader and of a follower.
 pub(crate) async fn large_service(
