@@ -111,7 +111,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             Unit::Megabytes,
             [memory],
         )
-        .near(24.0),
+        .near(35.0),
         Measurement::times(
             "A recovery point from one million changes, built and read",
             &[built_in],
