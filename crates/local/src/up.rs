@@ -280,12 +280,13 @@ impl Parts {
                 *agent = Agent::start(agent.config().clone(), &self.launcher)?;
             }
         }
-        self.master
-            .wait_until_registered(self.agents.len(), MESOS_WITHIN)
-            .await?;
+        // First, since only this wait notices that an agent has ended, and shows its log.
         for agent in &mut self.agents {
             agent.wait_until_registered(MESOS_WITHIN).await?;
         }
+        self.master
+            .wait_until_registered(self.agents.len(), MESOS_WITHIN)
+            .await?;
         Ok(())
     }
 
