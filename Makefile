@@ -98,7 +98,7 @@ test-package: protoc
 # Only an unstable flag of Rust's tests changes their order.
 steady: setup-tests
 	for seed in $$(seq $(RUNS)); do \
-		CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER='env RUSTC_BOOTSTRAP=1' \
+		CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER='env RUSTC_BOOTSTRAP=1' ETCD_SIMULATION_SEEDS=0 \
 		TEST_FLAGS="-Zunstable-options --shuffle-seed $$seed" tests/run system $(T) || exit; \
 	done
 

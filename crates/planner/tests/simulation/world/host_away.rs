@@ -66,7 +66,7 @@ impl Row {
             operation: OPERATIONS[operation],
             has_spare_agent: variant % 2 == 0,
             host_returns: variant % 4 == 0 || variant % 4 == 3,
-            // The first seeds, which `make test` runs, differ in their phases too.
+            // The first seeds, which CI runs, differ in their phases too.
             phase: variant / 4 + variant % 4 * 2,
         }
     }
