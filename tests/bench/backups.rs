@@ -25,7 +25,7 @@ const ROUNDS: usize = 5;
 const ROUNDS_UNDER_WRITES: usize = 3;
 const PUTS: usize = 1_000;
 /// The reference figure for what a backup adds to the scheduler's memory.
-const PEAK_MEMORY_MB: f64 = 23.3;
+const PEAK_MEMORY_MB: f64 = 19.0;
 
 /// A service with 1 GB, at rest, and the client URLs of its leader and of a follower.
 pub(crate) async fn large_service(
@@ -73,15 +73,17 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let at_rest = reset_peak(pid)?;
     let file = service.root().join("snapshot.db");
     let (mut by_hand, mut read, mut stored) = (vec![], vec![], vec![]);
+    let mut peaks = Vec::new();
     for _ in 0..ROUNDS {
         by_hand.push(save_by_hand(&follower, &file)?);
+        reset_peak(pid)?;
         read.push(save(&service, &file).await?);
         let started = Instant::now();
         operator.succeed("backup create").await?;
         stored.push(started.elapsed());
+        peaks.push(resident_at_most(pid)? - at_rest);
         eprintln!("snapshots: {by_hand:?} {read:?} {stored:?}");
     }
-    let most = resident_at_most(pid)? - at_rest;
 
     let (mut idle, mut busy) = (vec![], vec![]);
     for _ in 0..ROUNDS_UNDER_WRITES {
@@ -110,7 +112,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         Measurement::new(
             "Scheduler's peak memory during a backup, above rest",
             Unit::Megabytes,
-            [most],
+            peaks,
         )
         .near(PEAK_MEMORY_MB),
         Measurement::new(
