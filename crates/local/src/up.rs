@@ -280,7 +280,7 @@ impl Parts {
                 *agent = Agent::start(agent.config().clone(), &self.launcher)?;
             }
         }
-        // First, since only this wait notices that an agent has ended, and shows its log.
+        // If a new agent exits, its own wait fails with its log. The master's wait would only time out, so it comes last.
         for agent in &mut self.agents {
             agent.wait_until_registered(MESOS_WITHIN).await?;
         }
