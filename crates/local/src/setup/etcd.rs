@@ -17,7 +17,7 @@ use crate::commands::run;
 use crate::error::OrCannot;
 
 /// The newest patch of each minor version that etcd supports. `make up` runs the last one.
-pub const RELEASES: [&str; 3] = ["3.5.36", "3.6.17", "3.7.4"];
+pub const RELEASES: [&str; 3] = ["3.5.37", "3.6.18", "3.7.5"];
 /// Names the etcd of `make up`: a version, or a directory with the programs.
 const CHOICE_VARIABLE: &str = "ETCD";
 
