@@ -53,7 +53,7 @@ fn the_package_follows_the_releases_of_the_changelog() {
     let releases: Vec<&str> = releases.collect();
     let package = package();
     assert_eq!(package.version(), releases[0]);
-    assert_eq!(package.0["upgradesFrom"], json!([releases[1]]));
+    assert_eq!(package.0["upgradesFrom"], json!(releases[1..=2]));
     assert_eq!(package.0.get("downgradesTo"), None);
     assert_eq!(
         package.0["releaseVersion"],
