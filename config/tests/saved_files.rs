@@ -3,9 +3,10 @@
 use etcd_config::GivenOptions;
 use etcd_config::load::Origin;
 
-const EXAMPLES: [&str; 3] = [
+const EXAMPLES: [&str; 4] = [
     include_str!("../examples/production-dcos.json"),
     include_str!("../examples/production-mesos.json"),
+    include_str!("../examples/small-mesos.json"),
     include_str!("../examples/tuning.json"),
 ];
 
@@ -54,7 +55,7 @@ fn other_encodings_are_refused() {
 #[test]
 fn broken_json_is_refused_with_its_file_line_and_column() {
     let example =
-        format!("\u{feff}/* one\ntwo */\n{}", EXAMPLES[2]).replace('\n', "\r\n");
+        format!("\u{feff}/* one\ntwo */\n{}", EXAMPLES[3]).replace('\n', "\r\n");
     for (right, wrong, position) in [
         ("\"etcd\"", "'etcd'", "4:3"),
         ("150,", "/150,", "5:27"),

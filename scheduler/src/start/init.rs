@@ -1,4 +1,4 @@
-//! `etcd-scheduler init`: writes production options and all secrets, after checking what it can reach.
+//! `etcd-scheduler init`: writes the options and all secrets of an installation, after checking what it can reach.
 
 mod checks;
 mod earlier_backups;
@@ -19,14 +19,16 @@ use etcd_config::load::LoadErrors;
 
 use super::{EXIT_OPTIONS, EXIT_SYSTEM};
 use crate::controllers::certificates::CertificateError;
-use crate::controllers::secrets;
 use checks::Installation;
 use files::Files;
 pub(crate) use secret::NewSecret;
 
 const DEFAULT_OPTIONS_FILE: &str = "/etc/etcd-mesos/options.json";
 
-/// Writes production options and all secrets. Never overwrites a secret.
+/// Writes the options and all secrets of an installation. Never overwrites a secret.
+///
+/// With --store, it is the production example. Without --store and --zookeeper, it is the small installation, which keeps
+/// its state and backups on this host. Both have TLS, client certificates, and the API over HTTPS.
 ///
 /// The files go beside --options, by default /etc/etcd-mesos/options.json. Nothing is written unless the checks of
 /// Mesos, ZooKeeper, the backup store and etcd pass. For a standby or a rebuild, copy that directory first, and give only
@@ -40,7 +42,7 @@ pub(crate) struct Init {
     /// The Mesos masters, or where they are registered: zk://HOST:PORT,.../mesos.
     #[arg(long, value_name = "HOST:PORT,...")]
     masters: Option<String>,
-    /// Where the state is kept. By default, in the ZooKeeper of the masters.
+    /// Where the state is kept. With --store, the default is the ZooKeeper of the masters.
     #[arg(long, value_name = "zk://HOST:PORT,...")]
     zookeeper: Option<String>,
     /// Where backups are stored, such as s3://BUCKET/FOLDER.
@@ -175,12 +177,17 @@ impl Init {
         installation: Installation,
     ) -> String {
         let directory = file.parent().unwrap_or(file).display();
-        let mut steps = files.precautions(secrets::files(options).into_values());
+        let mut steps = files.precautions(options);
         if installation == Installation::Lost {
             steps.push(format!("This is a rebuild: see recovery/scheduler-loss.md in the manual. Start the scheduler, and restore its CAs and \
                  options:\n  systemctl enable --now etcd-mesos\n  . {directory}/env\n  dcos-etcd state restore --wait"));
         } else if installation == Installation::Existing {
             steps.push("Start the scheduler, or have it read the new files:\n  systemctl enable etcd-mesos && systemctl reload-or-restart etcd-mesos".to_owned());
+        } else if options.backup.store.is_none() {
+            steps.push(format!(
+                "Start the scheduler, and issue a certificate for the first client:\n  systemctl enable --now etcd-mesos\n  \
+                 . {directory}/env\n  dcos-etcd plan watch deploy\n  dcos-etcd tls issue --cn app --out app"
+            ));
         } else {
             steps.push(format!(
                 "Start the scheduler, and check the installation:\n  systemctl enable --now etcd-mesos\n  . {directory}/env\n  \

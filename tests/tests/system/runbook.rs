@@ -2,6 +2,7 @@
 
 mod disasters;
 mod host;
+mod small_installation;
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -21,6 +22,39 @@ const APPLICATIONS: &str = include_str!("../../../docs/operations/connect.md");
 const ROTATION: &str = include_str!("../../../docs/security/rotation.md");
 const READ_TOKEN: &str = "read-token-0123456789";
 const IS_SETTLED: &str = "dcos-etcd status >/tmp/status && grep ', ready$' /tmp/status && ! grep -A 9 Warnings /tmp/status";
+
+/// Puts the packages and the archive of etcd where the manual expects them.
+fn prepare_packages(host: &Host) {
+    let built = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packages/build"))
+        .args([
+            programs::own_directory().unwrap(),
+            host.path("/root/target/packages"),
+        ])
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
+        .output()
+        .unwrap();
+    assert!(built.status.success(), "{built:?}");
+    let packed = Command::new("tar")
+        .args(["-I", "gzip -1", "--transform", "s,^,release/,", "-chf"])
+        .arg(host.path("/root/etcd-v3.7.4-linux-amd64.tar.gz"))
+        .args(["etcd", "etcdctl", "etcdutl"])
+        .current_dir(programs::etcd_directory().unwrap())
+        .status();
+    assert!(packed.unwrap().success());
+}
+
+/// The first shell block of a page that has these words.
+fn shell_block(page: &str, words: &str) -> String {
+    let mut blocks = page
+        .split("```")
+        .skip(1)
+        .step_by(2)
+        .filter_map(|block| block.strip_prefix("sh\n"));
+    let block = blocks
+        .find(|block| block.contains(words))
+        .unwrap_or_else(|| panic!("no block has {words}"));
+    block.trim_end().to_owned()
+}
 
 struct Site {
     hosts: [Host; 2],
@@ -44,23 +78,7 @@ impl Site {
             .unwrap();
         let hosts = [16, 17].map(|number| Host::boot(cluster, number));
         let [first, second] = &hosts;
-        let built =
-            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packages/build"))
-                .args([
-                    programs::own_directory().unwrap(),
-                    first.path("/root/target/packages"),
-                ])
-                .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
-                .output()
-                .unwrap();
-        assert!(built.status.success(), "{built:?}");
-        let packed = Command::new("tar")
-            .args(["-I", "gzip -1", "--transform", "s,^,release/,", "-chf"])
-            .arg(first.path("/root/etcd-v3.7.4-linux-amd64.tar.gz"))
-            .args(["etcd", "etcdctl", "etcdutl"])
-            .current_dir(programs::etcd_directory().unwrap())
-            .status();
-        assert!(packed.unwrap().success());
+        prepare_packages(first);
         first.run("ssh-keygen -qN '' -t ed25519 -f .ssh/id_ed25519 && cp .ssh/id_ed25519.pub .ssh/authorized_keys");
         assert!(
             Command::new("cp")
@@ -122,19 +140,11 @@ impl Site {
         );
     }
 
-    /// The first shell block of a page that has these words.
+    /// A shell block of the manual, with the addresses of this site.
     fn block(&self, page: &str, words: &str) -> String {
-        let mut blocks = page
-            .split("```")
-            .skip(1)
-            .step_by(2)
-            .filter_map(|block| block.strip_prefix("sh\n"));
-        let block = blocks
-            .find(|block| block.contains(words))
-            .unwrap_or_else(|| panic!("no block has {words}"));
         self.substitutions
             .iter()
-            .fold(block.trim_end().to_owned(), |block, (from, to)| {
+            .fold(shell_block(page, words), |block, (from, to)| {
                 block.replace(from, to)
             })
     }

@@ -157,7 +157,11 @@ impl Files {
         } else {
             place
         };
-        if !is_new && init.store_credentials.is_some() {
+        if init.store_credentials.is_some() && place.is_none() {
+            print_line(
+                "note     --store-credentials is not read, because --store is missing",
+            );
+        } else if !is_new && init.store_credentials.is_some() {
             print_line(
                 "note     --store-credentials is not read, because backup.credentials is not a missing file",
             );
@@ -291,18 +295,27 @@ impl Files {
         !self.new_irreplaceable().is_empty()
     }
 
-    pub(super) fn precautions(
-        &self,
-        credential_files: impl Iterator<Item = PathBuf>,
-    ) -> Vec<String> {
+    pub(super) fn precautions(&self, options: &Options) -> Vec<String> {
         let mut steps = Vec::new();
         if self.has_new_secrets() {
+            let credential_files = secrets::files(options).into_values();
             let elsewhere =
                 credential_files.filter(|path| !path.starts_with(&self.directory));
             let elsewhere: String = elsewhere
                 .map(|path| format!("\n  and {}, which is not in it", path.display()))
                 .collect();
-            steps.push(format!("Keep a copy of this directory off this host. A rebuild needs only that and the backup store:\n  {}{elsewhere}", self.directory.display()));
+            let purpose = if options.backup.store.is_some() {
+                "A rebuild needs only that and the backup store".to_owned()
+            } else {
+                format!(
+                    "Its ca.key opens the CAs, which are in {} with the state and the backups. Copy that too",
+                    options.scheduler.state_dir.display()
+                )
+            };
+            steps.push(format!(
+                "Keep a copy of this directory off this host. {purpose}:\n  {}{elsewhere}",
+                self.directory.display()
+            ));
         }
         let ca_key = self.all.iter().filter(|(_, kind, _)| *kind == Kind::CaKey);
         steps.extend(ca_key.map(|(path, _, _)| {

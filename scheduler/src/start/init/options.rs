@@ -1,4 +1,4 @@
-//! The options that `init` writes: the production example, or those that the file already has.
+//! The options that `init` writes: the production example, the small one, or those that the file already has.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -12,7 +12,9 @@ use super::{Init, InitError};
 use crate::controllers::secrets;
 use crate::start::command_line::parse_set;
 
-const EXAMPLE: &str = include_str!("../../../../config/examples/production-mesos.json");
+const PRODUCTION_EXAMPLE: &str =
+    include_str!("../../../../config/examples/production-mesos.json");
+const SMALL_EXAMPLE: &str = include_str!("../../../../config/examples/small-mesos.json");
 const EXAMPLE_DIRECTORY: &str = "/etc/etcd-mesos/";
 /// The file that the Debian package installs. It is the only one that `init` replaces.
 const PACKAGED: &str = include_str!("../../../../packages/etcd-mesos/options.json");
@@ -136,19 +138,39 @@ fn flags(init: &Init) -> Vec<Override> {
         .collect()
 }
 
-/// The example, without what depends on the site.
+/// The options of a new installation. Without a backup store, ZooKeeper and standbys, it is the small one.
 fn defaults(
     init: &Init,
     address: IpAddr,
     directory: &Path,
 ) -> Result<Vec<Override>, InitError> {
-    let missing = |flag: &str| {
-        InitError::Usage(format!(
-            "{flag} is missing. For a standby, first copy the files of the other scheduler"
-        ))
+    let Some(masters) = &init.masters else {
+        return Err(InitError::Usage(
+            "--masters is missing. For a standby, first copy the files of the other scheduler".to_owned(),
+        ));
     };
-    let masters = init.masters.as_ref().ok_or_else(|| missing("--masters"))?;
-    init.store.as_ref().ok_or_else(|| missing("--store"))?;
+    let has_standby = init.schedulers.len() > 1;
+    let is_small = init.store.is_none() && init.zookeeper.is_none() && !has_standby;
+    let mut all = example(
+        if is_small {
+            SMALL_EXAMPLE
+        } else {
+            PRODUCTION_EXAMPLE
+        },
+        directory,
+    );
+    all.extend(addresses(address, 8080, Some(8081)));
+    if is_small {
+        return Ok(all);
+    }
+
+    if init.store.is_none() {
+        return Err(InitError::Usage(
+            "--store is missing, which an installation with ZooKeeper or a standby needs. For a standby, first copy \
+             the files of the other scheduler"
+                .to_owned(),
+        ));
+    }
     let servers = masters
         .strip_prefix("zk://")
         .and_then(|place| place.split('/').next());
@@ -158,11 +180,18 @@ fn defaults(
         .or(servers.map(|servers| format!("zk://{servers}")));
     let zookeeper = zookeeper.ok_or_else(|| {
         InitError::Usage(
-            "--zookeeper is needed, unless --masters is a zk:// URL".to_owned(),
+            "--zookeeper is needed with --store, unless --masters is a zk:// URL"
+                .to_owned(),
         )
     })?;
+    all.push(set("scheduler.zookeeper", "--masters", json!(zookeeper)));
+    all.push(set("scheduler.standby", "--schedulers", json!(has_standby)));
+    Ok(all)
+}
 
-    let example: Value = serde_json::from_str(EXAMPLE).unwrap_or_default();
+/// The options of an example, with its files moved to `directory`.
+fn example(text: &str, directory: &Path) -> Vec<Override> {
+    let example: Value = serde_json::from_str(text).unwrap_or_default();
     let mut all = Vec::new();
     for (section, options) in example.as_object().into_iter().flatten() {
         for (key, value) in options.as_object().into_iter().flatten() {
@@ -174,14 +203,7 @@ fn defaults(
             all.push(set(&format!("{section}.{key}"), "init", value));
         }
     }
-    all.push(set("scheduler.zookeeper", "--masters", json!(zookeeper)));
-    all.push(set(
-        "scheduler.standby",
-        "--schedulers",
-        json!(init.schedulers.len() > 1),
-    ));
-    all.extend(addresses(address, 8080, Some(8081)));
-    Ok(all)
+    all
 }
 
 fn addresses(ip: IpAddr, api_port: u16, programs_port: Option<u16>) -> Vec<Override> {

@@ -15,9 +15,12 @@ const FIRST: &str = "--masters zk://127.0.0.1:1/mesos --store file:///backups";
 /// `init` without its checks.
 async fn initialize(directory: &Path, flags: &str) -> Result<Options, InitError> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let init = Init::parse_from(
-        format!("init --schedulers 127.0.0.1,127.0.0.2 {flags}").split_whitespace(),
-    );
+    let schedulers = if flags.contains("--schedulers") {
+        ""
+    } else {
+        "--schedulers 127.0.0.1,127.0.0.2"
+    };
+    let init = Init::parse_from(format!("init {schedulers} {flags}").split_whitespace());
     let file = directory.join("options.json");
     let (options, text) = options::resolve(&init, &file)?;
     options::validate_paths(&options)?;
@@ -88,6 +91,48 @@ async fn the_files_are_usable_and_private() {
         Vec::from_iter(contents(directory).into_keys().filter(is_public)),
         ["api-ca.crt", "api.crt"]
     );
+}
+
+#[tokio::test]
+async fn without_a_store_and_zookeeper_the_installation_is_small_and_closed() {
+    for masters in ["127.0.0.1:1", "zk://127.0.0.1:1/mesos"] {
+        let directory = tempfile::tempdir().unwrap();
+        let flags = format!("--masters {masters} --schedulers 127.0.0.1");
+        let options = initialize(directory.path(), &flags).await.unwrap();
+        assert!(options.etcd.tls_enabled && options.etcd.client_cert_auth);
+        assert_eq!(
+            (&options.backup.store, &options.scheduler.zookeeper),
+            (&None, &None)
+        );
+        assert_eq!(options.scheduler.masters, [masters]);
+        assert_eq!(
+            Vec::from_iter(contents(directory.path()).into_keys()),
+            [
+                "api-ca.crt",
+                "api-ca.key",
+                "api.crt",
+                "api.key",
+                "ca.key",
+                "options.json",
+                "tokens"
+            ]
+        );
+    }
+}
+
+#[tokio::test]
+async fn zookeeper_and_standbys_need_a_store() {
+    let directory = tempfile::tempdir().unwrap();
+    for flags in [
+        "--masters 127.0.0.1:1 --schedulers 127.0.0.1,127.0.0.2",
+        "--masters 127.0.0.1:1 --schedulers 127.0.0.1 --zookeeper zk://127.0.0.1:1",
+    ] {
+        let error = initialize(directory.path(), flags).await.unwrap_err();
+        assert!(
+            error.to_string().starts_with("--store is missing"),
+            "{error}"
+        );
+    }
 }
 
 #[tokio::test]
