@@ -49,7 +49,7 @@ pub use choices::{DeployStrategy, DiskType, LogFormat, LogLevel, TlsCa};
 #[cfg(feature = "load")]
 pub use given::{GivenOptions, merged};
 pub use kept::{KEEP_OPTIONS, KeepCounts};
-pub use names::Signer;
+pub use names::{Signer, split_zookeeper_url};
 pub use new_defaults::{DEFAULTS_REVISION, NEW_DEFAULTS, NewDefault};
 pub use options::{
     BackupOptions, EtcdOptions, NodeOptions, Options, SchedulerOptions, ServiceOptions,

@@ -72,6 +72,22 @@ impl SchedulerOptions {
     }
 }
 
+/// The servers and the path of the state that `scheduler.zookeeper` means for this service.
+#[must_use]
+pub fn split_zookeeper_url<'u>(url: &'u str, service: &str) -> (&'u str, String) {
+    let place = url
+        .strip_prefix("zk://")
+        .unwrap_or(url)
+        .trim_end_matches('/');
+    match place.split_once('/') {
+        Some((servers, path)) => (servers, format!("/{path}")),
+        None => {
+            let name = service.trim_start_matches('/').replace('/', "__");
+            (place, format!("/dcos-service-{name}"))
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,7 @@ mod api;
 mod controllers;
 mod cycle;
 mod http;
+mod options_gate;
 mod start;
 mod state;
 mod told;

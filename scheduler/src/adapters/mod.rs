@@ -2,6 +2,7 @@
 
 pub(crate) mod artifacts;
 pub(crate) mod credential_file;
+pub(crate) mod marathon;
 pub(crate) mod members;
 pub(crate) mod mesos;
 pub(crate) mod retired_secrets;

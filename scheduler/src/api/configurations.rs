@@ -2,6 +2,7 @@
 //! specification, and changes of the present one.
 
 use axum::extract::State;
+use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::Response;
 use etcd_api::ServiceSpec;
 use etcd_api::requests::configurations::{
@@ -14,18 +15,20 @@ use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, from_store};
 
-pub(crate) mod changing;
+pub(crate) mod cancel;
+pub(crate) mod options;
 mod preview;
-mod resources;
+mod refusals;
 mod spec;
+pub(crate) mod update;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
         .add(list)
         .add(target)
-        .add(changing::put)
-        .add(changing::options)
-        .add(changing::diff)
+        .add(update::put)
+        .add(options::show)
+        .add(options::diff)
         .add(target_id)
         .add(show)
 }
@@ -45,7 +48,7 @@ async fn target_id(
     State(state): State<ApiState>,
 ) -> Response {
     let id = &state.published().target_id;
-    answer::with_headers(answer::ok(&[&id.0]), changing::etag(id))
+    answer::with_headers(answer::ok(&[&id.0]), etag(id))
 }
 
 async fn target(_: Authorized<GetTarget>, State(state): State<ApiState>) -> Answer {
@@ -83,5 +86,16 @@ async fn answer_with(state: &ApiState, id: TargetId) -> Answer {
         }
         None => return Err(Refused::not_found("Configuration", &id.0)),
     };
-    Ok(answer::with_headers(answer::ok(&spec), changing::etag(&id)))
+    Ok(answer::with_headers(answer::ok(&spec), etag(&id)))
+}
+
+/// The id of a configuration, as HTTP names a version.
+fn etag(id: &TargetId) -> [(HeaderName, HeaderValue); 1] {
+    let quoted = format!("\"{}\"", id.0);
+    // An id is a UUID, or what a test calls one.
+    let value = HeaderValue::from_str(&quoted);
+    [(
+        header::ETAG,
+        value.unwrap_or_else(|_| HeaderValue::from_static("\"\"")),
+    )]
 }

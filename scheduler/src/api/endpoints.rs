@@ -11,7 +11,8 @@ use etcd_planner::model::target::Network;
 
 use super::refusal::{Answer, Refused};
 use super::{ApiState, Authorized, answer};
-use crate::adapters::mesos::framework::{dns_domain, mesos_dns_name};
+use crate::adapters::mesos::framework::mesos_dns_name;
+use crate::options_gate::target::dns_domain;
 use crate::state::published::Published;
 
 /// The one endpoint.

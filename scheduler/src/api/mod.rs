@@ -80,8 +80,8 @@ use crate::adapters::mesos::agents::ListAge;
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::certificates::{Certificates, are_needed};
-use crate::controllers::options::options_in_use::Started;
-use crate::controllers::options::options_in_use::rollback::Rollback;
+use crate::controllers::options::rollback::Rollback;
+use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::workers::Backups;
 use crate::state::commands::Order;
 use crate::state::freshness;
@@ -129,7 +129,7 @@ pub(crate) struct ApiState {
     /// The certificate of this API, if it has TLS.
     pub(crate) tls: Option<Arc<Tls>>,
     /// How the scheduler was started.
-    pub(crate) started: Arc<Started>,
+    pub(crate) started: Arc<StartOptions>,
 }
 
 impl ApiState {

@@ -12,7 +12,7 @@ use etcd_config::Change;
 use etcd_planner::commands::operations::Stage;
 use etcd_planner::model::state::{self, Goal, OperationId, OperationResult};
 
-use super::configurations::changing::{option_change, stored_target};
+use super::configurations::options::{option_change, stored_target};
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, asking, status};

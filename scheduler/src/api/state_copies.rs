@@ -7,16 +7,18 @@ use axum::response::Response;
 use etcd_api::requests::state::{ConfirmCredentialsKept, IgnoreStateCopy, RestoreState};
 use etcd_api::state_copy::StateRestore;
 use etcd_api::{Message, What};
-use etcd_config::{OptionRow, hide_url_passwords};
+use etcd_config::{Change, OptionRow, hide_url_passwords};
 
-use super::configurations::changing;
+use super::configurations::options::stored_target;
+use super::configurations::update::{self, Submission};
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, from_store, jobs};
-use crate::controllers::options::options_in_use::{Proposal, propose_restored};
-use crate::controllers::options::{binaries, brought};
+use crate::controllers::options::stored::configuration_of;
+use crate::controllers::options::{proposals, unreadable};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::{StateCopies, StateCopy, StateCopyError};
+use crate::options_gate::{Permit, Rule};
 use crate::state::clock;
 use crate::state::commands::Actor;
 use crate::state::published::Published;
@@ -76,7 +78,7 @@ async fn restore(
     let (copies, published) = (copies(&owners)?, state.published());
     copies.validate_waiting()?;
     let (copy, mut warnings) = copies.find(request.id.as_deref()).await?;
-    let proposal = Box::pin(propose(
+    let permit = Box::pin(validate(
         &state,
         &published,
         &copy,
@@ -91,14 +93,14 @@ async fn restore(
         saved_at_ms: copy.id.number,
         masters: masters.map(|master| hide_url_passwords(master)).collect(),
         has_cas: !copy.state.cas.is_empty() && state.certificates.are_own(),
-        changes: changes(&proposal),
+        changes: describe(permit.changes()),
         warnings,
     };
     if !is_dry_run {
         let set_options = async {
-            match changing::take(&state, &by, &published, &proposal).await? {
-                None => Ok(()),
-                Some(_) => Err(Refused::from(Refusal::TargetContested)),
+            match update::submit(&state, &by, &published, &permit).await? {
+                Submission::Accepted => Ok(()),
+                Submission::Overtaken(_) => Err(Refused::from(Refusal::TargetContested)),
             }
         };
         Box::pin(copies.restore(&copy, set_options)).await?;
@@ -108,53 +110,64 @@ async fn restore(
     Ok(answer::result(&report, is_dry_run))
 }
 
-fn changes(proposal: &Proposal) -> Vec<String> {
-    proposal
-        .changes
+fn describe(changes: &[Change]) -> Vec<String> {
+    changes
         .iter()
         .map(|change| format!("{}: {} -> {}", change.option, change.from, change.to))
         .collect()
 }
 
-async fn propose(
+/// Asks the options gate about the copy's options. If it refuses their etcd, this scheduler keeps its own.
+async fn validate(
     state: &ApiState,
     published: &Published,
     copy: &StateCopy,
     is_dry_run: bool,
     warnings: &mut Vec<String>,
-) -> Result<Proposal, Refused> {
-    let present = changing::stored_target(state, &published.target_id).await?;
-    let keeping =
-        |kept| propose_restored(&present, &copy.state.options, kept).map_err(refusal);
+) -> Result<Permit, Refused> {
+    let stored = stored_target(state, &published.target_id).await?;
+    let current = configuration_of(&stored).ok_or_else(|| refusal(unreadable::ADVICE))?;
+    let keeping = |is_kept| {
+        proposals::restored_state(&current, &copy.state.options, is_kept).map_err(refusal)
+    };
+    let ask_gate = |proposal| {
+        Box::pin(update::validate(
+            state, published, &current, proposal, is_dry_run,
+        ))
+    };
+
     let mut proposal = keeping(|_| false)?;
     if state.started.marathon.app.is_some() {
-        warnings.extend(changes(&proposal).iter().map(|change| {
-            format!(
+        for change in describe(&proposal.changes(Some(&current))) {
+            warnings.push(format!(
                 "DC/OS keeps the options, so set this first with `update start`: {change}"
-            )
-        }));
-        return keeping(|_| true);
+            ));
+        }
+        proposal = keeping(|_| true)?;
     }
-    if let Err(error) = binaries::change_etcd(
-        &mut proposal,
-        &state.artifacts,
-        &published.state,
-        is_dry_run,
-    )
-    .await
+    let mut decision = ask_gate(proposal).await;
+    if let Err(refusals) = &decision
+        && let Some((_, why)) = refusals.0.iter().find(|(rule, _)| *rule == Rule::Etcd)
+        && state.started.marathon.app.is_none()
     {
-        warnings.push(format!("This scheduler keeps its etcd, since that of the copy cannot be used: {error}"));
-        proposal = keeping(OptionRow::is_etcd_source)?;
+        warnings.push(format!(
+            "This scheduler keeps its etcd, since that of the copy cannot be used: {why}"
+        ));
+        decision = ask_gate(keeping(OptionRow::is_etcd_source)?).await;
     }
-    match brought::validate(&proposal.options()?, &state.backups.context.secrets)
-        .await
-        .first()
-    {
-        Some(unusable) => Err(refusal(format!(
-            "the copy's options need a file: {unusable}"
-        ))),
-        None => Ok(proposal),
-    }
+    let permit = decision.map_err(|refusals| {
+        if refusals
+            .0
+            .iter()
+            .all(|(rule, _)| *rule == Rule::Certificates)
+        {
+            refusal(format!("the copy's options need a file: {refusals}"))
+        } else {
+            refusal(format!("the copy's options cannot be used: {refusals}"))
+        }
+    })?;
+    warnings.extend(permit.tolerated().iter().map(ToString::to_string));
+    Ok(permit)
 }
 
 async fn ignore(

@@ -18,6 +18,7 @@ use etcd_planner::view::volumes::Row;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
+use crate::adapters::marathon::Sandbox;
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
@@ -29,7 +30,6 @@ use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::{Job, Jobs};
-use crate::controllers::options::marathon::Sandbox;
 use crate::state::clock::Clock;
 use crate::state::commands::{JobReport, SaveOrder};
 use crate::state::published::PublishedReceiver;

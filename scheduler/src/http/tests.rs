@@ -26,7 +26,7 @@ use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::store::Store;
 use crate::api::access::Access;
 use crate::controllers::certificates::Certificates;
-use crate::controllers::options::options_in_use::Started;
+use crate::controllers::options::start_options::StartOptions;
 use crate::samples;
 use crate::state::commands::{Actor, Command, CommandRefusal, Order};
 use crate::state::published::Published;
@@ -129,7 +129,7 @@ impl Service {
                 ),
                 snapshots: Arc::default(),
                 status: Default::default(),
-                started: Arc::new(Started {
+                started: Arc::new(StartOptions {
                     options: samples::options(),
                     given: GivenOptions::default(),
                     marathon: Default::default(),

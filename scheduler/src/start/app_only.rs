@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 use super::doors::Doors;
 use super::{StartError, stopped};
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::Started;
+use crate::adapters::marathon::Marathon;
+use crate::controllers::options::start_options::StartOptions;
 
 /// Why an uninstall leaves the service alone.
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ impl Reason {
 
 /// Answers Marathon and Cosmos until the scheduler is stopped.
 pub(super) async fn serve(
-    started: &Started,
+    started: &StartOptions,
     reason: Reason,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use super::credentials::service_account;
 use super::{StartError, sources, teardown};
 use crate::adapters::artifacts::Artifacts;
+use crate::adapters::marathon::Marathon;
 use crate::adapters::members::breaker::Breaker;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::tls::MemberTls;
@@ -23,15 +24,15 @@ use crate::adapters::store::Store;
 use crate::api::state_copies::StateOwners;
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::context::TaskFaults;
-use crate::controllers::options::brought;
-use crate::controllers::options::etcd_choice::Served;
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::{self, Beginning, Started, rollback};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup::{self, InitialState};
+use crate::controllers::options::{binaries, rollback};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
 use crate::controllers::workers::{Backups, Context};
 use crate::cycle::event_loop::RESULTS_AT_MOST;
 use crate::http::ApiState;
+use crate::options_gate::Binaries;
 use crate::start::credentials::Credentials;
 use crate::state::clock;
 use crate::state::commands::{JobReport, Order, QUEUE_LENGTH, SaveOrder};
@@ -47,7 +48,7 @@ pub(super) struct Components {
     pub(super) owners: StateOwners,
     pub(super) past: Keeper,
     /// What the event loop begins with.
-    pub(super) beginning: Beginning,
+    pub(super) beginning: InitialState,
     pub(super) channels: LoopChannels,
 }
 
@@ -62,7 +63,7 @@ pub(super) struct LoopChannels {
 }
 
 pub(super) async fn build(
-    started: Started,
+    started: StartOptions,
     credentials: &Credentials,
     store: Arc<Store>,
     task_faults: watch::Sender<TaskFaults>,
@@ -75,9 +76,9 @@ pub(super) async fn build(
 
     let marathon = &started.marathon;
     let past = Past::read(&store);
-    let effective = options_in_use::effective(&store, &started)?.0.options;
+    let effective = started.effective(&store)?.options;
     let artifacts = Arc::new(artifacts(&effective)?);
-    let served = Served::with(&effective, &artifacts).await;
+    let served = binaries::served(&effective, &artifacts).await;
     let target_before = store.load()?.map(|it| it.state.target().clone());
     let secrets = SecretReader::new(
         service_account(&started.options, marathon)?,
@@ -211,25 +212,17 @@ fn keeper(api: &ApiState) -> Keeper {
 
 /// Decides what the scheduler begins with: options, programs, and the stored state.
 async fn begin(
-    started: &Started,
+    started: &StartOptions,
     store: &Store,
     artifacts: &Artifacts,
     secrets: &SecretReader,
-    mut served: Served,
-) -> Result<Beginning, StartError> {
-    let (options, marathon) = (&started.options, &started.marathon);
-
-    let last = store.start_options()?;
-    if last.as_ref() != Some(&started.given.to_json()) {
-        served.unusable = brought::validate(options, secrets).await;
-    }
-    if last.is_none() {
-        served.unusable.extend(brought::judge_api(options));
-    }
-    let mut beginning = options_in_use::begin(store, started, &served)?;
+    served: Binaries,
+) -> Result<InitialState, StartError> {
+    let findings = Box::pin(startup::inspect(store, started, served, secrets)).await?;
+    let mut beginning = startup::begin(store, started, &findings)?;
     look_for_programs(artifacts, &mut beginning.model);
     teardown::replace_framework(store, &mut beginning)?;
-    if marathon.removes_service {
+    if started.marathon.removes_service {
         remove_service(&mut beginning.model);
     }
     Ok(beginning)

@@ -10,12 +10,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::supervisor::Supervisor;
 use super::{StartError, doors, masters};
 use crate::adapters::credential_file::{self, CredentialFile};
+use crate::adapters::marathon::Marathon;
 use crate::adapters::mesos::credential::MesosCredentialFile;
 use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::service_account::{ServiceAccount, ServiceAccountError};
 use crate::controllers::certificates::api_tls::Tls;
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::Started;
+use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::secrets;
 use crate::http::access::Access;
 use crate::http::admin_router::AdminRouter;
@@ -31,7 +31,7 @@ pub(super) struct Credentials {
 impl Credentials {
     /// Also registers the tasks that follow the files.
     pub(super) fn open(
-        started: &Started,
+        started: &StartOptions,
         supervisor: &Supervisor,
     ) -> Result<Self, StartError> {
         reload_on_hangup(supervisor);

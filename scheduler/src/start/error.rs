@@ -11,7 +11,7 @@ use crate::adapters::artifacts::ArtifactError;
 use crate::adapters::secrets::Unusable;
 use crate::adapters::service_account::ServiceAccountError;
 use crate::adapters::store::StoreError;
-use crate::controllers::options::options_in_use::BeginError;
+use crate::controllers::options::startup::StartupError;
 use crate::cycle::event_loop::LoopError;
 use crate::http::access::TokenFileError;
 
@@ -26,10 +26,10 @@ pub(crate) enum StartError {
     Artifacts(#[from] ArtifactError),
     /// The service cannot be begun with these options.
     #[error(transparent)]
-    Begin(#[from] BeginError),
+    Begin(#[from] StartupError),
     /// A secret prevents the upgrade. Its server may only be down for a moment.
     #[error(transparent)]
-    UpgradeSecrets(BeginError),
+    UpgradeSecrets(StartupError),
     /// The token file cannot be used.
     #[error(transparent)]
     Tokens(#[from] TokenFileError),
@@ -75,10 +75,12 @@ impl StartError {
             StartError::Store(StoreError::CredentialsNotFetched { .. }) => EXIT_SYSTEM,
             _ if self.may_pass() => EXIT_SYSTEM,
             StartError::Store(_)
-            | StartError::Begin(BeginError::Store(_))
+            | StartError::Begin(StartupError::Store(_))
             | StartError::Loop(LoopError::Store(_)) => EXIT_STORE,
             StartError::Artifacts(_)
-            | StartError::Begin(BeginError::Refused(_) | BeginError::NotUpgraded(_))
+            | StartError::Begin(
+                StartupError::Refused(_) | StartupError::NotUpgraded(_),
+            )
             | StartError::Tokens(_)
             | StartError::ServiceAccount(_)
             | StartError::OtherApp { .. }
@@ -96,7 +98,7 @@ impl StartError {
     pub(crate) fn is_lock_lost(&self) -> bool {
         match self {
             StartError::Store(error)
-            | StartError::Begin(BeginError::Store(error))
+            | StartError::Begin(StartupError::Store(error))
             | StartError::Loop(LoopError::Store(error)) => matches!(
                 error,
                 StoreError::NoLock { .. }

@@ -44,13 +44,14 @@ use self::credentials::Credentials;
 use self::doors::Doors;
 use self::subscribing::Subscriber;
 use self::supervisor::{Supervisor, run_essential};
+use crate::adapters::marathon::Marathon;
 use crate::adapters::mesos::framework;
 use crate::adapters::secrets;
 pub(crate) use crate::adapters::start_files::note_start_files;
 use crate::adapters::store::Store;
 pub(crate) use crate::controllers::options::binaries::sources;
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::{Beginning, Started};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup::InitialState;
 use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring, is_removed};
 use crate::told::events::Journal;
@@ -58,7 +59,7 @@ use crate::told::events::Journal;
 /// Runs the scheduler until `shutdown` says so. With options from [`UninstallOptions::refused_identity`], it only lets
 /// DC/OS remove its app.
 pub(crate) async fn run(
-    started: Started,
+    started: StartOptions,
     refused_identity: &[&str],
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
@@ -115,7 +116,7 @@ pub(crate) async fn run(
 
 /// Runs the scheduler that holds the lock.
 async fn run_active(
-    started: Started,
+    started: StartOptions,
     credentials: Credentials,
     masters: Result<Masters, secrets::Unusable>,
     store: Arc<Store>,
@@ -136,7 +137,7 @@ async fn run_active(
         supervisor.faults(),
     ))
     .await?;
-    let Beginning {
+    let InitialState {
         model,
         version,
         options,
@@ -229,7 +230,7 @@ fn other_app(options: &Options, marathon: &Marathon) -> Option<StartError> {
 
 /// Refuses a new service that Admin Router cannot route to. One that has a state keeps running.
 async fn refuse_unroutable_name(
-    started: &Started,
+    started: &StartOptions,
     empty_store: Store,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), StartError> {

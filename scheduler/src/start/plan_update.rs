@@ -15,9 +15,11 @@ use etcd_config::text_file;
 use etcd_planner::model::programs::Programs;
 
 use crate::adapters::artifacts::Artifacts;
+use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{STORE_FILE, StoreError};
-use crate::controllers::options::etcd_choice::Served;
-use crate::controllers::options::options_in_use::{self, Preview, Started};
+use crate::controllers::options::binaries;
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup::{self, Preview};
 use crate::start;
 
 /// A scheduler answers within milliseconds.
@@ -59,15 +61,14 @@ pub(crate) async fn from_store(loaded: &Loaded) -> Result<String, String> {
         format!("the scheduler would not start with these options: {why}")
     };
     let store = start::open_store(options).await.map_err(unreadable)?;
-    let started = Started::with(loaded, Default::default());
-    let options = &options_in_use::effective(&store, &started)
-        .map_err(unreadable)?
-        .0
-        .options;
+    let started = StartOptions::new(loaded, Default::default());
+    let options = &started.effective(&store).map_err(unreadable)?.options;
     let (executor, etcd) = start::sources(options).map_err(|why| no_start(&why))?;
     let programs = Artifacts::preview(&executor, &etcd).map_err(|why| no_start(&why))?;
-    let served = Served::preview(options, programs).await;
-    let preview = options_in_use::preview(&store, &started, &served);
+    let served = binaries::at_source(options, programs).await;
+    let secrets = SecretReader::without_account();
+    let findings = Box::pin(startup::inspect(&store, &started, served, &secrets)).await;
+    let preview = startup::preview(&store, &started, &findings.map_err(unreadable)?);
     let preview = preview.map_err(unreadable)?;
     preview.map(|it| told(&it)).map_err(refused)
 }

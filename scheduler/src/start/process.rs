@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::Started;
+use crate::adapters::marathon::Marathon;
+use crate::controllers::options::start_options::StartOptions;
 use crate::cycle::failpoint;
 use crate::start;
 use crate::start::command_line::{CommandLine, PlanUpdate, Task};
@@ -90,7 +90,7 @@ pub fn main() -> ExitCode {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     // Read now: after a package upgrade, the kernel names the deleted file.
     let binary = std::env::current_exe();
-    match run(Started::with(&loaded, marathon), &refused_identity) {
+    match run(StartOptions::new(&loaded, marathon), &refused_identity) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if options.scheduler.standby && error.is_lock_lost() => {
             tracing::warn!("standing by again: {}", chain(&error));
@@ -155,7 +155,7 @@ const TASKS_END_WITHIN: Duration = Duration::from_secs(1);
 /// wakes its threads in turn, so with its default of 10 s, a few polling clients keep all threads of the largest burst alive.
 const IDLE_THREAD_LIFETIME: Duration = Duration::from_millis(100);
 
-fn run(started: Started, refused_identity: &[&str]) -> Result<(), StartError> {
+fn run(started: StartOptions, refused_identity: &[&str]) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_keep_alive(IDLE_THREAD_LIFETIME)

@@ -24,12 +24,13 @@ use crate::adapters::store::{
     ZooKeeperPlace,
 };
 use crate::controllers::certificates;
-use crate::controllers::options::brought;
-use crate::controllers::options::etcd_choice::Served;
-use crate::controllers::options::options_in_use::{self, NotProposed, Started};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup::{self, PreviewError};
+use crate::controllers::options::{binaries, inspection};
 use crate::controllers::secrets::ActiveSecrets;
 use crate::controllers::workers;
 use crate::http::standby::{self, LockState};
+use crate::options_gate::Binaries;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A validation reads all binaries and lists the backups.
@@ -46,7 +47,7 @@ pub(super) fn validate_files(options: &Options) -> Result<(), StartError> {
 
 /// Serves and reports until it is dropped.
 pub(super) async fn serve(
-    started: &Started,
+    started: &StartOptions,
     credentials: &Credentials,
     place: ZooKeeperPlace,
     login: Option<MesosLogin>,
@@ -92,7 +93,7 @@ pub(super) async fn serve(
 
 /// Its methods block.
 struct Reporter {
-    started: Started,
+    started: StartOptions,
     credentials: Credentials,
     place: ZooKeeperPlace,
     login: Option<MesosLogin>,
@@ -237,7 +238,7 @@ impl Reporter {
         secrets: &ActiveSecrets,
         report: &mut StandbyReport,
     ) -> Result<Options, StartError> {
-        let options = options_in_use::effective(store, &self.started)?.0.options;
+        let options = self.started.effective(store)?.options;
         if let Some((login, service)) = self.login.as_ref().zip(Registration::read(store))
         {
             report.status.problems.extend(
@@ -258,7 +259,7 @@ impl Reporter {
             self.validate_options(&options, &store.encrypted_cas()?, report)
         {
             let report = &mut report.status;
-            match options_in_use::preview(store, &self.started, &served)? {
+            match startup::preview(store, &self.started, &served.into())? {
                 Ok(preview) => {
                     let changes = preview
                         .changes
@@ -270,7 +271,7 @@ impl Reporter {
                         &preview.wanted,
                     ));
                 }
-                Err(NotProposed::PresentUnknown) => {}
+                Err(PreviewError::NoStoredOptions) => {}
                 Err(error) => report.problems.push(error.to_string()),
             }
         }
@@ -283,7 +284,7 @@ impl Reporter {
         options: &Options,
         sealed_cas: &[String],
         report: &mut StandbyReport,
-    ) -> Option<Served> {
+    ) -> Option<Binaries> {
         let problems = &mut report.status.problems;
         // A DC/OS service account logs in only once the scheduler is active.
         let secrets = &SecretReader::without_account();
@@ -300,18 +301,18 @@ impl Reporter {
                 problems.push(format!("it cannot read the backups: {error}"));
             }
             problems.extend(
-                brought::validate(options, secrets)
+                inspection::unusable_certificates(options, secrets)
                     .await
                     .iter()
                     .map(ToString::to_string),
             );
-            let binaries = sources(options)
+            let programs = sources(options)
                 .map_err(StartError::from)
                 .and_then(|(executor, etcd)| Ok(Artifacts::preview(&executor, &etcd)?));
-            let binaries = binaries
+            let programs = programs
                 .map_err(|error| problems.push(error.to_string()))
                 .ok()?;
-            Some(Served::preview(options, binaries).await)
+            Some(binaries::at_source(options, programs).await)
         })
     }
 

@@ -12,7 +12,7 @@ use super::mesos_login::MesosLogin;
 use super::{StartError, standby, stopped};
 use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::store::{Readiness, Store, StoreError, ZooKeeperPlace};
-use crate::controllers::options::options_in_use::Started;
+use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::zookeeper_place::place;
 
 /// Without an answer, a standby's place in the queue ends with its session.
@@ -34,7 +34,7 @@ pub(crate) async fn open_store(options: &Options) -> Result<Store, StoreError> {
 /// Opens the store for a scheduler that is about to run. A standby also waits for ZooKeeper itself. `None` if the
 /// scheduler is stopped first.
 pub(super) async fn acquire(
-    started: &Started,
+    started: &StartOptions,
     credentials: &Credentials,
     masters: &Result<Masters, Unusable>,
     shutdown: watch::Receiver<bool>,
@@ -114,7 +114,7 @@ async fn wait_for_lock(
 }
 
 async fn place_of_start(
-    started: &Started,
+    started: &StartOptions,
     credentials: &Credentials,
 ) -> Result<Option<ZooKeeperPlace>, StartError> {
     let (options, marathon) = (&started.options, &started.marathon);

@@ -6,13 +6,13 @@ use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::offer::FrameworkId;
 
 use crate::adapters::store::{Store, StoreError};
-use crate::controllers::options::options_in_use::Beginning;
+use crate::controllers::options::startup::InitialState;
 use crate::state::clock;
 
 /// Gives the service a new framework ID if Mesos has refused the old one and an operator has named it.
 pub(super) fn replace_framework(
     store: &Store,
-    beginning: &mut Beginning,
+    beginning: &mut InitialState,
 ) -> Result<(), StoreError> {
     let model = &mut beginning.model;
     let named = beginning

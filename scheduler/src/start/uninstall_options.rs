@@ -9,7 +9,7 @@ use etcd_config::{OptionRow, Options, PACKAGE_DCOS_URL, Warning};
 
 use super::command_line::CommandLine;
 use super::masters;
-use crate::controllers::options::marathon::Marathon;
+use crate::adapters::marathon::Marathon;
 
 /// The options that say which state and which reservations belong to the service. A default in
 /// place of one of them could name those of another service, so nothing is destroyed then.

@@ -8,13 +8,14 @@ use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::store::Store;
 use crate::controllers::backups::settings;
 use crate::controllers::certificates;
-use crate::controllers::options::brought;
-use crate::controllers::options::options_in_use::{self, BeginError, Started};
+use crate::controllers::options::inspection;
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup::StartupError;
 
 /// Fails unless this release can work with the members' executors and with the secrets. Any later start would run on
-/// and report an unusable secret, but this one would convert the state. [`options_in_use::begin`] checks the options.
+/// and report an unusable secret, but this one would convert the state. The options gate checks the options.
 pub(super) async fn validate(
-    started: &Started,
+    started: &StartOptions,
     credentials: &Credentials,
     masters: &Result<Masters, Unusable>,
     store: &Store,
@@ -22,10 +23,10 @@ pub(super) async fn validate(
     if !store.needs_upgrade()? || started.marathon.removes_service {
         return Ok(());
     }
-    let options = options_in_use::effective(store, started)?.0.options;
+    let options = started.effective(store)?.options;
     let state_dir = &options.scheduler.state_dir;
     if let Some(refusal) = store.executors_prevent_upgrade(state_dir).await? {
-        return Err(BeginError::NotUpgraded(vec![refusal]).into());
+        return Err(StartupError::NotUpgraded(vec![refusal]).into());
     }
 
     let mut refusals = Vec::from_iter(masters.as_ref().err().map(Unusable::to_string));
@@ -36,7 +37,7 @@ pub(super) async fn validate(
         service_account(&options, &started.marathon)?,
         credentials.revoked.clone(),
     );
-    let unusable = brought::validate(&options, &secrets).await;
+    let unusable = inspection::unusable_certificates(&options, &secrets).await;
     refusals.extend(unusable.iter().map(ToString::to_string));
     if let Some(place) = &options.backup.credentials
         && let Err(error) = settings::read(&secrets, Some(place)).await
@@ -53,7 +54,7 @@ pub(super) async fn validate(
     if refusals.is_empty() {
         Ok(())
     } else {
-        Err(StartError::UpgradeSecrets(BeginError::NotUpgraded(
+        Err(StartError::UpgradeSecrets(StartupError::NotUpgraded(
             refusals,
         )))
     }

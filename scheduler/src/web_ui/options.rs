@@ -15,7 +15,9 @@ use serde_json::json;
 
 use super::document::Frame;
 use super::option_form::{self, Entered, changeable, written};
-use crate::api::configurations::changing::{self, Sent, Wanted};
+use crate::api::configurations::cancel::previous_options;
+use crate::api::configurations::options::current_options;
+use crate::api::configurations::update::{Requested, UpdateRequest, update};
 use crate::api::refusal::Refused;
 use crate::api::{ApiState, Authorized};
 use crate::state::commands::Actor;
@@ -69,13 +71,13 @@ async fn form(
     asked: &HeaderMap,
     entered: &Entered<'_>,
 ) -> Response {
-    let present = match changing::present_options(state).await {
+    let present = match current_options(state).await {
         Ok(present) => present.in_process_of(&state.started.options),
         Err(refused) => return explained(refused).await,
     };
     let is_kept_elsewhere = state.started.marathon.app.is_some();
     let may_change = scope >= Scope::Write && !is_kept_elsewhere;
-    let before = changing::previous_options(state, &state.published()).await;
+    let before = previous_options(state, &state.published()).await;
     let can_go_back = may_change && before.is_ok();
     let content = html! {
         h1 { "Options" }
@@ -133,24 +135,24 @@ pub(super) async fn change(
     if let Some(target) = field(TARGET).and_then(|it| HeaderValue::from_str(it).ok()) {
         headers.insert(header::IF_MATCH, target);
     }
-    let changes = match (field(CHANGES), changing::present_options(&state).await) {
+    let changes = match (field(CHANGES), current_options(&state).await) {
         (Some(changes), _) => changes.to_owned(),
         (None, Ok(present)) => changed(&present, &fields).to_string(),
         (None, Err(refused)) => return explained(refused).await,
     };
     let (wanted, dry_run, again) = match field(PREVIOUS) {
-        Some(step) => (Wanted::Previous, step == SHOW, (PREVIOUS, "change")),
+        Some(step) => (Requested::Cancel, step == SHOW, (PREVIOUS, "change")),
         None => {
-            let wanted = Wanted::Merged(changes.as_bytes());
+            let wanted = Requested::Merge(changes.as_bytes());
             (wanted, field(CHANGES).is_none(), (CHANGES, &*changes))
         }
     };
-    let sent = Sent {
-        wanted,
+    let sent = UpdateRequest {
+        options: wanted,
         dry_run,
         headers: &headers,
     };
-    match Box::pin(changing::change(&state, &by, &sent)).await {
+    match Box::pin(update(&state, &by, &sent)).await {
         Ok(change) if dry_run => framed(&state, scope, &asked, &preview(&change, again)),
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refused) if dry_run && field(PREVIOUS).is_none() => {
@@ -189,12 +191,12 @@ async fn all_mistakes(
             return mistakes;
         }
         let rest = rest.to_string();
-        let sent = Sent {
-            wanted: Wanted::Merged(rest.as_bytes()),
+        let sent = UpdateRequest {
+            options: Requested::Merge(rest.as_bytes()),
             dry_run: true,
             headers: &HeaderMap::new(),
         };
-        match Box::pin(changing::change(state, by, &sent)).await {
+        match Box::pin(update(state, by, &sent)).await {
             Ok(_) => return mistakes,
             Err(again) => refused = again,
         }

@@ -11,6 +11,7 @@ use mesos_v1::v1::framework_info::capability::Type as Capability;
 use crate::adapters::mesos::translate::offers::Claims;
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::LaunchFrame;
+use crate::options_gate::target::dns_domain;
 
 /// What we know how to live with. More would be a promise that nobody keeps.
 const CAPABILITIES: [Capability; 4] = [
@@ -140,18 +141,6 @@ pub(crate) fn mesos_dns_name(service: &str, pod: etcd_launch::SlotName) -> Strin
         pod.task_name(),
         service.replace('/', "").replace('_', "-")
     )
-}
-
-/// What follows a task's name in its DNS name.
-pub(crate) fn dns_domain(options: &Options) -> String {
-    let service = &options.service;
-    let name = service.name.without_slashes().replace('_', "-");
-    // dcos-net makes one label of the service's name. Mesos-DNS keeps its dots.
-    let name = match service.virtual_network_domain.ends_with("dcos.directory") {
-        true => name.replace('.', "-"),
-        false => name,
-    };
-    format!("{name}.{}", service.virtual_network_domain)
 }
 
 #[cfg(test)]

@@ -157,7 +157,7 @@ mod tests {
                 defaults_revision: 0,
             };
             let id = TargetId(name.to_owned());
-            store.put_target(&id, &stored).unwrap();
+            store.put_sample_target(&id, &stored).unwrap();
         }
         store
     }

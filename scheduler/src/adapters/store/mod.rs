@@ -61,6 +61,8 @@ pub(crate) use zookeeper::{
     LockHolder, REFUSES as ZOOKEEPER_REFUSES, StateAccess, ZooKeeper, ZooKeeperPlace,
 };
 
+use crate::options_gate::{Configuration, Permit};
+
 /// Name of the store's file in the state directory.
 pub(crate) const STORE_FILE: &str = "scheduler.redb";
 
@@ -134,6 +136,24 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl StoredTarget {
+    pub(crate) fn new(configuration: &Configuration, target: Target) -> Self {
+        StoredTarget {
+            target,
+            options: configuration.options.to_json(),
+            given: Some(configuration.given.to_json()),
+            defaults_revision: etcd_config::DEFAULTS_REVISION,
+        }
+    }
+
+    pub(crate) fn without_options(target: Target) -> Self {
+        StoredTarget {
+            target,
+            options: serde_json::Value::Null,
+            given: None,
+            defaults_revision: etcd_config::DEFAULTS_REVISION,
+        }
+    }
+
     /// The id: a UUID made from the content, so that the same options give the
     /// same id and a restart with nothing changed stores nothing new.
     #[must_use]
@@ -390,12 +410,37 @@ impl Store {
         Ok(entry.version)
     }
 
-    /// Stores a target. Storing the same again changes nothing.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::TargetExists`] when another target has this id.
-    pub(crate) fn put_target(
+    /// Stores the target that the options gate has permitted, and returns its ID. Storing it again changes nothing.
+    pub(crate) fn put_target(&self, permit: &Permit) -> Result<TargetId, StoreError> {
+        let target = StoredTarget::new(permit.configuration(), permit.target().clone());
+        let id = target.id();
+        self.write_target(&id, &target)?;
+        Ok(id)
+    }
+
+    /// Stores a stand-in for the target `id`, if the store has lost that. The stand-in has no options, so it changes none.
+    pub(crate) fn replace_lost_target(
+        &self,
+        id: &TargetId,
+        target: &Target,
+    ) -> Result<(), StoreError> {
+        if self.target(id)?.is_some() {
+            return Ok(());
+        }
+        self.write_target(id, &StoredTarget::without_options(target.clone()))
+    }
+
+    /// Stores a target as an earlier release or a damaged store may have it.
+    #[cfg(test)]
+    pub(crate) fn put_sample_target(
+        &self,
+        id: &TargetId,
+        target: &StoredTarget,
+    ) -> Result<(), StoreError> {
+        self.write_target(id, target)
+    }
+
+    fn write_target(
         &self,
         id: &TargetId,
         wanted: &StoredTarget,

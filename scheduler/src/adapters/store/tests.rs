@@ -16,8 +16,9 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::*;
-use crate::controllers::options::etcd_choice::Served;
-use crate::controllers::options::options_in_use::{self, Started};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup;
+use crate::options_gate::{Binaries, Findings};
 use crate::samples;
 
 fn directory() -> TempDir {
@@ -87,11 +88,11 @@ fn targets_are_never_changed() {
         defaults_revision: 0,
     };
     let id = wanted.id();
-    store.put_target(&id, &wanted).unwrap();
-    store.put_target(&id, &wanted).unwrap();
+    store.put_sample_target(&id, &wanted).unwrap();
+    store.put_sample_target(&id, &wanted).unwrap();
     let mut other = wanted.clone();
     other.target.members = 5;
-    let error = store.put_target(&id, &other).unwrap_err();
+    let error = store.put_sample_target(&id, &other).unwrap_err();
     assert!(matches!(error, StoreError::TargetExists { .. }), "{error}");
     assert_ne!(other.id(), id);
     other = wanted.clone();
@@ -194,7 +195,7 @@ fn saved() -> (TempDir, PathBuf) {
     let store = Store::open(directory.path()).unwrap();
     store.save(&samples::formed_state(), 0).unwrap();
     store
-        .put_target(
+        .put_sample_target(
             &TargetId("t-1".into()),
             &StoredTarget {
                 target: samples::target(),
@@ -412,28 +413,24 @@ fn the_release_before_start_options_goes_on() {
     assert_eq!(store.start_options().unwrap(), None);
     store.upgrade().unwrap();
 
-    let served = Served {
-        programs: before.target.program.clone(),
-        contradiction: None,
-        unusable: Vec::new(),
-    };
+    let served = Findings::from(Binaries::from(before.target.program.clone()));
     let start = |mem: u64, count: u64, user: &str| {
         let mut options = samples::options();
         options.service.user = user.into();
         options.node.mem = etcd_config::Megabytes(mem);
         options.node.count = etcd_config::MemberCount::try_from(count).unwrap();
-        let started = Started {
+        let started = StartOptions {
             given: GivenOptions::beside_defaults(&options)
                 .only(|row| !row.change.only_at_start),
             options,
             marathon: Default::default(),
         };
-        options_in_use::begin(&store, &started, &served).unwrap()
+        startup::begin(&store, &started, &served).unwrap()
     };
     // What targets did not hold then is as the stored options say.
     let as_before = Target {
         update_strategy: samples::options().service.update_strategy,
-        program: served.programs.clone(),
+        program: served.binaries.programs.clone(),
         user: "root".into(),
         ..before.target.clone()
     };

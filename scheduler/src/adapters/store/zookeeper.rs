@@ -80,7 +80,7 @@ impl ZooKeeperPlace {
         credentials: Option<&Path>,
         service: &str,
     ) -> Result<Self, StoreError> {
-        let (servers, path) = Self::split(url, service);
+        let (servers, path) = etcd_config::split_zookeeper_url(url, service);
         let credentials = credentials
             .map(Credentials::open)
             .transpose()?
@@ -91,21 +91,6 @@ impl ZooKeeperPlace {
             credentials,
             is_standby: false,
         })
-    }
-
-    /// The servers and the path that a URL means for this service.
-    pub(crate) fn split<'u>(url: &'u str, service: &str) -> (&'u str, String) {
-        let place = url
-            .strip_prefix("zk://")
-            .unwrap_or(url)
-            .trim_end_matches('/');
-        match place.split_once('/') {
-            Some((servers, path)) => (servers, format!("/{path}")),
-            None => {
-                let name = service.trim_start_matches('/').replace('/', "__");
-                (place, format!("/dcos-service-{name}"))
-            }
-        }
     }
 
     /// For messages.

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{Facts, SchedulerFacts, evaluate};
 use crate::adapters::store::StandbyReport;
-use crate::controllers::options::target::target;
+use crate::options_gate::target::target;
 use crate::samples;
 use crate::state::published::Published;
 

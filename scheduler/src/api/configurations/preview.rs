@@ -6,41 +6,46 @@ use etcd_launch::SlotName;
 use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, MemberChange, Prerequisite, Rollout,
 };
+use etcd_planner::model::state::TargetId;
 use etcd_planner::{Model, Target};
 
-use super::changing::option_change;
+use super::options::option_change;
 use crate::adapters::mesos::agents::AgentList;
+use crate::adapters::store::StoredTarget;
 use crate::api::ApiState;
 use crate::api::conditions::{STORE_NOT_IN_FILE, role};
 use crate::controllers::options::client_impact;
-use crate::controllers::options::options_in_use::Proposal;
+use crate::options_gate::Permit;
 use crate::state::published::Published;
 
 pub(super) async fn build(
     state: &ApiState,
     published: &Published,
-    proposal: &Proposal,
-    options: &Options,
+    permit: &Permit,
     dry_run: bool,
 ) -> ChangePreview {
-    let (changes, target) = (&proposal.changes, &proposal.wanted.target);
+    let (changes, target, options) = (
+        permit.changes(),
+        permit.target(),
+        &permit.configuration().options,
+    );
+    let id = StoredTarget::new(permit.configuration(), target.clone()).id();
     let is_on_dcos = state.started.marathon.app.is_some();
     let agents = state.agent_list.latest();
-    let rollout = predict(published, agents.as_deref(), proposal, is_on_dcos);
+    let rollout = predict(published, agents.as_deref(), permit, &id, is_on_dcos);
     let pods = |is_listed: fn(&MemberChange) -> bool| {
         let members = rollout.members.iter().filter(|member| is_listed(member));
         members.map(|member| member.pod.to_string()).collect()
     };
-    let mut warnings: Vec<String> =
-        proposal.warnings.iter().map(ToString::to_string).collect();
+    let mut warnings: Vec<String> = permit.warnings().map(ToString::to_string).collect();
     warnings.extend(rollout.misfits.iter().map(|misfit| misfit.describe(target)));
     warnings.extend(repeated_update(published, &rollout));
-    warnings.extend(backup_warnings(state, options, proposal).await);
+    warnings.extend(backup_warnings(state, permit).await);
     if is_on_dcos {
         warnings.extend(store_owner_warning(changes, options));
     }
     let mut preview = ChangePreview::from(TargetChange {
-        target_id: proposal.wanted.id().0,
+        target_id: id.0.clone(),
         previous_id: published.target_id.0.clone(),
         dry_run,
         changes: changes
@@ -72,7 +77,7 @@ pub(super) async fn build(
         preview.running =
             published.overlaps(&crate::state::commands::Command::ChangeTarget {
                 from: None,
-                id: proposal.wanted.id(),
+                id,
                 target: Box::new(target.clone()),
                 previous: Default::default(),
                 options: changes
@@ -92,20 +97,21 @@ pub(super) async fn build(
 fn predict(
     published: &Published,
     agents: Option<&AgentList>,
-    proposal: &Proposal,
+    permit: &Permit,
+    id: &TargetId,
     restarts_scheduler: bool,
 ) -> Rollout {
-    if proposal.changes.is_empty() {
+    if permit.changes().is_empty() {
         return Rollout::default();
     }
-    let (target, mut state) = (&proposal.wanted.target, published.state.clone());
+    let (target, mut state) = (permit.target(), published.state.clone());
     if restarts_scheduler {
         // To a start, the same archive at another URL is no change.
         for launch_config in state.launch_configs_mut() {
             launch_config.program.adopt(&target.program);
         }
     }
-    let mut model = Model::new(proposal.wanted.id(), target.clone(), state);
+    let mut model = Model::new(id.clone(), target.clone(), state);
     // The session has the masters' region.
     model.observed.mesos = published.mesos.clone();
     let mut totals = AgentTotals::new();
@@ -176,16 +182,16 @@ fn exceeded_quota(
     Some(format!("a larger quota. {explanation}"))
 }
 
-async fn backup_warnings(
-    state: &ApiState,
-    options: &Options,
-    proposal: &Proposal,
-) -> Vec<String> {
-    let (target, given) = (&proposal.wanted.target, proposal.wanted.given_options());
+async fn backup_warnings(state: &ApiState, permit: &Permit) -> Vec<String> {
+    let (options, given, target) = (
+        &permit.configuration().options,
+        &permit.configuration().given,
+        permit.target(),
+    );
     let repository = &state.backups.repository;
     let mut warnings = Vec::from_iter(
         repository
-            .change_cost(&options.backup, &given, target.program.version)
+            .change_cost(&options.backup, given, target.program.version)
             .await,
     );
     let store = &options.backup.store;

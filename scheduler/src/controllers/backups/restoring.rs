@@ -33,7 +33,7 @@ use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::aside;
-use crate::controllers::options::etcd_choice;
+use crate::options_gate;
 use crate::state::freshness;
 use crate::told::events::NewEvent;
 use crate::told::history::largest_database;
@@ -505,8 +505,8 @@ struct Intact {
 }
 
 fn validate_programs(programs: &Programs) -> Result<(), &'static str> {
-    if etcd_choice::lacks_restore_tool(programs) {
-        return Err(etcd_choice::NO_RESTORE_TOOL);
+    if options_gate::etcd::lacks_restore_tool(programs) {
+        return Err(options_gate::etcd::NO_RESTORE_TOOL);
     }
     Ok(())
 }

@@ -3,15 +3,18 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use etcd_admin::program;
 use etcd_config::{OptionRow, Options, Refusal, find_option};
 use etcd_launch::Sha256;
-use etcd_planner::PersistedState;
-use etcd_planner::model::programs::{Archive, Programs};
+use etcd_planner::model::programs::{Archive, EtcdVersion, Programs};
+use tracing::warn;
 
-use super::etcd_choice::{self, Served};
-use super::options_in_use::{NotProposed, Proposal};
-use crate::adapters::artifacts::{Artifacts, EXECUTOR_FILE, EtcdSource, ExecutorSource};
+use crate::adapters::artifacts::{
+    Artifacts, ETCD_FILES, EXECUTOR_FILE, EtcdSource, ExecutorSource,
+};
 use crate::adapters::secrets::Unusable;
+use crate::options_gate::etcd::{NO_RESTORE_TOOL, lacks_restore_tool};
+use crate::options_gate::{Binaries, Configuration, Proposal};
 
 /// In the place of an option's value.
 const NOT_SET: &str = "not set";
@@ -63,48 +66,146 @@ fn executor_beside_us(options: &Options) -> Result<PathBuf, Unusable> {
     beside.ok_or_else(|| Unusable::new("scheduler.executor", NOT_SET, why))
 }
 
-/// Gives a proposal the etcd that its options name, after the checks of a start.
-pub(crate) async fn change_etcd(
-    proposal: &mut Proposal,
+/// The binaries that this scheduler serves. Runs its own copy of etcd to learn the version.
+pub(crate) async fn served(options: &Options, artifacts: &Artifacts) -> Binaries {
+    ask_for_version(artifacts.served().clone(), artifacts.served_etcd(), options).await
+}
+
+/// The binaries that a start with these options would serve. Runs the etcd in `scheduler.etcd_dir` to learn the version.
+pub(crate) async fn at_source(options: &Options, programs: Programs) -> Binaries {
+    let directory = options.scheduler.etcd_dir.as_ref();
+    let etcd = directory.map(|directory| directory.join(ETCD_FILES[0]));
+    ask_for_version(programs, etcd, options).await
+}
+
+/// The binaries that a request names. Unless this is a dry run, the scheduler keeps a copy of another etcd.
+pub(crate) async fn requested(
+    current: &Configuration,
+    proposal: &Proposal,
     artifacts: &Arc<Artifacts>,
-    state: &PersistedState,
     dry_run: bool,
-) -> Result<(), NotProposed> {
-    let mut changes = proposal.changes.iter();
-    let Some(change) =
-        changes.rfind(|it| find_option(it.option).is_some_and(OptionRow::is_etcd_source))
-    else {
-        return Ok(());
+) -> Binaries {
+    let unchanged = Binaries::from(current.programs.clone());
+    let mut changes = proposal.changes(Some(current)).into_iter();
+    let Some(change) = changes.rfind(|change| {
+        find_option(change.option).is_some_and(OptionRow::is_etcd_source)
+    }) else {
+        return unchanged;
     };
-    let refused = |reason: String| {
-        NotProposed::Refused(vec![Refusal {
-            option: change.option,
-            from: None,
-            to: change.to.clone(),
-            reason,
-        }])
-    };
-    let options = proposal.options()?;
-    let (_, source) = sources(&options).map_err(|it| refused(it.why))?;
+    match read_etcd(&proposal.options, artifacts, dry_run).await {
+        Ok(etcd) => {
+            let executor = current.programs.executor.clone();
+            at_source(&proposal.options, Programs { executor, ..etcd }).await
+        }
+        Err(reason) => {
+            let unreadable = Some(Refusal {
+                option: change.option,
+                from: None,
+                to: change.to,
+                reason,
+            });
+            Binaries {
+                unreadable,
+                ..unchanged
+            }
+        }
+    }
+}
+
+async fn read_etcd(
+    options: &Options,
+    artifacts: &Arc<Artifacts>,
+    dry_run: bool,
+) -> Result<Programs, String> {
+    let (_, source) = sources(options).map_err(|unusable| unusable.why)?;
     let artifacts = Arc::clone(artifacts);
     let added =
         tokio::task::spawn_blocking(move || artifacts.add_etcd(&source, dry_run)).await;
-    let etcd = added
-        .map_err(|why| refused(why.to_string()))?
-        .map_err(|why| refused(why.to_string()))?;
-    let present = &mut proposal.wanted.target.program;
-    let served = Served::preview(
-        &options,
-        Programs {
-            executor: present.executor.clone(),
-            ..etcd
+    added
+        .map_err(|error| error.to_string())?
+        .map_err(|error| error.to_string())
+}
+
+async fn ask_for_version(
+    programs: Programs,
+    etcd: Option<PathBuf>,
+    options: &Options,
+) -> Binaries {
+    let answer = match etcd {
+        Some(etcd) => match program::version_of(&etcd).await {
+            Ok(Some(version)) => Some(Ok(version)),
+            Ok(None) => Some(Err("it names no version".to_owned())),
+            Err(why) => Some(Err(why)),
         },
-    )
-    .await;
-    let refusals = etcd_choice::judge(&served, present, state, &options);
-    if !refusals.is_empty() {
-        return Err(NotProposed::Refused(refusals));
+        None => None,
+    };
+    with_version(programs, answer, options.etcd.version.as_deref())
+}
+
+/// The `answer` of the binary counts more than the version that the options have `named`.
+fn with_version(
+    programs: Programs,
+    answer: Option<Result<EtcdVersion, String>>,
+    named: Option<&str>,
+) -> Binaries {
+    let named = named.and_then(EtcdVersion::parse);
+    let mut binaries = Binaries::from(programs);
+    binaries.programs.version = match answer {
+        Some(Ok(found)) => {
+            if let Some(named) = named
+                && named != found
+            {
+                binaries.version_mismatch = Some(format!(
+                    "scheduler.etcd_dir contains etcd {found}, not {named}. Change \
+                     scheduler.etcd_dir, or leave etcd.version empty"
+                ));
+            }
+            Some(found)
+        }
+        // The agents may run a binary that this machine cannot run.
+        Some(Err(why)) => {
+            warn!(why, "cannot find out the version of the etcd binary");
+            named
+        }
+        None => named,
+    };
+    if lacks_restore_tool(&binaries.programs) {
+        warn!("no backup can be restored: {NO_RESTORE_TOOL}");
     }
-    *present = served.programs;
-    Ok(())
+    binaries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples;
+
+    #[test]
+    fn the_program_itself_knows_best() {
+        #[track_caller]
+        fn check(
+            asked: Option<Result<&str, &str>>,
+            named: Option<&str>,
+            expected: (Option<&str>, bool),
+        ) {
+            let asked = asked.map(|asked| {
+                let version = asked.map(|text| EtcdVersion::parse(text).unwrap());
+                version.map_err(str::to_owned)
+            });
+            let served = with_version(samples::target().program, asked, named);
+            let version = served.programs.version.map(|it| it.to_string());
+            let found = (version.as_deref(), served.version_mismatch.is_some());
+            assert_eq!(found, expected);
+        }
+        check(Some(Ok("3.5.30")), None, (Some("3.5.30"), false));
+        check(Some(Ok("3.5.30")), Some("3.5.30"), (Some("3.5.30"), false));
+        check(Some(Ok("3.5.30")), Some("3.5.16"), (Some("3.5.30"), true));
+        check(
+            Some(Err("no libc")),
+            Some("3.5.16"),
+            (Some("3.5.16"), false),
+        );
+        check(Some(Err("no libc")), None, (None, false));
+        check(None, Some("3.5.16"), (Some("3.5.16"), false));
+    }
 }

@@ -9,9 +9,9 @@ use etcd_planner::model::programs::Programs;
 use etcd_planner::model::state::{FailureCause, FailureOutcome, TargetId, UpdateFailure};
 
 use super::*;
+use crate::adapters::marathon::Marathon;
 use crate::adapters::store::StoredTarget;
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::target::target;
+use crate::options_gate::target::target;
 
 mod protections;
 mod secrets;
@@ -55,10 +55,13 @@ impl Changing {
         } = Service::of(&model);
         let mut wanted = first_target(state.artifacts.served().clone());
         change(&mut wanted);
-        state.store.put_target(&wanted.id(), &wanted).unwrap();
+        state
+            .store
+            .put_sample_target(&wanted.id(), &wanted)
+            .unwrap();
         model.target_id = wanted.id();
         model.target = wanted.target;
-        state.started = Arc::new(Started {
+        state.started = Arc::new(StartOptions {
             options: samples::options(),
             given: GivenOptions::default(),
             marathon: Marathon::new(|name| {
@@ -583,7 +586,7 @@ async fn diffs_of_what_is_not_there() {
         ..first_target(service.state.artifacts.served().clone())
     };
     let id: TargetId = other.id();
-    service.state.store.put_target(&id, &other).unwrap();
+    service.state.store.put_sample_target(&id, &other).unwrap();
     let path = format!("/v1/configurations/target/diff/{}", id.0);
     let answer = service.get(&path).await;
     assert_eq!(answer.status, 409);

@@ -27,7 +27,7 @@ fn two_targets() -> Service {
     let store = &service.state.store;
     let options = json!({"service": {"role": "our-role", "user": "etcd"}});
     store
-        .put_target(
+        .put_sample_target(
             &TargetId(NEW.into()),
             &stored(model.target.clone(), options),
         )
@@ -45,7 +45,7 @@ fn two_targets() -> Service {
     old.tuning.enable_v2 = true;
     old.placement = "hostname:UNIQUE,@zone:GROUP_BY:3".parse().unwrap();
     store
-        .put_target(
+        .put_sample_target(
             &TargetId(OLD.into()),
             &stored(old, json!({"of": "a newer release"})),
         )

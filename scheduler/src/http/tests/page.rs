@@ -6,7 +6,7 @@ use etcd_planner::words::Cause;
 
 use super::*;
 use crate::adapters::store::StoredTarget;
-use crate::controllers::options::target::target;
+use crate::options_gate::target::target;
 use crate::state::commands::Mode;
 use crate::told::events::NewEvent;
 
@@ -399,7 +399,7 @@ fn note_a_change(service: &Service) {
             given: Some(json!({"etcd": {"heartbeat_interval": interval}})),
             defaults_revision: 0,
         };
-        service.state.store.put_target(id, &stored).unwrap();
+        service.state.store.put_sample_target(id, &stored).unwrap();
     }
     let mut published = Published::clone(&service.state.published());
     *published.state.edit_target() = present;

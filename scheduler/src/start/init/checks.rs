@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_backup::store::SILENT_FOR;
-use etcd_config::Options;
+use etcd_config::{GivenOptions, Options};
 use mesos_v1::master::response::get_agents::Agent;
 use mesos_v1::v1;
 
@@ -19,8 +19,9 @@ use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{
     StateAccess, Store, ZOOKEEPER_REFUSES, ZooKeeper, ZooKeeperPlace,
 };
-use crate::controllers::options::etcd_choice::{self, Served};
-use crate::controllers::options::zookeeper_place;
+use crate::controllers::options::binaries::at_source;
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::{startup, zookeeper_place};
 use crate::start::mesos_login::{MesosLogin, REJECTED, Registration};
 use crate::start::supervisor::Supervisor;
 use crate::start::{masters, sources};
@@ -383,18 +384,27 @@ fn is_unreadable_for(file: &Path, state_dir: &Path) -> bool {
 
 async fn binaries(options: &Options) -> Outcome {
     let (executor, etcd) = sources(options).map_err(|error| error.to_string())?;
-    let served = Served::preview(
-        options,
-        Artifacts::preview(&executor, &etcd).map_err(|error| error.to_string())?,
-    )
-    .await;
-    match etcd_choice::judge_first(&served, options).first() {
-        Some(refusal) => Err(format!("{}: {}", refusal.option, refusal.reason)),
-        None => Ok(served
-            .programs
-            .version
-            .map_or("its version is unknown".to_owned(), |version| {
+    let programs =
+        Artifacts::preview(&executor, &etcd).map_err(|error| error.to_string())?;
+    let served = at_source(options, programs).await;
+    let version = served.programs.version;
+    let start = StartOptions {
+        options: options.clone(),
+        given: GivenOptions::default(),
+        marathon: Default::default(),
+    };
+    match startup::validate_first(&start, &served.into()) {
+        Ok(_) => Ok(
+            version.map_or("its version is unknown".to_owned(), |version| {
                 format!("version {version}")
-            })),
+            }),
+        ),
+        Err(refusals) => {
+            let reasons = refusals
+                .0
+                .iter()
+                .map(|(_, refusal)| format!("{}: {}", refusal.option, refusal.reason));
+            Err(Vec::from_iter(reasons).join("; "))
+        }
     }
 }

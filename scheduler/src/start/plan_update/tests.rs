@@ -33,13 +33,13 @@ impl Service {
         let store = Store::open(state).unwrap();
         let (executor, etcd) = start::sources(&loaded.options).unwrap();
         let programs = Artifacts::open(&executor, &etcd, state).unwrap();
-        let served = Served::with(&loaded.options, &programs).await;
-        let begun = options_in_use::begin(
+        let served = binaries::served(&loaded.options, &programs).await.into();
+        let begun = startup::begin(
             &store,
-            &Started::with(&loaded, Default::default()),
+            &StartOptions::new(&loaded, Default::default()),
             &served,
         );
-        let options_in_use::Beginning { model, version, .. } = begun.unwrap();
+        let startup::InitialState { model, version, .. } = begun.unwrap();
         let mut persisted = samples::formed_state();
         *persisted.edit_target() = model.target_id;
         for pod in persisted.edit_slots().values_mut() {
@@ -217,7 +217,7 @@ async fn members_that_have_it_already_are_not_named() {
     let loaded = service.load(&[]);
     let (executor, etcd) = start::sources(&loaded.options).unwrap();
     let programs = Artifacts::preview(&executor, &etcd).unwrap();
-    let served = Served::preview(&loaded.options, programs).await;
+    let served = binaries::at_source(&loaded.options, programs).await;
     service.change_state(|state| {
         let pod = state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         pod.edit_launch_config().as_mut().unwrap().program = served.programs;

@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 
 use crate::adapters::artifacts::KeptPrograms;
 use crate::adapters::store::{Store, StoreError, Table};
-use crate::controllers::options::etcd_choice::Served;
-use crate::controllers::options::options_in_use::{
-    BeginError, Beginning, Started, begin,
-};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup::InitialState;
+use crate::controllers::options::startup::StartupError;
+use crate::controllers::options::startup::begin;
+use crate::options_gate::{Binaries, Findings};
 use crate::release_1_7_0::{self as release, State};
 
 thread_local! {
@@ -44,24 +45,20 @@ fn entries(store: &Store) -> BTreeMap<String, Value> {
 }
 
 /// Starts this release with the options of t***he last start, these changes, and its own executor.
-fn start(store: &Store, changes: &Value) -> Result<Beginning, BeginError> {
+fn start(store: &Store, changes: &Value) -> Result<InitialState, StartupError> {
     let last = serde_json::from_slice(&release::read("entries/start-options.json"));
     let file = etcd_config::merged(last.unwrap(), changes).to_string();
     let given = GivenOptions::parse(file.as_bytes(), &Origin::Stored).unwrap();
     let target = store.load()?.unwrap().state.target().clone();
     let of_process = store.options(&target)?.unwrap();
-    let started = Started {
+    let started = StartOptions {
         options: given.applied_to(&Options::default().in_process_of(&of_process)),
         given,
         marathon: Default::default(),
     };
     let mut programs = store.target(&target)?.unwrap().target.program;
     programs.executor.as_mut().unwrap().sha256 = "e".repeat(64).parse().unwrap();
-    let served = Served {
-        programs,
-        contradiction: None,
-        unusable: Vec::new(),
-    };
+    let served = Findings::from(Binaries::from(programs));
     begin(store, &started, &served)
 }
 
@@ -94,7 +91,7 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
         WRITES_LEFT.set(usize::MAX);
         match first {
             Ok(_) => break,
-            Err(BeginError::Store(StoreError::System { .. })) => {}
+            Err(StartupError::Store(StoreError::System { .. })) => {}
             Err(other) => panic!("{other}"),
         }
 
@@ -141,7 +138,7 @@ fn a_start_with_refused_options_changes_nothing() {
     let before = entries(&store);
     let error = start(&store, &json!({"service": {"name": "other"}}));
     let error = error.err().unwrap();
-    assert!(matches!(error, BeginError::NotUpgraded(_)), "{error}");
+    assert!(matches!(error, StartupError::NotUpgraded(_)), "{error}");
     assert!(error.to_string().contains("service.name"), "{error}");
     assert_eq!(entries(&store), before);
 

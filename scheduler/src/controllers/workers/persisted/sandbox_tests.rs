@@ -15,9 +15,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tempfile::TempDir;
 
 use super::*;
+use crate::adapters::marathon::Marathon;
 use crate::adapters::mesos::sandbox_files::SandboxError;
 use crate::controllers::jobs::Job;
-use crate::controllers::options::marathon::Marathon;
 use crate::samples;
 use crate::state::clock::Clock;
 

@@ -64,8 +64,11 @@ async fn the_preview_for_dcos_is_refused_too() {
         stored.options = etcd_config::merged(stored.options.clone(), &backup);
         stored.given = Some(backup);
     });
+    // The sample has no package that could supply etcd.
+    let only_etcd =
+        json!({"scheduler": {"etcd_dir": samples::options().scheduler.etcd_dir}});
     let answer = service
-        .put("?replace=true&dry_run=true", None, &json!({}))
+        .put("?replace=true&dry_run=true", None, &only_etcd)
         .await;
     assert_eq!(refused_options(&answer), ["backup.store"]);
 }

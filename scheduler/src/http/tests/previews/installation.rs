@@ -16,11 +16,11 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use crate::adapters::artifacts::Artifacts;
+use crate::adapters::marathon::Marathon;
 use crate::adapters::mesos::agents::AgentList;
 use crate::controllers::options::binaries;
-use crate::controllers::options::etcd_choice::Served;
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::{Started, begin};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::startup::begin;
 use crate::http::tests::{Answer, Service, WRITE, healthy};
 use crate::simulation::world::{self, Faults, World};
 use crate::state::published::Published;
@@ -138,14 +138,16 @@ impl Installation {
         })
         .unwrap();
         let (executor, etcd) = binaries::sources(&loaded.options).unwrap();
-        let served = Served::preview(
+        let served = binaries::at_source(
             &loaded.options,
             Artifacts::preview(&executor, &etcd).unwrap(),
         )
         .await;
         let state = &mut self.service.state;
-        state.started = Arc::new(Started::with(&loaded, marathon));
-        let model = begin(&state.store, &state.started, &served).unwrap().model;
+        state.started = Arc::new(StartOptions::new(&loaded, marathon));
+        let model = begin(&state.store, &state.started, &served.into())
+            .unwrap()
+            .model;
         assert_eq!(model.observed.target_errors, [""; 0]);
         model
     }

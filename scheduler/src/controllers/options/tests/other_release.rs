@@ -15,7 +15,7 @@ impl Service {
         let mut target = self.current();
         target.options = merged(target.options, patch);
         target.given = target.given.map(|given| merged(given, patch));
-        self.store.put_target(&target.id(), &target).unwrap();
+        self.store.put_sample_target(&target.id(), &target).unwrap();
         let mut stored = self.store.load().unwrap().unwrap();
         *stored.state.edit_target() = target.id();
         self.store.save(&stored.state, stored.version).unwrap();
@@ -80,7 +80,10 @@ fn no_start_changes_a_target_whose_options_are_unreadable() {
         check(&beginning, (5, 100), &[unreadable::ADVICE]);
         assert_eq!(beginning.model.target, before);
         assert_eq!(service.current(), stored);
-        assert_eq!(target(&beginning.options, usual().programs), before);
+        assert_eq!(
+            target(&beginning.options, usual().binaries.programs),
+            before
+        );
     }
 }
 

@@ -2,13 +2,13 @@
 
 use etcd_config::{GivenOptions, OptionRow, Options, Refusal, Value, changes};
 
-use super::Started;
+use super::start_options::StartOptions;
 
 /// Returns the options that name etcd once `sent` is applied to the `current` ones.
 ///
 /// If none is left, the default applies: the DC/OS package's etcd, or the one in the scheduler's options file.
 pub(super) fn resolve(
-    started: &Started,
+    started: &StartOptions,
     current: &GivenOptions,
     sent: &GivenOptions,
     replace: bool,

@@ -10,19 +10,18 @@ use etcd_planner::model::target::{DiskRequirement, Network};
 use etcd_planner::{PersistedState, Target};
 use serde_json::{Value, json};
 
-use super::stored::{
-    is_about_the_service, options_of, read_given, stored_target, without_new_programs,
-};
-use super::{Started, signer};
+use super::start_options::StartOptions;
+use super::stored::read_given;
 use crate::adapters::store::StoredTarget;
-use crate::controllers::options::target::target;
+use crate::options_gate::target::target;
+use crate::options_gate::{Configuration, is_service_option};
 
-pub(super) const ADVICE: &str = "The stored options cannot be read, so updates and scaling wait, while repairs go on. \
+pub(crate) const ADVICE: &str = "The stored options cannot be read, so updates and scaling wait, while repairs go on. \
                                  Give the complete options with `update start --replace --options FILE`.";
 
 /// Estimates the options of a target. Each has its stored value if that can be read, or else the one that the target
 /// implies, or else that of this start.
-pub(super) fn estimate(stored: &StoredTarget, started: &Started) -> Options {
+pub(crate) fn estimate(stored: &StoredTarget, started: &StartOptions) -> Configuration {
     let target = &stored.target;
     let mut options = started.options.clone();
     if target.members_sign != (options.signer() == Signer::Members) {
@@ -42,26 +41,9 @@ pub(super) fn estimate(stored: &StoredTarget, started: &Started) -> Options {
             }
         }
     }
-    options.service.allow_scale_in = false;
-    signer::kept(&options, &without_new_programs(&options, &started.options))
-}
-
-/// A target with estimated options in the place of unreadable ones, to validate their replacement against. `None` if
-/// the stored ones can be read.
-pub(crate) fn with_estimated_options(
-    stored: &StoredTarget,
-    started: &Started,
-) -> Option<StoredTarget> {
-    if options_of(stored).is_some() {
-        return None;
-    }
-    let options = estimate(stored, started);
-    let given = GivenOptions::beside_defaults(&options).only(is_about_the_service);
-    Some(stored_target(
-        &options,
-        &given,
-        stored.target.program.clone(),
-    ))
+    let given = GivenOptions::beside_defaults(&options).only(is_service_option);
+    Configuration::new(&options, &given, target.program.clone())
+        .in_process_of(&started.options)
 }
 
 /// The options whose change affects members or is validated, as an options file has them.
@@ -129,7 +111,7 @@ fn implied_by(target: &Target) -> Value {
 /// member was ever launched.
 pub(super) fn target_of_members(
     state: &PersistedState,
-    started: &Started,
+    started: &StartOptions,
 ) -> Option<StoredTarget> {
     // A member in the middle of an update may have options that do not work.
     let slot = state
@@ -156,10 +138,5 @@ pub(super) fn target_of_members(
         allow_scale_in: false,
         ..of_start.with_settings_of(placement)
     };
-    Some(StoredTarget {
-        target,
-        options: Value::Null,
-        given: None,
-        defaults_revision: etcd_config::DEFAULTS_REVISION,
-    })
+    Some(StoredTarget::without_options(target))
 }

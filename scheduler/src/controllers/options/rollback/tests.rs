@@ -3,9 +3,11 @@ use etcd_planner::model::programs::{Archive, ExecutorProgram};
 use serde_json::json;
 
 use super::*;
-use crate::controllers::options::marathon::Marathon;
-use crate::controllers::options::options_in_use::stored::stored_target;
-use crate::controllers::options::options_in_use::{Combination, propose_for};
+use crate::adapters::marathon::Marathon;
+use crate::controllers::options::proposals;
+use crate::controllers::options::stored::configuration_of;
+use crate::controllers::options::tests::stored_target;
+use crate::options_gate::{self, Binaries, Facts};
 use crate::samples;
 
 /// The etcd of the package.
@@ -36,10 +38,10 @@ fn target(etcd: char, executor: char, options: &Value) -> StoredTarget {
         uri: None,
     });
     let options = given.applied_to(&base);
-    stored_target(&options, &given.only(is_about_the_service), programs)
+    stored_target(&options, &given.only(is_service_option), programs)
 }
 
-fn started(is_on_dcos: bool, target: &StoredTarget) -> Started {
+fn started(is_on_dcos: bool, target: &StoredTarget) -> StartOptions {
     let marathon = Marathon::new(|name| match name {
         "MARATHON_APP_ID" if is_on_dcos => Some("/etcd".to_owned()),
         "PACKAGE_ETCD_URI" if is_on_dcos => Some(uri(PACKAGE)),
@@ -47,7 +49,7 @@ fn started(is_on_dcos: bool, target: &StoredTarget) -> Started {
         "PACKAGE_ETCD_VERSION" => Some("3.5.30".to_owned()),
         _ => None,
     });
-    Started {
+    StartOptions {
         options: options_of(target).unwrap().0,
         given: GivenOptions::default(),
         marathon,
@@ -62,15 +64,20 @@ fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) ->
         return rollback.alternative().unwrap().text;
     };
     let file = file.to_string();
-    let proposal = propose_for(
-        Some(&state),
-        &started,
-        failed,
-        file.as_bytes(),
-        Combination::RollBack,
-    );
-    let changes = proposal.unwrap().changes;
-    let mut names: Vec<&str> = changes.iter().map(|change| change.option).collect();
+    let current = configuration_of(failed).unwrap();
+    let proposal = proposals::cancel(&started, &current, file.as_bytes()).unwrap();
+    let facts = Facts {
+        platform: started.platform(),
+        state: &state,
+        largest_database: 0,
+        findings: &Binaries::from(current.programs.clone()).into(),
+    };
+    let permit = options_gate::validate(Some(&current), &proposal, &facts).unwrap();
+    let mut names: Vec<&str> = permit
+        .changes()
+        .iter()
+        .map(|change| change.option)
+        .collect();
     names.sort_unstable();
     names.join(" ")
 }

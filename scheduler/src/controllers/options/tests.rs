@@ -2,28 +2,59 @@
 //! store.
 
 use etcd_config::load::Origin;
+use etcd_config::{GivenOptions, Options};
 use etcd_planner::model::programs::{EtcdVersion, ExecutorProgram, Programs};
 use etcd_planner::model::state::TargetId;
+use etcd_planner::{Model, PersistedState};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::*;
-use crate::adapters::store::StoredTarget;
-use crate::controllers::options::target::target;
+use super::start_options::StartOptions;
+use super::startup::{InitialState, begin, preview};
+use super::stored::{configuration_of, options_of};
+use super::{proposals, rollback, stored, unreadable};
+use crate::adapters::store::{Store, StoredTarget};
+use crate::options_gate::target::target;
+use crate::options_gate::{
+    self, Binaries, Configuration, Facts, Findings, Permit, is_service_option,
+};
 use crate::samples;
 
+/// Asks the gate about a request to a service without members, whose files all work.
 fn propose(
-    started: &Started,
+    started: &StartOptions,
     present: &StoredTarget,
     sent: &[u8],
     replace: bool,
-) -> Result<Proposal, NotProposed> {
-    let combination = if replace {
-        Combination::Replace
+) -> Result<Permit, String> {
+    let current = configuration_of(present)
+        .unwrap()
+        .in_process_of(&started.options);
+    let combine = if replace {
+        proposals::replace
     } else {
-        Combination::Merge
+        proposals::merge
     };
-    propose_for(None, started, present, sent, combination)
+    let proposal =
+        combine(started, &current, sent).map_err(|errors| errors.to_string())?;
+    let facts = Facts {
+        platform: started.platform(),
+        state: &PersistedState::new(present.id()),
+        largest_database: 0,
+        findings: &Binaries::from(current.programs.clone()).into(),
+    };
+    options_gate::validate(Some(&current), &proposal, &facts)
+        .map_err(|refusals| refusals.to_string())
+}
+
+/// A target that has not passed the gate, as an earlier release may have stored it.
+pub(super) fn stored_target(
+    options: &Options,
+    given: &GivenOptions,
+    programs: Programs,
+) -> StoredTarget {
+    let configuration = Configuration::new(options, given, programs.clone());
+    StoredTarget::new(&configuration, target(&configuration.options, programs))
 }
 
 mod hazardous;
@@ -37,39 +68,35 @@ struct Service {
 }
 
 /// What a start serves whose files have this in them.
-fn served(etcd: &str, version: &str, executor: &str) -> Served {
+fn served(etcd: &str, version: &str, executor: &str) -> Findings {
     let sum = |letter: &str| letter.repeat(64).parse().unwrap();
     // From 3.6 on, only etcdutl restores backups.
     let tool = version.starts_with("3.6").then_some("etcdutl");
     let files = ["etcd", "etcdctl"].into_iter().chain(tool);
-    Served {
-        programs: Programs {
-            directory: ".".into(),
-            checksums: files.map(|name| (name.to_owned(), sum(etcd))).collect(),
-            archive: None,
-            executor: Some(ExecutorProgram {
-                sha256: sum(executor),
-                uri: None,
-            }),
-            version: EtcdVersion::parse(version),
-        },
-        contradiction: None,
-        unusable: Vec::new(),
-    }
+    Findings::from(Binaries::from(Programs {
+        directory: ".".into(),
+        checksums: files.map(|name| (name.to_owned(), sum(etcd))).collect(),
+        archive: None,
+        executor: Some(ExecutorProgram {
+            sha256: sum(executor),
+            uri: None,
+        }),
+        version: EtcdVersion::parse(version),
+    }))
 }
 
-fn usual() -> Served {
+fn usual() -> Findings {
     served("a", "3.5.30", "e")
 }
 
 /// A start with these options, and with what has no default.
-fn started(options: &Value) -> Started {
+fn started(options: &Value) -> StartOptions {
     let text = options.to_string();
     let given = GivenOptions::parse(text.as_bytes(), &Origin::Stored).unwrap();
     let given = given.onto(&GivenOptions::beside_defaults(&samples::options()));
-    Started {
+    StartOptions {
         options: given.applied_to(&samples::options()),
-        given: given.only(is_about_the_service),
+        given: given.only(is_service_option),
         marathon: Default::default(),
     }
 }
@@ -84,11 +111,11 @@ impl Service {
     }
 
     /// Starts the scheduler, which stores its state at once.
-    fn start(&self, options: &Value) -> Beginning {
+    fn start(&self, options: &Value) -> InitialState {
         self.start_with(options, &usual())
     }
 
-    fn start_with(&self, options: &Value, served: &Served) -> Beginning {
+    fn start_with(&self, options: &Value, served: &Findings) -> InitialState {
         let beginning = begin(&self.store, &started(options), served).unwrap();
         if beginning.version == 0 {
             self.store.save(&beginning.model.state, 0).unwrap();
@@ -102,12 +129,8 @@ impl Service {
         let present = self.store.target(stored.state.target()).unwrap().unwrap();
         let started = started(start);
         let sent = sent.to_string();
-        let proposal = propose(&started, &present, sent.as_bytes(), replace)
-            .map_err(|why| why.to_string())?;
-        validate_hazards(&present, &proposal, &PersistedState::new(present.id()))
-            .map_err(|why| why.to_string())?;
-        let id = proposal.wanted.id();
-        self.store.put_target(&id, &proposal.wanted).unwrap();
+        let permit = propose(&started, &present, sent.as_bytes(), replace)?;
+        let id = self.store.put_target(&permit).unwrap();
         let mut state = stored.state;
         let before = Model::new(state.target().clone(), present.target, state.clone());
         let previous = rollback::previous_targets(&self.store, &before, &id).unwrap();
@@ -116,7 +139,7 @@ impl Service {
         self.store
             .put_start_options(&started.given.to_json())
             .unwrap();
-        let changes = proposal.changes.iter().map(|change| change.option);
+        let changes = permit.changes().iter().map(|change| change.option);
         Ok(changes.collect::<Vec<_>>().join(" "))
     }
 }
@@ -124,7 +147,7 @@ impl Service {
 /// The members and the heartbeat that are wanted, and the reasons against what the
 /// scheduler was started with.
 #[track_caller]
-fn check(beginning: &Beginning, expected: (u16, u64), errors: &[&str]) {
+fn check(beginning: &InitialState, expected: (u16, u64), errors: &[&str]) {
     let model = &beginning.model;
     let heartbeat = model.target.tuning.heartbeat_interval_ms;
     assert_eq!((model.target.members, heartbeat), expected);
@@ -317,42 +340,12 @@ fn a_permission_to_remove_members_counts_once() {
     target.given = Some(with_permission(3));
     target.defaults_revision = 0;
     *state.edit_target() = TargetId("old".into());
-    service.store.put_target(state.target(), &target).unwrap();
+    service
+        .store
+        .put_sample_target(state.target(), &target)
+        .unwrap();
     service.store.save(&state, stored.version).unwrap();
     refused(service.put(&start, &json!({"node": {"count": 1}}), false));
-}
-
-/// The database has 64 MB.
-#[test]
-fn a_quota_that_a_database_has_outgrown() {
-    let service = Service::new();
-    let start = file(3, 100);
-    service.start(&start);
-    let stored = service
-        .store
-        .load()
-        .unwrap()
-        .unwrap()
-        .state
-        .target()
-        .clone();
-    let present = service.store.target(&stored).unwrap().unwrap();
-    let check = |sent: Value, expected: &str| {
-        let sent = sent.to_string();
-        let started = started(&start);
-        let proposal = propose(&started, &present, sent.as_bytes(), false);
-        let found = proposal.and_then(|proposal| judge_quota(&proposal, 64 << 20));
-        let found = found.map_or_else(|why| why.to_string(), |()| String::new());
-        assert_eq!(found, expected, "{sent}");
-    };
-    check(json!({"etcd": {"quota": 65}}), "");
-    check(json!({"node": {"count": 5}}), "");
-    check(
-        json!({"etcd": {"quota": 64}}),
-        "Field: 'etcd.quota'; Transition: '2048' => '64'; Message: 'a database has 64 MB, \
-         and the quota must be larger. Shrink the database first with `defragment`'; \
-         Fatal: false",
-    );
 }
 
 /// A release that has changed a default leaves a service as it is until somebody
@@ -362,14 +355,14 @@ fn what_somebody_gave_is_known_even_if_nobody_noted_it() {
     let mut options = samples::options();
     options.etcd.heartbeat_interval = etcd_config::Millis(150);
     let stored = StoredTarget {
-        target: target(&options, usual().programs),
+        target: target(&options, usual().binaries.programs),
         options: serde_json::to_value(&options).unwrap(),
         given: None,
         defaults_revision: 0,
     };
     let service = Service::new();
     let store = &service.store;
-    store.put_target(&stored.id(), &stored).unwrap();
+    store.put_sample_target(&stored.id(), &stored).unwrap();
     let stored = store.target(&stored.id()).unwrap().unwrap();
     let (read, given) = options_of(&stored).unwrap();
     assert_eq!(read, options);
@@ -429,8 +422,8 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
     let old = served("a", "3.4.23", "e");
     service.start_with(&options, &old);
     #[track_caller]
-    fn check_programs(beginning: &Beginning, served: &Served, errors: &[&str]) {
-        assert_eq!(beginning.model.target.program, served.programs);
+    fn check_programs(beginning: &InitialState, served: &Findings, errors: &[&str]) {
+        assert_eq!(beginning.model.target.program, served.binaries.programs);
         let found = &beginning.model.observed.target_errors;
         assert_eq!(found.len(), errors.len(), "{found:?}");
         for (found, expected) in found.iter().zip(errors) {
@@ -497,7 +490,7 @@ fn a_first_start_with_what_loses_data_is_none() {
 /// What the release before kept of a service whose update to another etcd had failed on
 /// one member and was under way on another. This text is frozen: never edit it.
 const BEFORE_PROGRAMS_WERE_KEPT: &str =
-    include_str!("../../../../tests/samples/store-before-programs-were-kept.json");
+    include_str!("../../../tests/samples/store-before-programs-were-kept.json");
 
 #[tokio::test]
 async fn a_state_from_before_programs_were_kept_opens_and_needs_release_1_7_0_first() {
@@ -508,7 +501,7 @@ async fn a_state_from_before_programs_were_kept_opens_and_needs_release_1_7_0_fi
         _directory: directory,
     } = Service::new();
     let id = TargetId(kept["target_id"].as_str().unwrap().to_owned());
-    store.put_target(&id, &stored).unwrap();
+    store.put_sample_target(&id, &stored).unwrap();
     store.put_sample("current", &kept["record"].to_string());
 
     assert_eq!(
@@ -537,10 +530,11 @@ fn a_change_says_how_many_backups_stay() {
     let said = |backup: Value| {
         let sent = json!({"backup": backup}).to_string();
         let proposal = propose(&on_dcos, &present, sent.as_bytes(), false);
-        let mut warnings = proposal.unwrap().warnings.into_iter();
-        warnings
-            .find(|it| it.option.starts_with("backup."))
-            .map(|it| it.message)
+        let permit = proposal.unwrap();
+        let warning = permit
+            .warnings()
+            .find(|it| it.option.starts_with("backup."));
+        warning.map(|it| it.message.clone())
     };
     assert!(
         said(json!({"store": "s3://b", "keep_last": 5}))
@@ -588,10 +582,7 @@ fn a_version_without_its_archive_is_refused() {
         false,
     )
     .unwrap_err();
-    assert!(
-        refusal.to_string().contains("would keep their etcd"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("would keep their etcd"), "{refusal}");
 }
 
 #[test]
@@ -632,11 +623,14 @@ fn backups_and_etcd_from_a_request_hold_until_the_file_changes_them() {
 fn backup_options_of_release_1_0_0_count_as_given() {
     let file = json!({"backup": {"schedule": "60"}});
     let options = started(&file).options;
-    let mut old =
-        stored::stored_target(&options, &GivenOptions::default(), usual().programs);
+    let mut old = stored_target(
+        &options,
+        &GivenOptions::default(),
+        usual().binaries.programs,
+    );
     old.defaults_revision = 0;
     let service = Service::new();
-    service.store.put_target(&old.id(), &old).unwrap();
+    service.store.put_sample_target(&old.id(), &old).unwrap();
     service
         .store
         .save(&PersistedState::new(old.id()), 0)

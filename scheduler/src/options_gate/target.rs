@@ -11,8 +11,6 @@ use etcd_planner::model::target::{
     DefragmentWhen, DiskRequirement, Needs, Network, VirtualNetwork,
 };
 
-pub(crate) use crate::adapters::mesos::framework::dns_domain;
-
 /// An option that is off at 0.
 fn milliseconds(seconds: Seconds) -> Option<u64> {
     (seconds.0 > 0).then(|| seconds.0.saturating_mul(1000))
@@ -147,6 +145,18 @@ fn network(options: &Options) -> Network {
         maps_ports: service.virtual_network_maps_ports(),
         dns_domain: dns_domain(options),
     })
+}
+
+/// What follows a task's name in its DNS name.
+pub(crate) fn dns_domain(options: &Options) -> String {
+    let service = &options.service;
+    let name = service.name.without_slashes().replace('_', "-");
+    // dcos-net makes one label of the service's name. Mesos-DNS keeps its dots.
+    let name = match service.virtual_network_domain.ends_with("dcos.directory") {
+        true => name.replace('.', "-"),
+        false => name,
+    };
+    format!("{name}.{}", service.virtual_network_domain)
 }
 
 #[cfg(test)]

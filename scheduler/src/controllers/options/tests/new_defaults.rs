@@ -10,12 +10,12 @@ const TIMEOUT: &str = "scheduler.framework_failover_timeout";
 const PLATFORMS: [Option<&str>; 2] = [None, Some("/etcd")];
 
 /// A start with an operator's options. On DC/OS, Cosmos adds the defaults.
-fn start_on(app: Option<&str>, options: &Value) -> Started {
+fn start_on(app: Option<&str>, options: &Value) -> StartOptions {
     let mut start = started(options);
     start.marathon.app = app.map(str::to_owned);
     if app.is_some() {
         let all = stored::read_given(&start.options.to_json()).unwrap();
-        start.given = all.only(is_about_the_service);
+        start.given = all.only(is_service_option);
     }
     start
 }
@@ -25,7 +25,7 @@ fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
     let mut start = start_on(app, options);
     start.given = start.given.only(|row| row.name != "etcd.reclaim_history");
     let mut stored =
-        stored::stored_target(&start.options, &start.given, usual().programs);
+        stored_target(&start.options, &start.given, usual().binaries.programs);
     stored.defaults_revision = 0;
     let etcd = stored.options["etcd"].as_object_mut().unwrap();
     etcd.remove("reclaim_history");
@@ -42,7 +42,10 @@ fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
         }
     }
     let service = Service::new();
-    service.store.put_target(&stored.id(), &stored).unwrap();
+    service
+        .store
+        .put_sample_target(&stored.id(), &stored)
+        .unwrap();
     service
         .store
         .save(&PersistedState::new(stored.id()), 0)
@@ -52,7 +55,7 @@ fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
 }
 
 impl Service {
-    fn upgrade(&self, app: Option<&str>, options: &Value) -> Beginning {
+    fn upgrade(&self, app: Option<&str>, options: &Value) -> InitialState {
         begin(&self.store, &start_on(app, options), &usual()).unwrap()
     }
 
@@ -106,7 +109,7 @@ fn the_retention_that_cosmos_filled_in_for_1_7_0_does_not_count() {
     }
 }
 
-fn announced(beginning: &Beginning) -> Vec<&str> {
+fn announced(beginning: &InitialState) -> Vec<&str> {
     let changes = beginning.new_defaults.iter();
     changes.map(|change| change.option).collect()
 }
@@ -184,7 +187,10 @@ fn the_upgrade_can_switch_a_new_option_off_even_if_the_stored_options_are_unread
     let service = stored_by_1_7_0(None, &json!({}));
     let (_, mut stored) = service.current_target();
     stored.options = json!("damaged");
-    service.store.put_target(&stored.id(), &stored).unwrap();
+    service
+        .store
+        .put_sample_target(&stored.id(), &stored)
+        .unwrap();
     service
         .store
         .save(&PersistedState::new(stored.id()), 1)

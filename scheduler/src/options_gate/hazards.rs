@@ -7,16 +7,41 @@ use etcd_config::{Options, Refusal, Value, extra_flags};
 use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{EtcdVersion, Programs};
 
+use super::{Configuration, Facts};
+
+/// Refuses the hazards that the `wanted` options introduce.
+pub(super) fn validate(
+    current: Option<&Configuration>,
+    wanted: &Options,
+    facts: &Facts<'_>,
+) -> Vec<Refusal> {
+    let wanted_setup = Setup::new(wanted, &facts.findings.binaries.programs);
+    if let Some(current) = current {
+        let setups =
+            Setup::new(&current.options, &current.programs).with_members(facts.state);
+        return introduced(&setups, wanted_setup);
+    }
+    // For a running service, the rule for transitions refuses a harmful flag when it is added.
+    let harmful_flags = extra_flags::hazards(&wanted.etcd.extra_flags, &[]);
+    let mut refusals = introduced(&[], wanted_setup);
+    refusals.extend(
+        harmful_flags
+            .into_iter()
+            .map(|reason| refuse_flags(wanted, reason)),
+    );
+    refusals
+}
+
 /// What members run with.
 #[derive(Clone, Copy)]
-pub(super) struct Setup<'a> {
+struct Setup<'a> {
     options: &'a Options,
     flags: &'a [String],
     version: Option<EtcdVersion>,
 }
 
 impl<'a> Setup<'a> {
-    pub(super) fn new(options: &'a Options, programs: &Programs) -> Self {
+    fn new(options: &'a Options, programs: &Programs) -> Self {
         Setup {
             options,
             flags: &options.etcd.extra_flags,
@@ -25,7 +50,7 @@ impl<'a> Setup<'a> {
     }
 
     /// This setup, and those of members that it has not reached yet. A failed update must be able to return to them.
-    pub(super) fn with_members(self, state: &'a PersistedState) -> Vec<Self> {
+    fn with_members(self, state: &'a PersistedState) -> Vec<Self> {
         let of_members = state.launch_configs_in_use().map(|launch_config| Setup {
             flags: &launch_config.tuning.extra_flags,
             version: launch_config.program.version,
@@ -36,7 +61,7 @@ impl<'a> Setup<'a> {
 }
 
 /// Refuses each hazard that `wanted` has and `current` has not. An installation has no current setup.
-pub(super) fn introduced(current: &[Setup<'_>], wanted: Setup<'_>) -> Vec<Refusal> {
+fn introduced(current: &[Setup<'_>], wanted: Setup<'_>) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     for check in [
         conflicting_flag,

@@ -14,10 +14,11 @@ use etcd_planner::model::state::{PreviousTargets, Slot, TargetId};
 use etcd_planner::{Model, PersistedState, has_failed_update};
 use serde_json::Value;
 
-use super::Started;
-use super::scale_in::removes_no_voter;
-use super::stored::{is_about_the_service, options_of};
+use super::start_options::StartOptions;
+use super::stored::options_of;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
+use crate::options_gate::is_service_option;
+use crate::options_gate::transitions::removes_no_voter;
 
 /// How a failed update is undone.
 #[derive(Debug, PartialEq)]
@@ -134,7 +135,7 @@ fn is_trying_new_options(slot: &Slot) -> bool {
 /// As [`after_failure`], for `status`. Advice is not worth failing a start or an accepted change.
 pub(crate) fn advice(
     store: &Store,
-    started: &Started,
+    started: &StartOptions,
     state: &PersistedState,
 ) -> Rollback {
     after_failure(store, started, state).unwrap_or_else(|error| {
@@ -146,7 +147,7 @@ pub(crate) fn advice(
 /// How to undo the update to the current target, if it fails.
 pub(crate) fn after_failure(
     store: &Store,
-    started: &Started,
+    started: &StartOptions,
     state: &PersistedState,
 ) -> Result<Rollback, StoreError> {
     let previous = match &state.previous_targets().rollback_point {
@@ -162,7 +163,7 @@ pub(crate) fn after_failure(
 }
 
 fn choose(
-    started: &Started,
+    started: &StartOptions,
     failed: &StoredTarget,
     previous: &StoredTarget,
     state: &PersistedState,
@@ -195,7 +196,7 @@ fn choose(
     };
     let is_reverted = |change: &Change| {
         find_option(change.option).is_some_and(|row| {
-            if is_about_the_service(row) {
+            if is_service_option(row) {
                 !stays(row)
             } else {
                 // Only DC/OS restarts the scheduler for a request.
@@ -229,7 +230,7 @@ fn choose(
 fn options_file(given: &GivenOptions, options: &Options, reverted: &[Change]) -> Value {
     let (mut file, values) = (given.to_json(), options.to_json());
     for change in reverted {
-        if find_option(change.option).is_some_and(|row| !is_about_the_service(row))
+        if find_option(change.option).is_some_and(|row| !is_service_option(row))
             && let Some((section, key)) = change.option.split_once('.')
         {
             file[section][key] = values[section][key].clone();
@@ -243,7 +244,7 @@ fn etcd_source(options: &Options) -> Options {
     Options::default().with(options, OptionRow::is_etcd_source)
 }
 
-fn is_etcd_of_package(started: &Started, options: &Options) -> bool {
+fn is_etcd_of_package(started: &StartOptions, options: &Options) -> bool {
     let package = started.marathon.package_etcd.as_deref();
     package.is_some_and(|package| {
         package.applied_to(&Options::default()) == etcd_source(options)
@@ -251,7 +252,7 @@ fn is_etcd_of_package(started: &Started, options: &Options) -> bool {
 }
 
 /// The values for `update start --set` that give a DC/OS service the etcd of these options.
-fn etcd_settings(started: &Started, options: &Options) -> Vec<(String, String)> {
+fn etcd_settings(started: &StartOptions, options: &Options) -> Vec<(String, String)> {
     let etcd = &options.etcd;
     let [mut uri, sha256, version] = if is_etcd_of_package(started, options) {
         Default::default()

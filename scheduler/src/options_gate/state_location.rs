@@ -4,38 +4,32 @@
 //! is an option like any other, but nothing moves the state: the next scheduler would begin without
 //! one, and with TLS without the CAs.
 
-use etcd_config::{Change, Options, Refusal, Value, Warning};
+use etcd_config::{Options, Refusal, Value, Warning, changes, split_zookeeper_url};
 
-use crate::adapters::store::ZooKeeperPlace;
+use super::{Facts, Platform};
 
 const OPTION: &str = "scheduler.zookeeper";
 const CREDENTIALS: &str = "scheduler.zookeeper_credentials";
 
-/// The scheduler that is asked for the preview.
-pub(crate) struct CurrentState<'a> {
-    pub(crate) options: &'a Options,
-    /// False while it waits for an adoption. Setting a changed path back is then the repair.
-    pub(crate) has_service: bool,
-    /// Whether the next scheduler starts without this one's state directory.
-    pub(crate) has_temporary_sandbox: bool,
-}
-
 /// Refuses a change that is certain to abandon the state, and warns of one that may.
-pub(crate) fn validate(
-    current: &CurrentState<'_>,
-    changes: &[Change],
+pub(super) fn validate(
+    current: &Options,
+    wanted: &Options,
+    facts: &Facts<'_>,
 ) -> Result<Option<Warning>, Box<Refusal>> {
+    let changes = changes(current, wanted);
     let warn = |message: &str| {
         Ok(Some(Warning {
             option: OPTION,
             message: message.to_owned(),
         }))
     };
-    if !current.has_service {
+    // While a scheduler waits for an adoption, setting a changed path back is the repair.
+    if facts.platform == Platform::Mesos || !facts.state.has_begun() {
         return Ok(None);
     }
-    let Some(url) = &current.options.scheduler.zookeeper else {
-        if !current.has_temporary_sandbox {
+    let Some(url) = &current.scheduler.zookeeper else {
+        if facts.platform == Platform::LocalDcos {
             return Ok(None);
         }
         return warn(
@@ -58,13 +52,10 @@ pub(crate) fn validate(
     let Some(change) = changes.iter().find(|change| change.option == OPTION) else {
         return Ok(None);
     };
-    let service = current.options.service.name.as_str();
-    let (servers, path) = ZooKeeperPlace::split(url, service);
+    let service = current.service.name.as_str();
+    let (servers, path) = split_zookeeper_url(url, service);
     let wanted = change.to.to_json();
-    match wanted
-        .as_str()
-        .map(|url| ZooKeeperPlace::split(url, service))
-    {
+    match wanted.as_str().map(|url| split_zookeeper_url(url, service)) {
         Some((new_servers, new_path)) if new_path == path && new_servers == servers => {
             Ok(None)
         }
@@ -84,7 +75,31 @@ pub(crate) fn validate(
 
 #[cfg(test)]
 mod tests {
+    use etcd_planner::PersistedState;
+    use etcd_planner::model::state::TargetId;
+
     use super::*;
+    use crate::options_gate::Binaries;
+    use crate::samples;
+
+    fn validate_on(
+        platform: Platform,
+        has_service: bool,
+        [current, wanted]: [&Options; 2],
+    ) -> Result<Option<Warning>, Box<Refusal>> {
+        let state = if has_service {
+            samples::formed_state()
+        } else {
+            PersistedState::new(TargetId(String::new()))
+        };
+        let facts = Facts {
+            platform,
+            state: &state,
+            largest_database: 0,
+            findings: &Binaries::from(samples::target().program).into(),
+        };
+        validate(current, wanted, &facts)
+    }
 
     #[test]
     fn a_change_never_abandons_the_state_silently() {
@@ -111,14 +126,13 @@ mod tests {
             ("", "zk://a:1", true, true, "warned"),
             ("", "", true, true, "warned"),
         ] {
-            let options = &with(from);
-            let current = CurrentState {
-                options,
-                has_service,
-                has_temporary_sandbox,
+            let platform = if has_temporary_sandbox {
+                Platform::Dcos
+            } else {
+                Platform::LocalDcos
             };
             let result =
-                match validate(&current, &etcd_config::changes(options, &with(to))) {
+                match validate_on(platform, has_service, [&with(from), &with(to)]) {
                     Ok(None) => "accepted",
                     Ok(Some(_)) => "warned",
                     Err(_) => "refused",
@@ -136,12 +150,7 @@ mod tests {
         for (options, next, is_accepted) in
             [(&open, &closed, true), (&closed, &open, false)]
         {
-            let current = CurrentState {
-                options,
-                has_service: true,
-                has_temporary_sandbox: true,
-            };
-            let result = validate(&current, &etcd_config::changes(options, next));
+            let result = validate_on(Platform::Dcos, true, [options, next]);
             assert_eq!(result.is_ok(), is_accepted);
         }
     }

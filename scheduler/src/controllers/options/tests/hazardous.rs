@@ -38,9 +38,15 @@ fn a_hazard_is_refused_unless_the_service_has_it_already() {
         }
 
         let earlier = Service::new();
-        let stored =
-            stored::stored_target(&start.options, &start.given, served.programs.clone());
-        earlier.store.put_target(&stored.id(), &stored).unwrap();
+        let stored = stored_target(
+            &start.options,
+            &start.given,
+            served.binaries.programs.clone(),
+        );
+        earlier
+            .store
+            .put_sample_target(&stored.id(), &stored)
+            .unwrap();
         earlier
             .store
             .save(&PersistedState::new(stored.id()), 0)
@@ -65,7 +71,7 @@ fn similar_options_are_accepted() {
 
 #[test]
 fn cipher_suites_for_a_pre_issued_key_get_a_warning() {
-    let etcd = json!({"extra_flags": RSA_ONLY, "tls_certificate": "/a", "tls_key": "/b"});
+    let etcd = json!({"extra_flags": RSA_ONLY, "tls_certificate": "/a", "tls_key": "/b", "tls_ca_certificate": "/c"});
     let (_, warnings) = Service::new().start(&with_tls(&etcd)).options.check();
     assert!(
         warnings

@@ -1,0 +1,117 @@
+//! The options of stored targets, and the differences between them.
+
+use axum::extract::{Extension, State};
+use etcd_api::configurations::{ConfigurationDiff, ConfigurationOptions, OptionChange};
+use etcd_api::requests::Scope;
+use etcd_api::requests::configurations::{DiffConfigurations, GetOptions};
+use etcd_config::{Change, Options, Schedule, Value, changes, redact_document};
+use etcd_planner::model::state::TargetId;
+
+use super::etag;
+use crate::adapters::store::{StoredTarget, option_keys};
+use crate::api::refusal::{Answer, Refusal, Refused};
+use crate::api::{ApiState, Authorized, answer, from_store};
+use crate::controllers::options::stored::in_full;
+use crate::state::clock;
+
+pub(crate) fn option_change(change: &Change) -> OptionChange {
+    let schedule = match &change.to {
+        Value::Text(text) if change.option == "backup.schedule" => {
+            Schedule::new(text).ok()
+        }
+        _ => None,
+    };
+    let times = schedule.map(|it| {
+        let times = it.shown_after(clock::now().0);
+        format!(". The next backups: {times}")
+    });
+    OptionChange {
+        option: change.option.to_owned(),
+        from: change.from.to_json(),
+        to: change.to.to_json(),
+        class: change.class.as_str().to_owned(),
+        meaning: change.class.to_string() + &times.unwrap_or_default(),
+    }
+}
+
+pub(super) async fn show(
+    _: Authorized<GetOptions>,
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Scope>,
+) -> Answer {
+    let id = state.published().target_id.clone();
+    let stored = stored_target(&state, &id).await?;
+    let mut body = ConfigurationOptions {
+        target_id: id.0.clone(),
+        given: stored.given,
+        options: in_full(&stored.options),
+    };
+    if scope < Scope::Write {
+        body.given.iter_mut().for_each(redact_document);
+        redact_document(&mut body.options);
+    }
+    Ok(answer::with_headers(answer::ok(&body), etag(&id)))
+}
+
+pub(crate) async fn stored_target(
+    state: &ApiState,
+    id: &TargetId,
+) -> Result<StoredTarget, Refused> {
+    let key = id.clone();
+    let stored = from_store(state, move |store| store.target(&key)).await?;
+    stored.ok_or_else(|| Refused::not_found("Configuration", &id.0))
+}
+
+async fn stored_options(state: &ApiState, id: &TargetId) -> Result<Options, Refused> {
+    let stored = stored_target(state, id).await?;
+    let options = option_keys::read(&stored.options);
+    options.map_err(|error| Refusal::OtherRelease(id.0.clone(), error.to_string()).into())
+}
+
+/// The options of the current target.
+pub(crate) async fn current_options(state: &ApiState) -> Result<Options, Refused> {
+    let id = state.published().target_id.clone();
+    stored_options(state, &id).await
+}
+
+pub(super) async fn diff(
+    Authorized(DiffConfigurations { id, other }): Authorized<DiffConfigurations>,
+    State(state): State<ApiState>,
+    Extension(scope): Extension<Scope>,
+) -> Answer {
+    let target_id = state.published().target_id.clone();
+    let named = |word: &str| match word {
+        "target" => Ok(target_id.clone()),
+        id => super::understood(id),
+    };
+    let (from, to) = (named(&id)?, named(&other)?);
+    let old = stored_options(&state, &from).await?;
+    let mut changes = changes(&old, &stored_options(&state, &to).await?);
+    if scope < Scope::Write {
+        changes = changes.iter().map(Change::redacted).collect();
+    }
+    Ok(answer::ok(&ConfigurationDiff {
+        from: from.0,
+        to: to.0,
+        restarts_members: changes.iter().any(|change| change.class.restarts_members()),
+        changes: changes.iter().map(option_change).collect(),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_backups_are_shown() {
+        let change = |to: &str| Change {
+            option: "backup.schedule",
+            from: Value::Text(String::new()),
+            to: Value::Text(to.to_owned()),
+            class: etcd_config::ChangeClass::Scheduler,
+        };
+        let meaning = option_change(&change("0 3 * * *")).meaning;
+        assert_eq!(meaning.matches("03:00").count(), 3, "{meaning}");
+        assert!(!option_change(&change("")).meaning.contains("next"));
+    }
+}

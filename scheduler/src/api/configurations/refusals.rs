@@ -1,0 +1,93 @@
+//! The responses to a change of options that is refused.
+
+use axum::http::StatusCode;
+use etcd_api::configurations::{ChangeReason, ChangeRefused};
+use etcd_config::load::{LoadError, LoadErrors, abbreviate};
+
+use crate::api::answer;
+use crate::api::refusal::Refused;
+use crate::options_gate::{Refusals, Rule};
+
+/// The limit for a value, and for the reason against it, in a refusal.
+const MAX_REFUSAL_CHARS: usize = 1000;
+
+/// A refusal with the status 409, whose reason is about no single option.
+pub(super) fn conflict(code: &str, reason: impl Into<String>) -> Refused {
+    let reason = ChangeReason {
+        option: None,
+        reason: reason.into(),
+        detail: None,
+    };
+    response(StatusCode::CONFLICT, code, vec![reason])
+}
+
+pub(super) fn not_understood(errors: LoadErrors) -> Refused {
+    let reasons = errors.0.into_iter().map(|error| match &error {
+        LoadError::Refused {
+            option,
+            value,
+            reason,
+            ..
+        } => refused_value(option, value, reason),
+        _ => ChangeReason {
+            option: error.about().map(str::to_owned),
+            reason: error.to_string(),
+            detail: None,
+        },
+    });
+    response(StatusCode::BAD_REQUEST, "not_understood", reasons.collect())
+}
+
+impl From<Refusals> for Refused {
+    fn from(Refusals(refusals): Refusals) -> Self {
+        let mut reasons = Vec::new();
+        let (mut status, mut code) = (StatusCode::CONFLICT, "unusable");
+        // A refusal without a previous value holds whatever the service has, so the request itself is wrong.
+        let mut depends_on_service = false;
+        for (rule, refusal) in &refusals {
+            let option = refusal.option;
+            if matches!(rule, Rule::Secrets | Rule::BackupStore) {
+                let reason = format!("{option} cannot be used: {}", refusal.reason);
+                reasons.push(ChangeReason {
+                    option: Some(option.to_owned()),
+                    reason,
+                    detail: None,
+                });
+            } else {
+                reasons.push(refused_value(option, &refusal.to, &refusal.reason));
+                depends_on_service |= refusal.from.is_some();
+                status = if depends_on_service {
+                    StatusCode::CONFLICT
+                } else {
+                    StatusCode::BAD_REQUEST
+                };
+                code = "refused";
+            }
+        }
+        response(status, code, reasons)
+    }
+}
+
+fn refused_value(
+    option: &str,
+    value: &impl std::fmt::Display,
+    why: &str,
+) -> ChangeReason {
+    let value = abbreviate(&value.to_string(), MAX_REFUSAL_CHARS);
+    let why = abbreviate(why, MAX_REFUSAL_CHARS);
+    ChangeReason {
+        option: Some(option.to_owned()),
+        reason: format!("{option} = {value} is refused; {why}"),
+        detail: Some(why),
+    }
+}
+
+fn response(status: StatusCode, code: &str, reasons: Vec<ChangeReason>) -> Refused {
+    let lines: Vec<&str> = reasons.iter().map(|it| it.reason.as_str()).collect();
+    let body = ChangeRefused {
+        code: code.to_owned(),
+        message: lines.join("\n"),
+        reasons,
+    };
+    answer::json(status, &body).into()
+}

@@ -1,0 +1,355 @@
+//! `PUT /v1/configurations/target`: asks the options gate about a request, and gives the permitted target to the event
+//! loop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{Extension, State};
+use axum::http::{HeaderMap, header};
+use etcd_api::configurations::{ChangePreview, TargetChange};
+use etcd_api::dcos_commands::DcosCommands;
+use etcd_api::requests::configurations::ChangeOptions;
+use etcd_planner::Model;
+use etcd_planner::model::state::{OperationId, TargetId};
+
+use super::refusals::{conflict, not_understood};
+use super::{cancel, etag, preview};
+use crate::adapters::store::StoredTarget;
+use crate::api::refusal::{Answer, Refusal, Refused};
+use crate::api::{ApiState, Authorized, answer, asking, from_store};
+use crate::controllers::options::rollback::{self, Rollback};
+use crate::controllers::options::stored::configuration_of;
+use crate::controllers::options::{binaries, inspection, proposals, unreadable};
+use crate::options_gate::{self, Configuration, Facts, Permit, Proposal, Refusals};
+use crate::state::commands::{Actor, Command, CommandRefusal};
+use crate::state::published::Published;
+use crate::state::{clock, freshness};
+use crate::told::history::largest_database;
+
+/// How often a change without `If-Match` is tried, if other clients change the target first.
+const ATTEMPTS: u32 = 3;
+
+/// How long the event loop needs to publish another client's target.
+const PUBLICATION_DELAY: Duration = Duration::from_millis(50);
+
+/// Which options a request asks for.
+#[derive(Clone, Copy)]
+pub(crate) enum Requested<'a> {
+    /// The current options, with those of this options file.
+    Merge(&'a [u8]),
+    /// Only the options of this file.
+    Replace(&'a [u8]),
+    /// The options before the last change. After a failed update, the last ones that all members ran.
+    Cancel,
+}
+
+pub(crate) struct UpdateRequest<'a> {
+    pub(crate) options: Requested<'a>,
+    pub(crate) dry_run: bool,
+    /// The request's headers, of which `If-Match` counts.
+    pub(crate) headers: &'a HeaderMap,
+}
+
+/// Whether the event loop has taken a permitted target.
+pub(crate) enum Submission {
+    Accepted,
+    /// Another client has changed the target first, to this one.
+    Overtaken(TargetId),
+}
+
+pub(super) async fn put(
+    Authorized(ChangeOptions {
+        replace,
+        previous,
+        dry_run,
+    }): Authorized<ChangeOptions>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Answer {
+    let options = if previous {
+        Requested::Cancel
+    } else if replace {
+        Requested::Replace(&body)
+    } else {
+        Requested::Merge(&body)
+    };
+    let request = UpdateRequest {
+        options,
+        dry_run,
+        headers: &headers,
+    };
+    let preview = Box::pin(update(&state, &by, &request)).await?;
+    let change = &preview.change;
+    let current_id = if change.dry_run {
+        &change.previous_id
+    } else {
+        &change.target_id
+    };
+    let tag = etag(&TargetId(current_id.clone()));
+    let response = answer::with_headers(answer::ok(&preview), tag);
+    Ok(answer::with_operation(
+        response,
+        operation_of(&state.published(), change),
+    ))
+}
+
+fn operation_of(published: &Published, change: &TargetChange) -> Option<OperationId> {
+    let mut operations = published.state.operations().all().iter();
+    let operation = operations.rfind(|operation| {
+        let update = operation.update();
+        update.is_some_and(|update| {
+            update.from.0 == change.previous_id && update.to.0 == change.target_id
+        })
+    });
+    operation
+        .filter(|_| !change.dry_run)
+        .map(|operation| operation.id)
+}
+
+/// Changes the options, or only says what would change. After an error, nothing has changed.
+pub(crate) async fn update(
+    state: &ApiState,
+    by: &Actor,
+    request: &UpdateRequest<'_>,
+) -> Result<ChangePreview, Refused> {
+    let (headers, dry_run) = (request.headers, request.dry_run);
+    freshness::wait_for_probes(&state.published).await;
+    state.agent_list.renew().await;
+    for _ in 0..ATTEMPTS {
+        let published = state.published();
+        let id = published.target_id.clone();
+        let stored = from_store(state, move |store| store.target(&id)).await?;
+        let mut current = stored.as_ref().and_then(configuration_of);
+        let mut replaces_unreadable = false;
+        if let (None, Some(stored), Requested::Replace(_)) =
+            (&current, &stored, request.options)
+        {
+            current = Some(unreadable::estimate(stored, &state.started));
+            replaces_unreadable = true;
+        }
+        // A start on DC/OS cannot tell a replacement from any other update, so the CLI sends it here too.
+        if !dry_run && !replaces_unreadable {
+            refuse_on_dcos(state)?;
+        }
+        if !matches(headers, &published.target_id) {
+            return Err(other_target(published.target_id.clone()));
+        }
+        let Some(current) = current else {
+            return Err(conflict("refused", unreadable::ADVICE));
+        };
+        let current = current.in_process_of(&state.started.options);
+
+        let proposal =
+            Box::pin(propose(state, &published, &current, request.options)).await?;
+        let permit =
+            Box::pin(validate(state, &published, &current, proposal, dry_run)).await?;
+        let mut preview =
+            Box::pin(preview::build(state, &published, &permit, dry_run)).await;
+        preview.replaces_unreadable = replaces_unreadable;
+        if dry_run {
+            return Ok(preview);
+        }
+        state
+            .backups
+            .check_options(&permit.configuration().options)
+            .await?;
+        match submit(state, by, &published, &permit).await? {
+            Submission::Accepted => return Ok(preview),
+            Submission::Overtaken(id) if headers.contains_key(header::IF_MATCH) => {
+                return Err(other_target(id));
+            }
+            Submission::Overtaken(_) => tokio::time::sleep(PUBLICATION_DELAY).await,
+        }
+    }
+    Err(Refusal::TargetContested.into())
+}
+
+fn refuse_on_dcos(state: &ApiState) -> Result<(), Refused> {
+    let Some(app) = &state.started.marathon.app else {
+        return Ok(());
+    };
+    let reason = format!(
+        "DC/OS keeps the options of this service, because Marathon runs its scheduler as \
+         {app}. Use `{}`.",
+        DcosCommands::new(app).subcommand("update start --options=FILE")
+    );
+    Err(conflict("managed_elsewhere", reason))
+}
+
+/// Whether `If-Match`, if it is there, names this target.
+fn matches(headers: &HeaderMap, present: &TargetId) -> bool {
+    let mut wanted = headers.get_all(header::IF_MATCH).iter().peekable();
+    if wanted.peek().is_none() {
+        return true;
+    }
+    wanted
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
+        .any(|tag| tag == "*" || tag.trim_matches('"') == present.0)
+}
+
+fn other_target(current: TargetId) -> Refused {
+    Refusal::from(CommandRefusal::OtherTarget(current)).into()
+}
+
+async fn propose(
+    state: &ApiState,
+    published: &Published,
+    current: &Configuration,
+    requested: Requested<'_>,
+) -> Result<Proposal, Refused> {
+    let (start, current) = (Arc::clone(&state.started), current.clone());
+    let proposal = match requested {
+        Requested::Merge(sent) => {
+            let sent = sent.to_vec();
+            run_validation(move || proposals::merge(&start, &current, &sent)).await
+        }
+        Requested::Replace(sent) => {
+            let sent = sent.to_vec();
+            run_validation(move || proposals::replace(&start, &current, &sent)).await
+        }
+        Requested::Cancel => {
+            let earlier = cancel::previous_options(state, published)
+                .await?
+                .to_string();
+            run_validation(move || {
+                proposals::cancel(&start, &current, earlier.as_bytes())
+            })
+            .await
+        }
+    };
+    proposal.map_err(not_understood)
+}
+
+/// Tries what the proposal names, and asks the gate.
+pub(crate) async fn validate(
+    state: &ApiState,
+    published: &Published,
+    current: &Configuration,
+    proposal: Proposal,
+    dry_run: bool,
+) -> Result<Permit, Refusals> {
+    let binaries =
+        binaries::requested(current, &proposal, &state.artifacts, dry_run).await;
+    let secrets = &state.backups.context.secrets;
+    let findings = Box::pin(inspection::inspect(
+        Some(current),
+        &proposal,
+        binaries,
+        secrets,
+    ))
+    .await;
+    let (current, persisted) = (current.clone(), published.state.clone());
+    let (platform, largest_database) =
+        (state.started.platform(), largest_database(published));
+    run_validation(move || {
+        let facts = Facts {
+            platform,
+            state: &persisted,
+            largest_database,
+            findings: &findings,
+        };
+        options_gate::validate(Some(&current), &proposal, &facts)
+    })
+    .await
+}
+
+/// Runs one validation at a time, on a blocking thread. The runtime has only two worker threads, which the probes and
+/// `/v1/livez` need.
+async fn run_validation<T: Send + 'static>(
+    validate: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let guard = RUNNING.lock().await;
+    let task = tokio::task::spawn_blocking(move || {
+        // The thread holds the lock, since it goes on if the client disconnects.
+        let _guard = guard;
+        validate()
+    });
+    match task.await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and drops this task too.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Stores the permitted target, and asks the event loop to go on under it.
+pub(crate) async fn submit(
+    state: &ApiState,
+    by: &Actor,
+    published: &Published,
+    permit: &Permit,
+) -> Result<Submission, Refused> {
+    let (wanted, target) = (permit.configuration(), permit.target());
+    if StoredTarget::new(wanted, target.clone()).id() == published.target_id {
+        return Ok(Submission::Accepted);
+    }
+    let before = Model::new(
+        published.target_id.clone(),
+        published.target.clone(),
+        published.state.clone(),
+    );
+    let stored_permit = permit.clone();
+    let (id, previous) = from_store(state, move |store| {
+        let id = store.put_target(&stored_permit)?;
+        let previous = rollback::previous_targets(store, &before, &id)?;
+        Ok((id, previous))
+    })
+    .await?;
+    let mut changed = published.state.clone();
+    changed.change_target(
+        id.clone(),
+        previous.clone(),
+        published.target.tls != target.tls,
+    );
+    let command = Command::ChangeTarget {
+        from: Some(published.target_id.clone()),
+        id,
+        target: Box::new(target.clone()),
+        previous,
+        options: permit
+            .changes()
+            .iter()
+            .map(|change| change.option.to_owned())
+            .collect(),
+    };
+    match asking::ask_loop(state, by.clone(), command).await {
+        Err(Refusal::Command(CommandRefusal::OtherTarget(id))) => {
+            return Ok(Submission::Overtaken(id));
+        }
+        answer => answer?,
+    };
+    state
+        .events
+        .note_options(permit.changes(), Some(by.clone()), clock::now());
+    state
+        .backups
+        .reconfigure(&wanted.options, &wanted.given)
+        .await;
+    // The new target replaces the options of this start, even refused ones.
+    let given = state.started.given.to_json();
+    from_store(state, move |store| store.put_start_options(&given)).await?;
+    let rollback = cancel::find_rollback(state, changed).await;
+    state.set_rollback(&rollback.unwrap_or(Rollback::Unknown));
+    Ok(Submission::Accepted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn other_tasks_run_during_a_validation() {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        tokio::spawn(async move { sender.send(()) });
+        let limit = Duration::from_secs(10);
+        run_validation(move || receiver.recv_timeout(limit))
+            .await
+            .unwrap();
+    }
+}

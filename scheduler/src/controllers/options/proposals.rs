@@ -1,0 +1,144 @@
+//! Combines the current options with those of a request, or of a lost installation. Nothing is refused here.
+
+use etcd_config::load::{LoadErrors, Origin, validate_limits};
+use etcd_config::{GivenOptions, OptionRow, Options};
+
+use super::etcd_source;
+use super::start_options::StartOptions;
+use super::stored::read_given;
+use crate::options_gate::{Configuration, Proposal, Way, is_service_option};
+
+/// These options delete or replace data, or would let a drill write to production's store.
+/// `service.replace_framework` is an option of the process, and so in no copy.
+const NEVER_RESTORED: [&str; 5] = [
+    "service.new_cluster",
+    "backup.restore_from",
+    "backup.take_over",
+    "backup.store",
+    "backup.credentials",
+];
+
+/// Merges the options file `sent` into the current options.
+pub(crate) fn merge(
+    start: &StartOptions,
+    current: &Configuration,
+    sent: &[u8],
+) -> Result<Proposal, LoadErrors> {
+    combine(Way::Merge, start, current, sent, &current.given)
+}
+
+/// Replaces the current options with the options file `sent`.
+pub(crate) fn replace(
+    start: &StartOptions,
+    current: &Configuration,
+    sent: &[u8],
+) -> Result<Proposal, LoadErrors> {
+    // Callers that leave out the backup options expect those of the scheduler's file.
+    let base = match start.marathon.app {
+        None => start.given.only(OptionRow::configures_backups),
+        Some(_) => GivenOptions::default(),
+    };
+    combine(Way::Replace, start, current, sent, &base)
+}
+
+/// Returns to the complete options file of an earlier target.
+pub(crate) fn cancel(
+    start: &StartOptions,
+    current: &Configuration,
+    earlier: &[u8],
+) -> Result<Proposal, LoadErrors> {
+    // The earlier options are complete, so the scheduler's file adds nothing to them.
+    let start = StartOptions {
+        given: GivenOptions::default(),
+        ..start.clone()
+    };
+    combine(
+        Way::Cancel,
+        &start,
+        current,
+        earlier,
+        &GivenOptions::default(),
+    )
+}
+
+/// Takes the `saved` options of a lost installation, except those for which `is_kept` holds.
+pub(crate) fn restored_state(
+    current: &Configuration,
+    saved: &serde_json::Value,
+    is_kept: fn(&OptionRow) -> bool,
+) -> Result<Proposal, LoadErrors> {
+    let is_restored = |row: &OptionRow| {
+        is_service_option(row) && !is_kept(row) && !NEVER_RESTORED.contains(&row.name)
+    };
+    let restored = read_given(saved)?.only(is_restored);
+    let given = restored.onto(&current.given.only(|row| !is_restored(row)));
+    let options = given.applied_to(&Options::default().in_process_of(&current.options));
+    Ok(Proposal::new(Way::RestoredState, options, given))
+}
+
+/// Applies the options file `sent` to the options `base`.
+fn combine(
+    way: Way,
+    start: &StartOptions,
+    current: &Configuration,
+    sent: &[u8],
+    base: &GivenOptions,
+) -> Result<Proposal, LoadErrors> {
+    validate_limits(sent, &current.options)?;
+    let named = GivenOptions::parse(sent, &Origin::Request)?;
+    let (etcd, ineffective_etcd_option) =
+        match etcd_source::resolve(start, &current.given, &named, way != Way::Merge) {
+            Ok(etcd) => (etcd, None),
+            Err(refusal) => (
+                current.given.only(OptionRow::is_etcd_source),
+                Some(*refusal),
+            ),
+        };
+    let given = named.only(is_service_option).onto(base);
+    let given = etcd.onto(&given.only(|row| !row.is_etcd_source()));
+    let options = given.applied_to(&Options::default().in_process_of(&current.options));
+    let mut requested = named
+        .only(|row| !is_service_option(row))
+        .applied_to(&options);
+    start.marathon.complete(&mut requested);
+    Ok(Proposal {
+        way,
+        options,
+        given,
+        requested,
+        named,
+        ineffective_etcd_option,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::samples;
+
+    #[test]
+    fn no_option_is_restored_that_destroys_data() {
+        let given =
+            read_given(&json!({"node": {"count": 5}, "backup": {"store": "s3://drill"}}))
+                .unwrap();
+        let current = Configuration::new(
+            &given.applied_to(&Options::default()),
+            &given,
+            samples::target().program,
+        );
+        let saved = json!({
+            "service": {"new_cluster": true, "replace_framework": "id"},
+            "etcd": {"tls_extra_names": ["balancer"]},
+            "backup": {"store": "s3://production", "take_over": ["1"], "restore_from": "/old"},
+        });
+        let changes = restored_state(&current, &saved, |_| false)
+            .unwrap()
+            .changes(Some(&current));
+        assert_eq!(
+            Vec::from_iter(changes.iter().map(|change| change.option)),
+            ["node.count", "etcd.tls_extra_names"]
+        );
+    }
+}

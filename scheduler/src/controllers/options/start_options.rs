@@ -1,0 +1,69 @@
+//! The options that the scheduler process was started with.
+//!
+//! Options of the process always come from the start. All others are stored with the target, and a start changes only
+//! those that differ from the last start. So a restart with an old file, or with one other line in it, undoes no request.
+
+use etcd_config::load::Loaded;
+use etcd_config::{GivenOptions, Options};
+use serde_json::Value;
+
+use super::stored::{options_of, read_given};
+use crate::adapters::marathon::Marathon;
+use crate::adapters::store::{Store, StoreError};
+use crate::options_gate::{Platform, is_service_option};
+
+#[derive(Clone, Debug)]
+pub(crate) struct StartOptions {
+    pub(crate) options: Options,
+    /// The service options that were set explicitly.
+    pub(crate) given: GivenOptions,
+    /// What Marathon has told the scheduler, if it runs it.
+    pub(crate) marathon: Marathon,
+}
+
+impl StartOptions {
+    pub(crate) fn new(loaded: &Loaded, marathon: Marathon) -> Self {
+        StartOptions {
+            options: loaded.options.clone(),
+            given: GivenOptions::of(loaded).only(is_service_option),
+            marathon,
+        }
+    }
+
+    pub(crate) fn platform(&self) -> Platform {
+        if self.marathon.app.is_none() {
+            return Platform::Mesos;
+        }
+        match self.marathon.sandbox_with_state(&self.options) {
+            Some(sandbox) if sandbox.is_temporary => Platform::Dcos,
+            _ => Platform::LocalDcos,
+        }
+    }
+
+    /// These options with the changes that requests have made since the last start.
+    ///
+    /// DC/OS gives all options at each start, also those of requests, so they count as they are.
+    pub(crate) fn effective(&self, store: &Store) -> Result<Self, StoreError> {
+        let target = match store.load()? {
+            Some(stored) => store.target(stored.state.target())?,
+            None => None,
+        };
+        let mut effective = self.clone();
+        let last = store.start_options()?;
+        let Some(last) = last.filter(|_| self.marathon.app.is_none()) else {
+            return Ok(effective);
+        };
+        if let (Ok(last), Some((_, stored))) =
+            (read_given(&last), target.as_ref().and_then(options_of))
+        {
+            let defaults = Options::default().in_process_of(&self.options);
+            effective.given = stored.changed_by(&last, &self.given);
+            effective.options = effective.given.applied_to(&defaults);
+        }
+        // The permission of the last start does not count again. On DC/OS, `update start` takes it back.
+        if last.pointer("/service/allow_scale_in") == Some(&Value::Bool(true)) {
+            effective.options.service.allow_scale_in = false;
+        }
+        Ok(effective)
+    }
+}

@@ -1,0 +1,345 @@
+//! What a start of the scheduler stores, and what it would change.
+//!
+//! The options and binaries of a start are accepted or refused together. Only a new default, or the value that an
+//! operator gives in its place, applies in both cases.
+
+mod preview;
+mod stored_service;
+
+use etcd_config::{Change, Options};
+use etcd_planner::commands::operations;
+use etcd_planner::model::offer::FrameworkId;
+use etcd_planner::model::state::{PreviousTargets, TargetId, UpdateGoal};
+use etcd_planner::{Model, PersistedState, Target};
+use tracing::{info, warn};
+
+pub(crate) use self::preview::{Preview, PreviewError, preview};
+use self::stored_service::StoredService;
+use super::start_options::StartOptions;
+use super::stored::options_of;
+use super::{inspection, rollback, unreadable};
+use crate::adapters::secrets::SecretReader;
+use crate::adapters::store::{Store, StoreError, StoredTarget};
+use crate::options_gate::{
+    self, Binaries, Facts, Findings, Permit, Proposal, Refusals, SCALE_IN_PERMISSION, Way,
+};
+use crate::state::clock;
+
+/// What the event loop begins with.
+pub(crate) struct InitialState {
+    pub(crate) model: Model,
+    /// The version of the stored state.
+    pub(crate) version: u64,
+    /// The options that are in force.
+    pub(crate) options: Options,
+    /// The defaults of this release that take effect with this start.
+    pub(crate) new_defaults: Vec<Change>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartupError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The first start is refused, and there are no stored options to run with.
+    #[error(transparent)]
+    Refused(#[from] Refusals),
+    /// The first start after an upgrade is refused. It cannot run with the stored options instead, since that would
+    /// convert the state, and the operator could not return to the earlier release.
+    #[error(
+        "the upgrade is refused, and the state store is unchanged:\n{}\nThe members keep running. Correct this \
+         and start again, or start release 1.7.0",
+        .0.join("\n")
+    )]
+    NotUpgraded(Vec<String>),
+}
+
+/// Tries what the options of this start name, for [`begin`] or [`preview`].
+pub(crate) async fn inspect(
+    store: &Store,
+    start: &StartOptions,
+    binaries: Binaries,
+    secrets: &SecretReader,
+) -> Result<Findings, StoreError> {
+    let Some(service) = StoredService::read(store, start, &binaries.programs)? else {
+        return Ok(
+            inspection::inspect(None, &first_proposal(start), binaries, secrets).await,
+        );
+    };
+    if service.unreadable_target().is_some() {
+        return Ok(binaries.into());
+    }
+    Ok(inspection::inspect(
+        service.current.as_ref(),
+        &service.proposal(),
+        binaries,
+        secrets,
+    )
+    .await)
+}
+
+/// Decides which options apply, stores their target, and returns the model.
+pub(crate) fn begin(
+    store: &Store,
+    start: &StartOptions,
+    findings: &Findings,
+) -> Result<InitialState, StartupError> {
+    let Some(mut service) =
+        StoredService::read(store, start, &findings.binaries.programs)?
+    else {
+        return begin_first(store, start, findings);
+    };
+    if let Some(stored) = service.unreadable_target().cloned() {
+        upgrade_state(store, &mut service, &[unreadable::ADVICE.to_owned()])?;
+        return begin_without_options(store, &service, &stored);
+    }
+    let (permit, refusals) = match (service.validate(findings), &service.current) {
+        (Ok(permit), _) => (permit, Vec::new()),
+        (Err(refusals), Some(current)) => (
+            options_gate::keep_current(current, &start.options),
+            refusals.lines(),
+        ),
+        (Err(refusals), None) => return Err(refusals.into()),
+    };
+    log_decision(&permit, &refusals);
+    upgrade_state(store, &mut service, &refusals)?;
+
+    let options = permit.configuration().options.clone();
+    let id = store.put_target(&permit)?;
+    let state = state_with_target(store, &service, &id, &permit, !refusals.is_empty())?;
+    let mut version = service.stored.version;
+    if state != service.stored.state {
+        version = store.save(&state, version)?;
+    }
+    let mut model = new_model(id, permit.target().clone(), state);
+    if refusals.is_empty() {
+        store.put_start_options(&start.given.to_json())?;
+        model.observed.set_since = overridden_options(start, &options);
+    } else {
+        model.observed.target_errors = refusals;
+    }
+    let new_defaults = service
+        .target
+        .map_or_else(Vec::new, |stored| stored.new_defaults_in(&options));
+    Ok(InitialState {
+        model,
+        version,
+        options,
+        new_defaults,
+    })
+}
+
+/// Validates the options of a start that finds none in the store.
+pub(crate) fn validate_first(
+    start: &StartOptions,
+    findings: &Findings,
+) -> Result<Permit, Refusals> {
+    let state = PersistedState::new(TargetId(String::new()));
+    options_gate::validate(
+        None,
+        &first_proposal(start),
+        &facts(start, &state, findings),
+    )
+}
+
+fn first_proposal(start: &StartOptions) -> Proposal {
+    let way = if start.marathon.removes_service {
+        Way::Removal
+    } else {
+        Way::FirstStart
+    };
+    Proposal::new(way, start.options.clone(), start.given.clone())
+}
+
+fn facts<'a>(
+    start: &StartOptions,
+    state: &'a PersistedState,
+    findings: &'a Findings,
+) -> Facts<'a> {
+    // No member has been probed yet.
+    Facts {
+        platform: start.platform(),
+        state,
+        largest_database: 0,
+        findings,
+    }
+}
+
+fn log_decision(permit: &Permit, refusals: &[String]) {
+    for change in permit
+        .changes()
+        .iter()
+        .filter(|change| !change.is_host_specific())
+    {
+        info!(%change, "an option has changed since the last start");
+    }
+    for warning in permit.tolerated() {
+        warn!("{warning}");
+    }
+    for error in refusals {
+        warn!(error, "refused an option or a binary of this start");
+    }
+    if !refusals.is_empty() {
+        warn!("the service keeps its stored options and its binaries");
+    }
+}
+
+/// The stored state under the target `id`, which this start has a permit for.
+fn state_with_target(
+    store: &Store,
+    service: &StoredService,
+    id: &TargetId,
+    permit: &Permit,
+    is_refused: bool,
+) -> Result<PersistedState, StoreError> {
+    let (mut state, wanted) = (service.state.clone(), permit.configuration());
+    let mut update = None;
+    if let Some((stored, current)) = service.target.as_ref().zip(service.current.as_ref())
+    {
+        state.fill_missing_users(&current.options.service.user);
+        let target = Target {
+            program: current.programs.clone(),
+            ..stored.target.clone()
+        };
+        let before = new_model(state.target().clone(), target, state.clone());
+        let previous = rollback::previous_targets(store, &before, id)?;
+        let continues = (!service.has_other_options || is_refused)
+            && current.programs == wanted.programs;
+        if continues {
+            // The ID can differ all the same, since a target has the options of the process too.
+            state.rename_target(id, previous);
+        } else if state.target() != id {
+            let old = options_of(stored)
+                .map_or_else(|| current.options.clone(), |(options, _)| options);
+            let changes = etcd_config::changes(&old, &wanted.options);
+            update = Some(UpdateGoal {
+                from: state.target().clone(),
+                to: id.clone(),
+                options: changes
+                    .iter()
+                    .map(|change| change.option.to_owned())
+                    .collect(),
+            });
+            state.change_target(
+                id.clone(),
+                previous,
+                stored.target.tls != permit.target().tls,
+            );
+        }
+    } else if state.target() != id {
+        state.change_target(id.clone(), PreviousTargets::default(), true);
+    }
+
+    let author = if service.start.marathon.app.is_some() {
+        "DC/OS"
+    } else {
+        "the scheduler's options file"
+    };
+    operations::record_start(&mut state, update, author, clock::monotonic());
+    let user = &wanted.options.service.user;
+    let is_unused = !state.has_begun() && state.placements().next().is_none();
+    if is_unused && state.framework_id().is_some() && state.framework_user() != Some(user)
+    {
+        // ACLs may refuse the first user, and Mesos refuses a known framework with another one.
+        state.change_framework_user(new_framework_id(), user.clone());
+    }
+    state.fill_missing_users(user);
+    Ok(state)
+}
+
+/// Converts the state of an earlier release, unless this start is refused. A service can always be uninstalled.
+fn upgrade_state(
+    store: &Store,
+    service: &mut StoredService,
+    refusals: &[String],
+) -> Result<(), StartupError> {
+    if !store.needs_upgrade()? {
+        return Ok(());
+    }
+    if !refusals.is_empty() && !service.start.marathon.removes_service {
+        return Err(StartupError::NotUpgraded(refusals.to_vec()));
+    }
+    service.stored.version = store.upgrade()?;
+    Ok(())
+}
+
+/// A sentence for each option that differs from the options file of this start. DC/OS has no such file.
+fn overridden_options(start: &StartOptions, in_force: &Options) -> Vec<String> {
+    if start.marathon.app.is_some() {
+        return Vec::new();
+    }
+    etcd_config::changes(&start.options, in_force)
+        .into_iter()
+        .filter(|change| change.option != SCALE_IN_PERMISSION)
+        .map(|change| {
+            let Change { option, from, to, .. } = change.redacted();
+            format!("{option}: {to} (set by `update start`) overrides {from} in the options file")
+        })
+        .collect()
+}
+
+/// Keeps the stored target, whose options cannot be read, and refuses those of this start.
+fn begin_without_options(
+    store: &Store,
+    service: &StoredService,
+    stored: &StoredTarget,
+) -> Result<InitialState, StartupError> {
+    let mut state = service.state.clone();
+    warn!(target = state.target().0, "{}", unreadable::ADVICE);
+    store.replace_lost_target(state.target(), &stored.target)?;
+    let options = unreadable::estimate(stored, &service.start).options;
+    state.fill_missing_users(&options.service.user);
+    let mut version = service.stored.version;
+    if state != service.stored.state {
+        version = store.save(&state, version)?;
+    }
+    let mut target = Target {
+        program: service.programs.clone(),
+        ..stored.target.clone()
+    };
+    if stored.has_earlier_default("etcd.reclaim_history") {
+        target.keeps_history = !options.etcd.reclaim_history;
+    }
+    let mut model = new_model(state.target().clone(), target, state);
+    model.observed.target_errors = vec![unreadable::ADVICE.to_owned()];
+    Ok(InitialState {
+        model,
+        version,
+        new_defaults: stored.new_defaults_in(&options),
+        options,
+    })
+}
+
+fn begin_first(
+    store: &Store,
+    start: &StartOptions,
+    findings: &Findings,
+) -> Result<InitialState, StartupError> {
+    let permit = validate_first(start, findings)?;
+    log_decision(&permit, &[]);
+    let id = store.put_target(&permit)?;
+    store.put_start_options(&start.given.to_json())?;
+    let mut state = PersistedState::new(id.clone());
+    state.fill_missing_users(&start.options.service.user);
+    let mut version = 0;
+    if !start.marathon.removes_service {
+        // The ID is stored before Mesos hears of it, so that a crash leaves no framework behind that nobody knows.
+        state.set_framework(new_framework_id());
+        version = store.save(&state, version)?;
+    }
+    Ok(InitialState {
+        model: new_model(id, permit.target().clone(), state),
+        version,
+        options: start.options.clone(),
+        new_defaults: Vec::new(),
+    })
+}
+
+fn new_framework_id() -> FrameworkId {
+    FrameworkId(uuid::Uuid::new_v4().to_string())
+}
+
+fn new_model(id: TargetId, target: Target, state: PersistedState) -> Model {
+    let mut model = Model::new(id, target, state);
+    model.next_due = etcd_config::Schedule::next_due;
+    model
+}

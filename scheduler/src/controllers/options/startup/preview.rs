@@ -1,0 +1,97 @@
+//! What a start would change, for `plan-update` and for a standby.
+
+use etcd_config::{Change, ChangeClass, OptionRow, find_option};
+use etcd_launch::SlotName;
+use etcd_planner::changes::rollout;
+use etcd_planner::model::programs::Programs;
+use etcd_planner::model::state::{Slot, TargetId};
+use etcd_planner::{Model, PersistedState, Target, restart_order};
+
+use super::stored_service::StoredService;
+use crate::adapters::store::{Store, StoreError};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::stored::options_of;
+use crate::controllers::options::unreadable;
+use crate::options_gate::{Findings, Refusals};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Preview {
+    pub(crate) changes: Vec<Change>,
+    /// The binaries of the current target.
+    pub(crate) present: Programs,
+    /// The binaries of the start.
+    pub(crate) wanted: Programs,
+    /// The members that would be restarted or replaced, in that order, and whether each has a task that is known to run.
+    pub(crate) members: Vec<(SlotName, bool)>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PreviewError {
+    #[error(transparent)]
+    Refused(Refusals),
+    #[error("{}", unreadable::ADVICE)]
+    NoStoredOptions,
+}
+
+/// What a start would change, or why it would not. The outer error is that of the state store.
+pub(crate) fn preview(
+    store: &Store,
+    start: &StartOptions,
+    findings: &Findings,
+) -> Result<Result<Preview, PreviewError>, StoreError> {
+    let Some(service) = StoredService::read(store, start, &findings.binaries.programs)?
+    else {
+        return Ok(Err(PreviewError::NoStoredOptions));
+    };
+    let (Some(stored), Some(current)) = (&service.target, &service.current) else {
+        return Ok(Err(PreviewError::NoStoredOptions));
+    };
+    let permit = match service.validate(findings) {
+        Ok(permit) => permit,
+        Err(refusals) => return Ok(Err(PreviewError::Refused(refusals))),
+    };
+    let wanted = permit.configuration();
+    let mut changes = permit.changes().to_vec();
+    changes.extend(stored.new_defaults_in(&wanted.options));
+    if let Some((unchanged, _)) = options_of(stored) {
+        let mut in_place_of_new_defaults =
+            etcd_config::changes(&unchanged, &current.options);
+        in_place_of_new_defaults.retain(|change| !changes.contains(change));
+        changes.extend(in_place_of_new_defaults);
+    }
+    if wanted.programs == current.programs {
+        // The same binaries come from another place.
+        for change in changes.iter_mut().filter(|change| names_a_binary(change)) {
+            change.class = ChangeClass::Scheduler;
+        }
+    }
+    Ok(Ok(Preview {
+        changes,
+        present: current.programs.clone(),
+        wanted: wanted.programs.clone(),
+        members: affected_members(service.state.clone(), permit.target().clone()),
+    }))
+}
+
+/// Whether an option says where a binary comes from.
+fn names_a_binary(change: &Change) -> bool {
+    find_option(change.option).is_some_and(OptionRow::names_a_binary)
+}
+
+/// The members that would be restarted or replaced, and whether each has a task that is known to run.
+fn affected_members(state: PersistedState, target: Target) -> Vec<(SlotName, bool)> {
+    // Under another ID, since a new target is tried again where the last one has failed.
+    let model = Model::new(TargetId(String::new()), target, state);
+    let members = rollout::predict(&model).members;
+    let mut pods: Vec<SlotName> = members.iter().map(|member| member.pod).collect();
+    let order = restart_order(&model);
+    // Added pods have no slot yet, and come last.
+    pods.sort_by_key(|pod| {
+        order
+            .iter()
+            .position(|other| other == pod)
+            .unwrap_or(order.len())
+    });
+    let runs = |pod| model.state.slots().get(pod).is_some_and(Slot::runs);
+    pods.into_iter().map(|pod| (pod, runs(pod))).collect()
+}

@@ -1,0 +1,123 @@
+//! What a start finds in the state store, and what it proposes. Nothing is written here.
+
+use etcd_config::OptionRow;
+use etcd_planner::PersistedState;
+use etcd_planner::model::programs::Programs;
+
+use super::{facts, first_proposal};
+use crate::adapters::store::{Store, StoreError, StoredState, StoredTarget};
+use crate::controllers::options::start_options::StartOptions;
+use crate::controllers::options::stored::options_of;
+use crate::controllers::options::unreadable;
+use crate::options_gate::{
+    self, Configuration, Findings, Permit, Proposal, Refusals, Way,
+};
+
+pub(super) struct StoredService {
+    /// The options of this start, with the changes that requests have made since the last one.
+    pub(super) start: StartOptions,
+    /// Whether the service options of this start differ from those of the last one.
+    pub(super) has_other_options: bool,
+    pub(super) stored: StoredState,
+    /// The stored state, with what this start knows about the members' binaries.
+    pub(super) state: PersistedState,
+    /// The current target. `None` if it is lost, and no member was ever launched.
+    pub(super) target: Option<StoredTarget>,
+    /// The binaries of the current target.
+    pub(super) programs: Programs,
+    /// The configuration of the current target. `None` if that is lost, or its options cannot be read.
+    pub(super) current: Option<Configuration>,
+}
+
+impl StoredService {
+    /// Returns `None` if the store has no state. `served` are the binaries of this start.
+    pub(super) fn read(
+        store: &Store,
+        start: &StartOptions,
+        served: &Programs,
+    ) -> Result<Option<Self>, StoreError> {
+        let Some(stored) = store.load()? else {
+            return Ok(None);
+        };
+        let has_other_options = store.start_options()? != Some(start.given.to_json());
+        let start = start.effective(store)?;
+        let mut state = stored.state.clone();
+        // The same binaries from another place are no change.
+        for launch_config in state.launch_configs_mut() {
+            launch_config.program.adopt(served);
+        }
+        let target = store
+            .target(state.target())?
+            .or_else(|| unreadable::target_of_members(&state, &start));
+        let mut programs = target
+            .as_ref()
+            .map_or(served, |stored| &stored.target.program)
+            .clone();
+        programs.adopt(served);
+        let current = target
+            .as_ref()
+            .and_then(|target| with_new_defaults(target, &start, &programs));
+        Ok(Some(StoredService {
+            start,
+            has_other_options,
+            stored,
+            state,
+            target,
+            programs,
+            current,
+        }))
+    }
+
+    /// The current target, if its options cannot be read.
+    pub(super) fn unreadable_target(&self) -> Option<&StoredTarget> {
+        self.target.as_ref().filter(|_| self.current.is_none())
+    }
+
+    pub(super) fn proposal(&self) -> Proposal {
+        let start = &self.start;
+        match &self.current {
+            None => first_proposal(start),
+            Some(_) if self.has_other_options => {
+                Proposal::new(Way::Start, start.options.clone(), start.given.clone())
+            }
+            Some(current) => Proposal::new(
+                Way::Restart,
+                current.options.in_process_of(&start.options),
+                current.given.clone(),
+            ),
+        }
+    }
+
+    pub(super) fn validate(&self, findings: &Findings) -> Result<Permit, Refusals> {
+        options_gate::validate(
+            self.current.as_ref(),
+            &self.proposal(),
+            &facts(&self.start, &self.state, findings),
+        )
+    }
+}
+
+/// The configuration of a stored target, in which an option that still has an earlier release's default gets the value
+/// of this start. That is the operator's value, or else the new default.
+///
+/// The stored options cannot tell these apart, since on DC/OS they have Cosmos' defaults as given. This also holds if the
+/// start is refused: a new option must not act although the upgrade has switched it off.
+fn with_new_defaults(
+    stored: &StoredTarget,
+    start: &StartOptions,
+    programs: &Programs,
+) -> Option<Configuration> {
+    let (options, given) = options_of(stored)?;
+    let is_outdated = |row: &OptionRow| stored.has_earlier_default(row.name);
+    let is_filled_in = |row: &OptionRow| {
+        start.marathon.app.is_some()
+            && stored.may_have_package_default(row)
+            && !start.given.contains(row.name)
+    };
+    let still_given = given.only(|row| !is_outdated(row) && !is_filled_in(row));
+    Some(Configuration {
+        options: options.with(&start.options, is_outdated),
+        given: start.given.only(is_outdated).onto(&still_given),
+        programs: programs.clone(),
+    })
+}

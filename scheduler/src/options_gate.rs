@@ -1,0 +1,402 @@
+//! The options gate: the one function that decides whether a service's options may change.
+//!
+//! Options reach a service in several [ways](Way), which differ only in how they combine the options into a
+//! [`Proposal`]. [`validate`] applies each rule to it, and returns all refusals or a [`Permit`]. The state store takes a
+//! target only from a permit, so no way can pass a rule by. The gate does no I/O: files, binaries and stores are tried
+//! beforehand, and the results are among its [`Facts`].
+//!
+//! | Rule | Refuses | First start | Start with other options | Start that continues | Merge, replace | Cancel | Restored state |
+//! |---|---|---|---|---|---|---|---|
+//! | `Protection` | a protection that is switched off without being named | | yes | | yes | | yes |
+//! | `Transition` | a change that a running service cannot make, such as another name or an unapproved scale-in | | yes | | yes | yes | |
+//! | `Combination` | options that contradict each other | yes | yes | | yes | yes | warns |
+//! | `Signer` | another issuer while members have certificates | | yes | yes | yes | yes | |
+//! | `Etcd` | an etcd that loses data, cannot follow the current one, or lacks a feature that the options need | yes | yes | yes | yes | yes | yes |
+//! | `Hazard` | flags or authentication with which this etcd fails, unless the service has them already | yes | yes | yes | yes | yes | warns |
+//! | `Quota` | a quota that a database has outgrown | | | | yes | yes | |
+//! | `StateLocation` | on DC/OS, options with which the next scheduler would not find the state | | | | yes | yes | |
+//! | `Certificates` | certificates, keys and passwords that the members could not use | yes | yes | | yes | yes | yes |
+//! | `Secrets` | a changed secret that cannot be read, even if it is not needed yet | | | | yes | | |
+//! | `BackupStore` | a changed backup store that does not work | | | | yes | | |
+//!
+//! A start that continues has the options of the last start, and perhaps other binaries. It is spared the rules that
+//! would stop what already runs. A first start may be an adoption, and a restored state has no members yet, so neither
+//! is a transition. No start has seen the databases yet, and none depends on the backup store. The first start of a
+//! service that DC/OS is removing is spared every rule, since it launches no member.
+
+mod configuration;
+pub(crate) mod etcd;
+mod hazards;
+mod state_location;
+pub(crate) mod target;
+pub(crate) mod transitions;
+
+use std::fmt;
+
+use etcd_config::{Change, GivenOptions, KEEP_OPTIONS, Options, Refusal, Warning};
+use etcd_planner::{PersistedState, Target};
+
+pub(crate) use configuration::{Configuration, SCALE_IN_PERMISSION, is_service_option};
+pub(crate) use etcd::Binaries;
+
+/// How options reach a service. The web form is a merge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// A start without stored options: an installation, or an adoption.
+    FirstStart,
+    /// The first start of a service that DC/OS is removing.
+    Removal,
+    /// A start whose service options differ from those of the last start.
+    Start,
+    /// A start with the service options of the last start.
+    Restart,
+    Merge,
+    Replace,
+    Cancel,
+    /// `state restore`, with the options of a lost installation.
+    RestoredState,
+}
+
+/// A row of the table in this module's documentation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rule {
+    Protection,
+    Transition,
+    Combination,
+    Signer,
+    Etcd,
+    Hazard,
+    Quota,
+    StateLocation,
+    Certificates,
+    Secrets,
+    BackupStore,
+}
+
+/// What a violation of a rule means for one way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Enforcement {
+    Refuse,
+    Warn,
+    Spare,
+}
+
+impl Rule {
+    /// All rules, in the order in which their refusals are reported.
+    pub(crate) const ALL: [Rule; 11] = [
+        Rule::Protection,
+        Rule::Transition,
+        Rule::Combination,
+        Rule::Signer,
+        Rule::Etcd,
+        Rule::Hazard,
+        Rule::Quota,
+        Rule::StateLocation,
+        Rule::Certificates,
+        Rule::Secrets,
+        Rule::BackupStore,
+    ];
+
+    /// The cell of the table. A rule refuses in every way that is not named here, so a new way is spared nothing.
+    pub(crate) fn enforcement(self, way: Way) -> Enforcement {
+        use Enforcement::{Refuse, Spare, Warn};
+        use Way::{Cancel, FirstStart, Removal, Restart, RestoredState, Start};
+        match (self, way) {
+            (_, Removal)
+            | (Rule::Protection, FirstStart | Restart | Cancel)
+            | (Rule::Transition, FirstStart | Restart | RestoredState)
+            | (Rule::Combination | Rule::Certificates, Restart)
+            | (Rule::Signer, FirstStart | RestoredState)
+            | (
+                Rule::Quota | Rule::StateLocation,
+                FirstStart | Start | Restart | RestoredState,
+            )
+            | (
+                Rule::Secrets | Rule::BackupStore,
+                FirstStart | Start | Restart | Cancel | RestoredState,
+            ) => Spare,
+            (Rule::Combination | Rule::Hazard, RestoredState) => Warn,
+            _ => Refuse,
+        }
+    }
+
+    pub(crate) fn applies_to(self, way: Way) -> bool {
+        self.enforcement(way) != Enforcement::Spare
+    }
+
+    fn violations(
+        self,
+        current: Option<&Configuration>,
+        proposal: &Proposal,
+        facts: &Facts<'_>,
+    ) -> Vec<Refusal> {
+        let (wanted, findings) = (&proposal.requested, facts.findings);
+        match (self, current) {
+            (Rule::Combination, _) => {
+                wanted.check().0.into_iter().map(Refusal::from).collect()
+            }
+            (Rule::Etcd, _) => etcd::validate(current, proposal, facts),
+            (Rule::Hazard, _) => hazards::validate(current, wanted, facts),
+            (Rule::Certificates, _) => findings.unusable_certificates.clone(),
+            (Rule::Secrets, _) => findings.unreadable_secrets.clone(),
+            (Rule::BackupStore, _) => Vec::from_iter(findings.unusable_store.clone()),
+            // The remaining rules compare with the current options.
+            (_, None) => Vec::new(),
+            (Rule::Protection, Some(current)) => {
+                transitions::validate_protections(current, proposal)
+            }
+            (Rule::Transition, Some(current)) => {
+                transitions::validate(current, proposal, facts)
+            }
+            (Rule::Signer, Some(current)) => Vec::from_iter(
+                transitions::validate_signer(&current.options, wanted, facts.state),
+            ),
+            (Rule::Quota, Some(current)) => Vec::from_iter(transitions::validate_quota(
+                &current.options,
+                wanted,
+                facts.largest_database,
+            )),
+            (Rule::StateLocation, Some(current)) => Vec::from_iter(
+                state_location::validate(&current.options, wanted, facts)
+                    .err()
+                    .map(|refusal| *refusal),
+            ),
+        }
+    }
+}
+
+/// The options that one way has combined.
+#[derive(Clone, Debug)]
+pub(crate) struct Proposal {
+    pub(crate) way: Way,
+    /// The options to store.
+    pub(crate) options: Options,
+    /// Those of the options that an operator has set, now or earlier.
+    pub(crate) given: GivenOptions,
+    /// The options to validate. For a request, they also have those that it names and that only a start can apply.
+    pub(crate) requested: Options,
+    /// The options that the operator has named for this change.
+    pub(crate) named: GivenOptions,
+    /// A request's `etcd.version` or `etcd.sha256` that chooses no etcd.
+    pub(crate) ineffective_etcd_option: Option<Refusal>,
+}
+
+impl Proposal {
+    /// A proposal that stores all that it asks for, and in which every given option counts as named.
+    pub(crate) fn new(way: Way, options: Options, given: GivenOptions) -> Self {
+        Proposal {
+            way,
+            requested: options.clone(),
+            options,
+            named: given.clone(),
+            given,
+            ineffective_etcd_option: None,
+        }
+    }
+
+    /// What the proposal changes. Without current options, that is nothing.
+    pub(crate) fn changes(&self, current: Option<&Configuration>) -> Vec<Change> {
+        current.map_or_else(Vec::new, |current| {
+            etcd_config::changes(&current.options, &self.requested)
+        })
+    }
+}
+
+/// What runs the scheduler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Platform {
+    Mesos,
+    /// Marathon, which gives each scheduler a new sandbox.
+    Dcos,
+    /// The gateway of `make up`, which keeps the scheduler's sandbox.
+    LocalDcos,
+}
+
+/// What the gate knows about the service.
+#[derive(Clone, Copy)]
+pub(crate) struct Facts<'a> {
+    pub(crate) platform: Platform,
+    pub(crate) state: &'a PersistedState,
+    /// The size of the largest database that has been seen, in bytes.
+    pub(crate) largest_database: u64,
+    pub(crate) findings: &'a Findings,
+}
+
+/// The results of trying the binaries, files and store that a proposal names.
+#[derive(Clone, Debug)]
+pub(crate) struct Findings {
+    pub(crate) binaries: Binaries,
+    pub(crate) unusable_certificates: Vec<Refusal>,
+    pub(crate) unreadable_secrets: Vec<Refusal>,
+    pub(crate) unusable_store: Option<Refusal>,
+}
+
+impl From<Binaries> for Findings {
+    /// The findings if nothing but the binaries was tried.
+    fn from(binaries: Binaries) -> Self {
+        Findings {
+            binaries,
+            unusable_certificates: Vec::new(),
+            unreadable_secrets: Vec::new(),
+            unusable_store: None,
+        }
+    }
+}
+
+/// Every reason against a proposal, each with its rule.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Refusals(pub(crate) Vec<(Rule, Refusal)>);
+
+impl Refusals {
+    /// One line for each reason, in the form of the DC/OS SDK.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        self.0
+            .iter()
+            .map(|(_, refusal)| refusal.to_string())
+            .collect()
+    }
+}
+
+impl fmt::Display for Refusals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.lines().join("\n"))
+    }
+}
+
+impl std::error::Error for Refusals {}
+
+/// The permission to store a target. Only this module can create or change one.
+#[derive(Clone, Debug)]
+pub(crate) struct Permit {
+    configuration: Configuration,
+    target: Target,
+    changes: Vec<Change>,
+    tolerated: Vec<Warning>,
+    advice: Vec<Warning>,
+}
+
+impl Permit {
+    pub(crate) fn configuration(&self) -> &Configuration {
+        &self.configuration
+    }
+
+    pub(crate) fn target(&self) -> &Target {
+        &self.target
+    }
+
+    pub(crate) fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
+    /// The violations of rules that only warn in the proposal's way.
+    pub(crate) fn tolerated(&self) -> &[Warning] {
+        &self.tolerated
+    }
+
+    /// All that the operator should know about the new options.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &Warning> {
+        self.tolerated.iter().chain(&self.advice)
+    }
+}
+
+/// Decides whether `proposal` may follow the `current` options. A first start has none.
+pub(crate) fn validate(
+    current: Option<&Configuration>,
+    proposal: &Proposal,
+    facts: &Facts<'_>,
+) -> Result<Permit, Refusals> {
+    let mut refusals: Vec<(Rule, Refusal)> = Vec::new();
+    let mut tolerated = Vec::new();
+    for rule in Rule::ALL {
+        if !rule.applies_to(proposal.way) {
+            continue;
+        }
+        let mut violations = rule.violations(current, proposal, facts);
+        // A later rule's objection to a refused option mostly follows from the first. A hazard is a reason of its own.
+        if rule != Rule::Hazard {
+            violations.retain(|violation| {
+                refusals
+                    .iter()
+                    .all(|(_, refusal)| refusal.option != violation.option)
+            });
+        }
+        for violation in violations {
+            if rule.enforcement(proposal.way) == Enforcement::Refuse {
+                refusals.push((rule, violation));
+            } else {
+                tolerated.push(Warning {
+                    option: violation.option,
+                    message: violation.reason,
+                });
+            }
+        }
+    }
+    if !refusals.is_empty() {
+        return Err(Refusals(refusals));
+    }
+
+    let programs = facts.findings.binaries.programs.clone();
+    let configuration = Configuration::new(&proposal.options, &proposal.given, programs);
+    Ok(Permit {
+        target: target::target(&configuration.options, configuration.programs.clone()),
+        configuration,
+        changes: proposal.changes(current),
+        tolerated,
+        advice: advice(current, proposal, facts),
+    })
+}
+
+/// The permit of a start that was refused. It keeps the service's options and binaries, and takes only the options of
+/// the scheduler's own process from `start`.
+pub(crate) fn keep_current(current: &Configuration, start: &Options) -> Permit {
+    let current = current.in_process_of(start);
+    let configuration =
+        Configuration::new(&current.options, &current.given, current.programs);
+    Permit {
+        target: target::target(&configuration.options, configuration.programs.clone()),
+        configuration,
+        changes: Vec::new(),
+        tolerated: Vec::new(),
+        advice: Vec::new(),
+    }
+}
+
+fn advice(
+    current: Option<&Configuration>,
+    proposal: &Proposal,
+    facts: &Facts<'_>,
+) -> Vec<Warning> {
+    let (_, mut warnings) = proposal.options.check();
+    if let Some(current) = current {
+        warnings.extend(describe_retention(current, proposal));
+        if Rule::StateLocation.applies_to(proposal.way)
+            && let Ok(warning) =
+                state_location::validate(&current.options, &proposal.requested, facts)
+        {
+            warnings.extend(warning);
+        }
+    }
+    warnings
+}
+
+/// The options `backup.keep_*` add up, and an operator who sets one of them may expect just that number of backups.
+fn describe_retention(current: &Configuration, proposal: &Proposal) -> Option<Warning> {
+    let (old, new) = (&current.options.backup, &proposal.options.backup);
+    let kept = new.keep_counts(|name| proposal.given.contains(name));
+    let changes = proposal.changes(Some(current));
+    let changed = changes
+        .iter()
+        .find(|change| KEEP_OPTIONS.contains(&change.option));
+    // In the default store, it also matters whether a default value is given.
+    let has_other_effect = new.store == old.store
+        && kept != old.keep_counts(|name| current.given.contains(name));
+    let option = match changed {
+        Some(change) => change.option,
+        None if has_other_effect => KEEP_OPTIONS[0],
+        None => return None,
+    };
+    Some(Warning {
+        option,
+        message: format!("the store keeps {kept}"),
+    })
+}

@@ -1,0 +1,348 @@
+//! Whether members may run the etcd that a proposal names.
+
+use etcd_admin::not_to_be_chosen;
+use etcd_config::{Options, Refusal, Value};
+use etcd_planner::PersistedState;
+use etcd_planner::model::programs::{EtcdVersion, Programs};
+use etcd_planner::model::versions;
+
+use super::{Configuration, Facts, Proposal};
+
+/// The binary that restores backups.
+const RESTORE_TOOL: &str = "etcdutl";
+
+/// The advice for an etcd with which no backup could be restored.
+pub(crate) const NO_RESTORE_TOOL: &str = "from etcd 3.6 on, only the etcdutl binary restores backups. \
+                                          Add it to scheduler.etcd_dir, and restart the scheduler";
+
+/// The executor and etcd that a proposal names.
+#[derive(Clone, Debug)]
+pub(crate) struct Binaries {
+    pub(crate) programs: Programs,
+    /// Why the etcd in `scheduler.etcd_dir` is not the one that `etcd.version` names.
+    pub(crate) version_mismatch: Option<String>,
+    /// Why the proposed etcd cannot be read. `programs` then has the current one.
+    pub(crate) unreadable: Option<Refusal>,
+}
+
+impl From<Programs> for Binaries {
+    fn from(programs: Programs) -> Self {
+        Binaries {
+            programs,
+            version_mismatch: None,
+            unreadable: None,
+        }
+    }
+}
+
+pub(super) fn validate(
+    current: Option<&Configuration>,
+    proposal: &Proposal,
+    facts: &Facts<'_>,
+) -> Vec<Refusal> {
+    let (binaries, options) = (&facts.findings.binaries, &proposal.requested);
+    if let Some(refusal) = proposal
+        .ineffective_etcd_option
+        .as_ref()
+        .or(binaries.unreadable.as_ref())
+    {
+        return vec![refusal.clone()];
+    }
+    let (wanted, stored) = (&binaries.programs, current.map(|current| &current.programs));
+    let mut reasons = Vec::from_iter(binaries.version_mismatch.clone());
+    if stored.is_some_and(|stored| stored.executor != wanted.executor)
+        && is_restoring_with_executor(facts.state)
+    {
+        reasons.push(
+            "all members must restore their data with the same executor. Restart the scheduler after the restore".to_owned(),
+        );
+    }
+    // An etcd that the service has already may run on, whatever is known about it by now.
+    if stored.is_none_or(|stored| !wanted.has_same_etcd(stored)) {
+        reasons.extend(dangerous_bug(wanted, options));
+        if lacks_restore_tool(wanted) {
+            reasons.push(NO_RESTORE_TOOL.to_owned());
+        }
+        if stored.is_some() {
+            reasons.extend(validate_upgrade_path(wanted, facts.state).err());
+        }
+    }
+
+    let refuse_version = |reason| version_refusal(stored, wanted, options, reason);
+    let mut refusals: Vec<Refusal> = reasons.into_iter().map(refuse_version).collect();
+    refusals.extend(validate_v2_api(wanted, options));
+    // Releases before 1.4.0 accepted the continuous backup on any etcd, and their services must still upgrade.
+    if current.is_none_or(|current| !current.options.backup.continuous) {
+        refusals.extend(validate_continuous_backup(wanted, options));
+    }
+    refusals
+}
+
+/// Whether a member has started with restored data whose raft index its executor has advanced.
+fn is_restoring_with_executor(state: &PersistedState) -> bool {
+    let mut members = state
+        .slots()
+        .values()
+        .filter_map(|slot| slot.membership().enrolled());
+    state.advances_raft_index() && members.any(|member| member.started)
+}
+
+fn validate_upgrade_path(
+    wanted: &Programs,
+    state: &PersistedState,
+) -> Result<(), String> {
+    let Some(version) = wanted.version else {
+        return Err("the version of this etcd is unknown, because the scheduler cannot run it. Set etcd.version".to_owned());
+    };
+    let running: Vec<EtcdVersion> = state
+        .launch_configs_in_use()
+        .filter_map(|launch_config| launch_config.program.version)
+        .collect();
+    versions::judge(&running, version)
+        .map(drop)
+        .map_err(|refusal| refusal.to_string())
+}
+
+fn validate_v2_api(programs: &Programs, options: &Options) -> Option<Refusal> {
+    let version = programs.version?;
+    if !options.etcd.enable_v2 || version.accepts_enable_v2() {
+        return None;
+    }
+    Some(Refusal {
+        option: "etcd.enable_v2",
+        from: None,
+        to: Value::Switch(true),
+        reason: format!(
+            "etcd {version} has no v2 API; the last version with it is 3.5. Set \
+             etcd.enable_v2 = false, or install a new service with etcd 3.5: name its archive with \
+             etcd.uri, etcd.sha256 and etcd.version, or on plain Mesos its directory with scheduler.etcd_dir"
+        ),
+    })
+}
+
+fn validate_continuous_backup(programs: &Programs, options: &Options) -> Option<Refusal> {
+    let version = programs.version?;
+    if !options.backup.continuous || version.supports_continuous_backup() {
+        return None;
+    }
+    Some(Refusal {
+        option: "backup.continuous",
+        from: None,
+        to: Value::Switch(true),
+        reason: format!(
+            "a continuous backup needs etcd 3.5 or later, and this is {version}. \
+             Upgrade etcd first, or set backup.continuous = false"
+        ),
+    })
+}
+
+/// Whether agents get an etcd without the binary that restores backups. The content of an archive is not known.
+pub(crate) fn lacks_restore_tool(programs: &Programs) -> bool {
+    let is_needed = programs
+        .version
+        .is_some_and(|version| (version.major, version.minor) >= (3, 6));
+    let files = &programs.checksums;
+    is_needed && !files.is_empty() && !files.contains_key(RESTORE_TOOL)
+}
+
+/// A data bug of this etcd version that is too dangerous to run it.
+fn dangerous_bug(programs: &Programs, options: &Options) -> Option<String> {
+    let version = programs.version?;
+    let (bug, fixed_in) = not_to_be_chosen(version, options.node.count.get())?;
+    Some(format!(
+        "etcd {version} can lose or corrupt data: {}, {}. Use etcd {fixed_in} or later",
+        bug.id, bug.text
+    ))
+}
+
+fn version_refusal(
+    stored: Option<&Programs>,
+    wanted: &Programs,
+    options: &Options,
+    reason: String,
+) -> Refusal {
+    let version = |programs: &Programs| {
+        programs
+            .version
+            .map_or(Value::Unset, |version| Value::Text(version.to_string()))
+    };
+    let reason = match (&options.scheduler.etcd_dir, &options.etcd.version) {
+        (Some(directory), None) => format!(
+            "{reason}. This etcd is from scheduler.etcd_dir, {}",
+            directory.display()
+        ),
+        _ => reason,
+    };
+    Refusal {
+        option: "etcd.version",
+        from: stored.map(version),
+        to: version(wanted),
+        reason,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_config::GivenOptions;
+    use etcd_launch::Sha256;
+    use etcd_planner::model::state::TargetId;
+
+    use super::*;
+    use crate::options_gate::{Platform, Way};
+    use crate::samples;
+
+    /// Which etcd is meant is told apart by its checksum.
+    fn programs(version: Option<&str>) -> Programs {
+        let sum = version.unwrap_or("unknown").bytes();
+        let sum: String = sum.map(|byte| format!("{byte:02x}")).collect();
+        let sum: Sha256 = format!("{sum:0>64}").parse().unwrap();
+        Programs {
+            checksums: ["etcd", "etcdutl"]
+                .map(|name| (name.to_owned(), Clone::clone(&sum)))
+                .into(),
+            version: version.map(|text| EtcdVersion::parse(text).unwrap()),
+            ..samples::target().program
+        }
+    }
+
+    fn served(version: Option<&str>) -> Binaries {
+        Binaries::from(programs(version))
+    }
+
+    /// The refusals of a start with these binaries and options. `current` has the stored binaries, and the state.
+    fn validate_start(
+        binaries: &Binaries,
+        current: Option<(Programs, &PersistedState)>,
+        options: &Options,
+    ) -> Vec<Refusal> {
+        let empty = PersistedState::new(TargetId(String::new()));
+        let facts = Facts {
+            platform: Platform::Mesos,
+            state: current.as_ref().map_or(&empty, |(_, state)| state),
+            largest_database: 0,
+            findings: &binaries.clone().into(),
+        };
+        let given = GivenOptions::default();
+        let current = current
+            .as_ref()
+            .map(|(programs, _)| Configuration::new(options, &given, programs.clone()));
+        validate(
+            current.as_ref(),
+            &Proposal::new(Way::Start, options.clone(), given),
+            &facts,
+        )
+    }
+
+    fn told(refusals: &[Refusal]) -> String {
+        let told: Vec<String> = refusals.iter().map(Refusal::to_string).collect();
+        match told.is_empty() {
+            true => "taken".to_owned(),
+            false => told.join("\n"),
+        }
+    }
+
+    #[test]
+    fn what_a_first_start_may_bring() {
+        #[track_caller]
+        fn check(version: Option<&str>, members: u64, v2: bool, expected: &str) {
+            let mut options = samples::options();
+            options.node.count = members.try_into().unwrap();
+            options.etcd.enable_v2 = v2;
+            let found = told(&validate_start(&served(version), None, &options));
+            assert!(found.contains(expected), "{version:?}: {found}");
+        }
+        check(Some("3.5.30"), 3, true, "taken");
+        check(Some("3.4.23"), 1, false, "taken");
+        check(None, 3, true, "taken");
+        // The one that Python's package index has.
+        check(
+            Some("3.5.1"),
+            3,
+            false,
+            "Field: 'etcd.version'; Value: '\"3.5.1\"'; Message: 'etcd 3.5.1 can lose or \
+             corrupt data: etcd#13766, a member that crashes under load can come back \
+             with other data than its peers and serve it. Use etcd 3.5.5 or \
+             later. This etcd is from scheduler.etcd_dir, /opt/etcd'; Fatal: false",
+        );
+        check(Some("3.5.4"), 3, false, "taken");
+        check(Some("3.5.4"), 1, false, "etcd#14370");
+        check(
+            Some("3.6.14"),
+            3,
+            true,
+            "Field: 'etcd.enable_v2'; Value: 'true'; Message: 'etcd 3.6.14 has no v2 API",
+        );
+        check(Some("3.6.14"), 3, false, "taken");
+    }
+
+    /// Without it a restore would stop all members, and none could begin again.
+    #[test]
+    fn the_program_that_restores_backups_is_demanded() {
+        #[track_caller]
+        fn check(version: &str, expected: &str) {
+            let mut served = served(Some(version));
+            served.programs.checksums.remove(RESTORE_TOOL);
+            let found = told(&validate_start(&served, None, &samples::options()));
+            assert!(found.contains(expected), "{version}: {found}");
+        }
+        check("3.4.23", "taken");
+        check("3.5.30", "taken");
+        check("3.6.14", "Add it to scheduler.etcd_dir");
+        // An archive has all programs of a release.
+        let mut archive = served(Some("3.6.14"));
+        archive.programs.checksums.clear();
+        assert_eq!(
+            told(&validate_start(&archive, None, &samples::options())),
+            "taken"
+        );
+    }
+
+    #[test]
+    fn what_members_may_be_brought_to() {
+        #[track_caller]
+        fn check(running: &[&str], present: &str, wanted: Option<&str>, expected: &str) {
+            let mut state = samples::formed_state();
+            for (pod, version) in state.edit_slots().values_mut().zip(running) {
+                pod.edit_launch_config().as_mut().unwrap().program =
+                    programs(Some(version));
+            }
+            let present = programs(Some(present));
+            let options = samples::options();
+            let refusals =
+                validate_start(&served(wanted), Some((present, &state)), &options);
+            let found = told(&refusals);
+            assert!(found.contains(expected), "{running:?} {wanted:?}: {found}");
+        }
+        let old = ["3.4.23"; 3];
+        check(&old, "3.4.23", Some("3.4.23"), "taken");
+        check(&old, "3.4.23", Some("3.5.30"), "taken");
+        check(&old, "3.4.23", Some("3.5.1"), "Use etcd 3.5.5 or later");
+        check(
+            &old,
+            "3.4.23",
+            Some("3.6.14"),
+            "Field: 'etcd.version'; Transition: '\"3.4.23\"' => '\"3.6.14\"'; Message: 'etcd upgrades \
+             one minor version at a time",
+        );
+        check(
+            &old,
+            "3.4.23",
+            Some("3.6.14"),
+            "from scheduler.etcd_dir, /opt/etcd",
+        );
+        check(&old, "3.4.23", None, "Set etcd.version");
+        let new = ["3.5.30"; 3];
+        check(&new, "3.5.30", Some("3.5.16"), "taken");
+        check(&new, "3.5.30", Some("3.4.23"), "cannot downgrade to 3.4");
+        let half = ["3.5.30", "3.4.23", "3.4.23"];
+        check(&half, "3.5.30", Some("3.4.23"), "taken");
+        check(
+            &half,
+            "3.5.30",
+            Some("3.6.14"),
+            "one minor version at a time",
+        );
+        // What runs already goes on to run.
+        check(&["3.5.1"; 3], "3.5.1", Some("3.5.1"), "taken");
+    }
+}

@@ -1,0 +1,162 @@
+//! The rules that compare proposed options with the current ones.
+
+use etcd_config::{Asked, Options, Refusal, Value, changes, judge_change};
+use etcd_planner::PersistedState;
+use etcd_planner::health::alarms::megabytes;
+
+use super::configuration::SIGNER_OPTIONS;
+use super::{Configuration, Facts, Platform, Proposal, Way};
+
+/// Refuses each protection that the proposal switches off without naming it.
+pub(super) fn validate_protections(
+    current: &Configuration,
+    proposal: &Proposal,
+) -> Vec<Refusal> {
+    let mut refusals = proposal
+        .named
+        .validate_protections(&current.options, &proposal.requested);
+    if proposal.way == Way::RestoredState {
+        for refusal in &mut refusals {
+            refusal.reason = format!(
+                "the copy's options lack it, and a protection is only switched off by name. Run `{}` first",
+                command_to_switch_off(refusal)
+            );
+        }
+    }
+    refusals
+}
+
+fn command_to_switch_off(refusal: &Refusal) -> String {
+    let value = if refusal.to == Value::Unset {
+        ""
+    } else {
+        "false"
+    };
+    format!("update start --set {}={value}", refusal.option)
+}
+
+/// Refuses the changes that the option table rules out for a running service.
+pub(super) fn validate(
+    current: &Configuration,
+    proposal: &Proposal,
+    facts: &Facts<'_>,
+) -> Vec<Refusal> {
+    // DC/OS restarts the scheduler for every request.
+    let asked = if proposal.way == Way::Start || facts.platform != Platform::Mesos {
+        Asked::AtStart
+    } else {
+        Asked::WhileRunning
+    };
+    let mut wanted = proposal.requested.clone();
+    // The permission protects voters and their data. A growth that has added none is taken back without it.
+    if removes_no_voter(facts.state, wanted.node.count.get()) {
+        wanted.service.allow_scale_in = true;
+    }
+    let mut refusals = judge_change(&current.options, &wanted, asked)
+        .err()
+        .unwrap_or_default();
+    // A refusal without a previous value is about the combination of options, which has its own rule.
+    refusals.retain(|refusal| refusal.from.is_some());
+    refusals
+}
+
+/// Whether a cluster of `count` members keeps every voter. Until the cluster has formed, or while its volumes are
+/// compared, the state does not say who votes.
+pub(crate) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
+    let mut surplus = state
+        .slots()
+        .values()
+        .filter(|slot| u64::from(slot.pod().0) >= count);
+    state.cluster().is_formed()
+        && !state.cluster().is_unknown()
+        && surplus.all(|slot| !slot.is_deployed() && !slot.membership().has_vote())
+}
+
+/// Refuses another signer while members have certificates, since they would not trust those of another CA.
+pub(super) fn validate_signer(
+    current: &Options,
+    wanted: &Options,
+    state: &PersistedState,
+) -> Option<Refusal> {
+    let have_certificates = state
+        .launch_configs()
+        .any(|config| config.tls.has_certificates());
+    if !have_certificates || current.signer() == wanted.signer() {
+        return None;
+    }
+    let change = changes(current, wanted)
+        .into_iter()
+        .find(|change| SIGNER_OPTIONS.contains(&change.option))?;
+    Some(Refusal {
+        option: change.option,
+        from: Some(change.from),
+        to: change.to,
+        reason: "members would not trust each other. Set etcd.tls_enabled = false first, and wait until the plan \
+                 switch-tls is complete"
+            .to_owned(),
+    })
+}
+
+/// Refuses a new quota that is not above the `largest_database`, in bytes. After its restart, that member would take no
+/// writes.
+pub(super) fn validate_quota(
+    current: &Options,
+    wanted: &Options,
+    largest_database: u64,
+) -> Option<Refusal> {
+    let (old, new) = (current.etcd.quota, wanted.etcd.quota);
+    if old == new || largest_database < new.bytes() {
+        return None;
+    }
+    Some(Refusal {
+        option: "etcd.quota",
+        from: Some(Value::Whole(old.0)),
+        to: Value::Whole(new.0),
+        reason: format!(
+            "a database has {} MB, and the quota must be larger. Shrink the database first with `defragment`",
+            megabytes(largest_database)
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_config::Megabytes;
+    use etcd_planner::model::state::{Slot, TargetId};
+
+    use super::*;
+    use crate::samples;
+
+    #[test]
+    fn only_a_known_cluster_can_shrink_without_losing_a_voter() {
+        let mut state = samples::formed_state();
+        state
+            .edit_slots()
+            .insert(etcd_launch::PodIndex(3), Slot::default());
+        assert!(removes_no_voter(&state, 3));
+        assert!(!removes_no_voter(&state, 1));
+        assert!(!removes_no_voter(
+            &PersistedState::new(TargetId(String::new())),
+            3
+        ));
+    }
+
+    #[test]
+    fn a_new_quota_must_be_above_the_largest_database() {
+        let with_quota = |megabytes| {
+            let mut options = samples::options();
+            options.etcd.quota = Megabytes(megabytes);
+            options
+        };
+        let validate =
+            |from, to| validate_quota(&with_quota(from), &with_quota(to), 64 << 20);
+        assert_eq!(validate(2048, 65), None);
+        assert_eq!(validate(64, 64), None);
+        assert_eq!(
+            validate(2048, 64).unwrap().to_string(),
+            "Field: 'etcd.quota'; Transition: '2048' => '64'; Message: 'a database has 64 MB, \
+             and the quota must be larger. Shrink the database first with `defragment`'; \
+             Fatal: false",
+        );
+    }
+}
