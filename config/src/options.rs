@@ -259,7 +259,7 @@ section! {
         /// Whether clients and members use TLS. The scheduler has CAs of
         /// its own and renews all certificates. `tls authority` gives the certificates that
         /// clients need. A running cluster switches while clients write: see `plan status
-        /// switch-tls`.
+        /// switch-tls`. On plain Mesos, a new cluster beyond loopback goes without TLS only if you set this to `false`.
         tls_enabled: bool = false, Kind::Switch, RESTART;
 
         /// Whether each member uses a self-signed certificate, if `etcd.tls_ca` is `auto` and there
@@ -278,7 +278,7 @@ section! {
         tls_extra_names: Vec<String> = Vec::new(), Kind::List(text::SERVER_NAME), RESTART;
 
         /// Whether client certificates are required (mTLS). `tls issue` makes one. It needs
-        /// `etcd.tls_enabled`.
+        /// `etcd.tls_enabled`. On DC/OS it also needs `scheduler.zookeeper_credentials`, and `backup.store` or encrypted backups.
         client_cert_auth: bool = false, Kind::Switch, RESTART;
 
         /// Whether etcd authentication (users and roles) is enabled. The name in a client's certificate is that

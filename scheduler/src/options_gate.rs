@@ -13,6 +13,7 @@
 //! | `Signer` | another issuer while members have certificates | | yes | yes | yes | yes | |
 //! | `Etcd` | an etcd that loses data, cannot follow the current one, or lacks a feature that the options need | yes | yes | yes | yes | yes | yes |
 //! | `Hazard` | flags or authentication with which this etcd fails, unless the service has them already | yes | yes | yes | yes | yes | warns |
+//! | `Bypass` | on DC/OS, client certificates beside an open state or unencrypted backups in the sandbox, unless the service has that already | warns | yes | | yes | yes | warns |
 //! | `Quota` | a quota that a database has outgrown | | | | yes | yes | |
 //! | `StateLocation` | on DC/OS, options with which the next scheduler would not find the state | | | | yes | yes | |
 //! | `Certificates` | certificates, keys and passwords that the members could not use | yes | yes | | yes | yes | yes |
@@ -22,10 +23,12 @@
 //! A start that continues has the options of the last start, and perhaps other binaries. It is spared the rules that
 //! would stop what already runs. A first start may be an adoption, and a restored state has no members yet, so neither
 //! is a transition. No start has seen the databases yet, and none depends on the backup store. The first start of a
-//! service that DC/OS is removing is spared every rule, since it launches no member.
+//! service that DC/OS is removing is spared every rule, since it launches no member. `Bypass` only warns under `make up`,
+//! and until the service has members: see `exposure`.
 
 mod configuration;
 pub(crate) mod etcd;
+mod exposure;
 mod hazards;
 mod state_location;
 pub(crate) mod target;
@@ -66,6 +69,7 @@ pub(crate) enum Rule {
     Signer,
     Etcd,
     Hazard,
+    Bypass,
     Quota,
     StateLocation,
     Certificates,
@@ -83,13 +87,14 @@ pub(crate) enum Enforcement {
 
 impl Rule {
     /// All rules, in the order in which their refusals are reported.
-    pub(crate) const ALL: [Rule; 11] = [
+    pub(crate) const ALL: [Rule; 12] = [
         Rule::Protection,
         Rule::Transition,
         Rule::Combination,
         Rule::Signer,
         Rule::Etcd,
         Rule::Hazard,
+        Rule::Bypass,
         Rule::Quota,
         Rule::StateLocation,
         Rule::Certificates,
@@ -105,7 +110,7 @@ impl Rule {
             (_, Removal)
             | (Rule::Protection, FirstStart | Restart | Cancel)
             | (Rule::Transition, FirstStart | Restart | RestoredState)
-            | (Rule::Combination | Rule::Certificates, Restart)
+            | (Rule::Combination | Rule::Bypass | Rule::Certificates, Restart)
             | (Rule::Signer, FirstStart | RestoredState)
             | (
                 Rule::Quota | Rule::StateLocation,
@@ -115,9 +120,16 @@ impl Rule {
                 Rule::Secrets | Rule::BackupStore,
                 FirstStart | Start | Restart | Cancel | RestoredState,
             ) => Spare,
-            (Rule::Combination | Rule::Hazard, RestoredState) => Warn,
+            (Rule::Combination | Rule::Hazard | Rule::Bypass, RestoredState)
+            | (Rule::Bypass, FirstStart) => Warn,
             _ => Refuse,
         }
+    }
+
+    fn refuses(self, way: Way, facts: &Facts<'_>) -> bool {
+        let is_lenient = self == Rule::Bypass
+            && (facts.platform == Platform::LocalDcos || !facts.state.has_begun());
+        self.enforcement(way) == Enforcement::Refuse && !is_lenient
     }
 
     pub(crate) fn applies_to(self, way: Way) -> bool {
@@ -137,6 +149,7 @@ impl Rule {
             }
             (Rule::Etcd, _) => etcd::validate(current, proposal, facts),
             (Rule::Hazard, _) => hazards::validate(current, wanted, facts),
+            (Rule::Bypass, _) => exposure::validate(current, wanted, facts),
             (Rule::Certificates, _) => findings.unusable_certificates.clone(),
             (Rule::Secrets, _) => findings.unreadable_secrets.clone(),
             (Rule::BackupStore, _) => Vec::from_iter(findings.unusable_store.clone()),
@@ -229,6 +242,10 @@ pub(crate) struct Findings {
     pub(crate) unusable_certificates: Vec<Refusal>,
     pub(crate) unreadable_secrets: Vec<Refusal>,
     pub(crate) unusable_store: Option<Refusal>,
+    /// Whether the proposed `backup.credentials` were read, and have no encryption key.
+    pub(crate) lacks_backup_key: bool,
+    /// Whether the current `backup.credentials` were read, and have no encryption key.
+    pub(crate) lacked_backup_key: bool,
 }
 
 impl From<Binaries> for Findings {
@@ -239,6 +256,8 @@ impl From<Binaries> for Findings {
             unusable_certificates: Vec::new(),
             unreadable_secrets: Vec::new(),
             unusable_store: None,
+            lacks_backup_key: false,
+            lacked_backup_key: false,
         }
     }
 }
@@ -321,7 +340,7 @@ pub(crate) fn validate(
             });
         }
         for violation in violations {
-            if rule.enforcement(proposal.way) == Enforcement::Refuse {
+            if rule.refuses(proposal.way, facts) {
                 refusals.push((rule, violation));
             } else {
                 tolerated.push(Warning {
@@ -337,10 +356,17 @@ pub(crate) fn validate(
 
     let programs = facts.findings.binaries.programs.clone();
     let configuration = Configuration::new(&proposal.options, &proposal.given, programs);
+    let target = Target {
+        missing_protections: exposure::missing_protections(proposal, facts),
+        ..target::target(&configuration.options, configuration.programs.clone())
+    };
+    let mut changes = proposal.changes(current);
+    changes
+        .extend(current.and_then(|current| exposure::consent(current, proposal, facts)));
     Ok(Permit {
-        target: target::target(&configuration.options, configuration.programs.clone()),
         configuration,
-        changes: proposal.changes(current),
+        target,
+        changes,
         tolerated,
         advice: advice(current, proposal, facts),
     })
@@ -348,13 +374,21 @@ pub(crate) fn validate(
 
 /// The permit of a start that was refused. It keeps the service's options and binaries, and takes only the options of
 /// the scheduler's own process from `start`.
-pub(crate) fn keep_current(current: &Configuration, start: &Options) -> Permit {
+pub(crate) fn keep_current(
+    current: &Configuration,
+    stored: &Target,
+    start: &Options,
+) -> Permit {
     let current = current.in_process_of(start);
     let configuration =
         Configuration::new(&current.options, &current.given, current.programs);
+    let target = Target {
+        missing_protections: stored.missing_protections.clone(),
+        ..target::target(&configuration.options, configuration.programs.clone())
+    };
     Permit {
-        target: target::target(&configuration.options, configuration.programs.clone()),
         configuration,
+        target,
         changes: Vec::new(),
         tolerated: Vec::new(),
         advice: Vec::new(),

@@ -80,6 +80,11 @@ impl Scheduler {
             variables: Vec::new(),
             within: cluster.on_schedulers_host().to_vec(),
         };
+        if !cluster.scheduler_address(PORT).ip().is_loopback() {
+            // Beyond loopback, the scheduler bootstraps an open cluster only if these are named.
+            scheduler.set_option("etcd", "tls_enabled", json!(false));
+            scheduler.set_option("etcd", "client_cert_auth", json!(false));
+        }
         if tls::is_on() {
             tls::switch_on(&mut scheduler);
         }

@@ -28,6 +28,14 @@ pub fn allows_unencrypted(settings: &[(String, String)]) -> bool {
     last.is_some_and(|(_, value)| value.eq_ignore_ascii_case("true"))
 }
 
+/// Whether the settings have a key that encrypts backups.
+#[must_use]
+pub fn has_key(settings: &[(String, String)]) -> bool {
+    settings
+        .iter()
+        .any(|(name, value)| name == AGE_SECRET_KEY && !value.is_empty())
+}
+
 /// Certificates to trust for an S3 server: the path of a PEM file, or the PEM text itself. It is not taken from the
 /// environment, where it is often set for other programs.
 pub const CA_BUNDLE: &str = "AWS_CA_BUNDLE";

@@ -185,6 +185,7 @@ codes! {
     UsersAreOn = "users_are_on", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "etcd's authentication rejects the scheduler";
     OtherCluster = "other_cluster", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "Tasks belong to a cluster or to members that the scheduler's state has never known, so that state may be out of date";
     NoBackupToRestore = "no_backup_to_restore", Some(Serious), Down, Waiting(Exceptional) => Operator, "`backup.restore_from` is `latest`, and the backup store is empty, unreadable or ambiguous";
+    Unprotected = "unprotected", Some(Serious), Down, Waiting(Exceptional) => Operator, "A new cluster would be open to the network, or its client certificates could be bypassed";
     ShutOut = "shut_out", Some(Serious), Degraded, Waiting(Exceptional) => Operator, "The scheduler cannot reach or verify members that may be serving";
     QuorumMayReturn = "quorum_may_return", Some(Info), Down, Waiting(Exceptional) => BySize(180), "A starting member may bring the quorum back, which cancels the restore";
     NoQuorum = "no_quorum", Some(Serious), Down, Waiting(Exceptional) => Operator, "Too few voters are up";

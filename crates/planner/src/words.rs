@@ -38,6 +38,7 @@ use crate::model::adoption::NotAdopted;
 use crate::model::offer::Hostname;
 use crate::model::overrides::{Interruption, PlanName, PlanPart};
 use crate::model::refusal::{self, OfferRefusal};
+use crate::model::target::MissingProtection;
 use crate::model::time::Timestamp;
 
 /// Why a pod, or the whole service, does not go on, in the words that operators read.
@@ -188,6 +189,8 @@ pub enum WaitingReason {
     AbandoningBirth { why: String },
     #[error("{}", self.explanation())]
     NoBackupToRestore { why: String },
+    #[error("{}", self.explanation())]
+    Unprotected { missing: Vec<MissingProtection> },
     #[error("no quorum: {what}")]
     NoQuorum { what: String },
     #[error("{}", self.explanation())]
@@ -247,6 +250,7 @@ impl WaitingReason {
             WaitingReason::BeforeAnotherEtcd { .. } => Code::BeforeAnotherEtcd,
             WaitingReason::Launching { .. } => Code::Launching,
             WaitingReason::NoBackupToRestore { .. } => Code::NoBackupToRestore,
+            WaitingReason::Unprotected { .. } => Code::Unprotected,
             WaitingReason::NoQuorum { .. } => Code::NoQuorum,
             WaitingReason::ShutOut { .. } => Code::ShutOut,
             WaitingReason::NotHealthy { .. } => Code::NotHealthy,

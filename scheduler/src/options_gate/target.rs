@@ -79,6 +79,7 @@ pub(crate) fn target(options: &Options, program: Programs) -> Target {
         defragment_schedule: Some(etcd.defragment_schedule.clone())
             .filter(|schedule| !schedule.is_empty()),
         keeps_history: !etcd.reclaim_history,
+        missing_protections: Vec::new(),
         authentication: etcd.auth_enabled,
         root_password: etcd.root_password.clone(),
         members_sign: options.signer() == Signer::Members,

@@ -109,6 +109,22 @@ pub struct Target {
     /// Whether `etcd.reclaim_history` is off, so that the scheduler compacts only on request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_history: bool,
+    /// The protections without which no first cluster is bootstrapped. A cluster that exists or is adopted runs on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_protections: Vec<MissingProtection>,
+}
+
+/// A protection that the options neither have nor give up by name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MissingProtection {
+    /// On plain Mesos, the options do not mention TLS. Members on loopback need none.
+    Tls,
+    /// On plain Mesos, the options have TLS, and do not mention client certificates. Members on loopback need none.
+    ClientCertificates,
+    /// On DC/OS, any task could switch client certificates off through the state in ZooKeeper.
+    ZooKeeperCredentials,
+    /// On DC/OS, the backups would lie unencrypted in the scheduler's sandbox, although clients need certificates.
+    BackupEncryption,
 }
 
 impl Target {

@@ -6,6 +6,7 @@ use super::{UNKNOWN_ISSUER, WaitingReason, listed};
 use crate::model::adoption::NotAdopted;
 use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
+use crate::model::target::MissingProtection;
 
 impl WaitingReason {
     pub(super) fn explanation(&self) -> String {
@@ -117,10 +118,59 @@ impl WaitingReason {
                     ],
                 )
             }
+            WaitingReason::Unprotected { missing } => unprotected(missing),
             WaitingReason::ShutOut { is_served, members } => shut_out(*is_served, members),
             other => (other.to_string(), Vec::new()),
         }
     }
+}
+
+/// The first remedy adds every missing protection in one update.
+fn unprotected(missing: &[MissingProtection]) -> (String, Vec<Remedy>) {
+    const OPEN: &str = "everyone who reaches the agents could read and delete all keys";
+    let (mut causes, mut settings, mut alternative) = (Vec::new(), Vec::new(), None);
+    for protection in missing {
+        match protection {
+            MissingProtection::Tls => {
+                causes.push(OPEN);
+                settings.extend([
+                    ("etcd.tls_enabled", "true"),
+                    ("etcd.client_cert_auth", "true"),
+                ]);
+                let open = Action::set(&[("etcd.tls_enabled", "false")]);
+                alternative = Some(Remedy::command(
+                    "For a cluster that is open to the network, run",
+                    open,
+                ));
+            }
+            MissingProtection::ClientCertificates => {
+                causes.push(OPEN);
+                settings.push(("etcd.client_cert_auth", "true"));
+                let open = Action::set(&[("etcd.client_cert_auth", "false")]);
+                alternative = Some(Remedy::command(
+                    "For a cluster that is open to the network, run",
+                    open,
+                ));
+            }
+            MissingProtection::ZooKeeperCredentials => {
+                causes.push("any task could switch client certificates off through the state in ZooKeeper");
+                settings.push(("scheduler.zookeeper_credentials", "CREDENTIALS_URL"));
+            }
+            MissingProtection::BackupEncryption => {
+                causes.push(
+                    "backups would lie unencrypted in the scheduler's sandbox, without backup.store or an AGE_SECRET_KEY in \
+                     backup.credentials",
+                );
+                settings.push(("backup.credentials", "BACKUP_CREDENTIALS_URL"));
+            }
+        }
+    }
+    let cause = format!(
+        "no cluster is bootstrapped, since {}",
+        causes.join(", and ")
+    );
+    let protect = Remedy::command("To protect the cluster, run", Action::set(&settings));
+    (cause, [protect].into_iter().chain(alternative).collect())
 }
 
 /// An executor's read proves a quorum. It does not prove that a client can connect.

@@ -63,6 +63,7 @@ pub(crate) fn target(constraints: &str) -> Target {
         defragment: None,
         defragment_schedule: None,
         keeps_history: false,
+        missing_protections: Vec::new(),
         authentication: false,
         root_password: None,
         members_sign: false,

@@ -58,6 +58,7 @@ mod told_wrongly;
 mod trying;
 mod unfinished_updates;
 mod uninstalling;
+mod unprotected;
 mod update_previews;
 mod verdict;
 mod verifying;
@@ -132,6 +133,7 @@ fn target(strategy: DeployStrategy) -> Target {
         defragment: None,
         defragment_schedule: None,
         keeps_history: false,
+        missing_protections: Vec::new(),
         authentication: false,
         root_password: None,
         members_sign: false,

@@ -452,6 +452,7 @@ pub(crate) fn target(service: Service) -> Target {
         defragment: None,
         defragment_schedule: None,
         keeps_history: false,
+        missing_protections: Vec::new(),
         authentication: false,
         root_password: None,
         members_sign: false,

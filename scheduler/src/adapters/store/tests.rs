@@ -442,6 +442,11 @@ fn the_release_before_start_options_goes_on() {
     // The same file as ever.
     let beginning = start(2048, 3, "root");
     assert_eq!(beginning.model.observed.target_errors, Vec::<String>::new());
+    // Only the first cluster of a service waits for these.
+    let as_before = Target {
+        missing_protections: vec![etcd_planner::model::target::MissingProtection::Tls],
+        ..as_before
+    };
     assert_eq!(beginning.model.target, as_before);
     let stored = store.target(&beginning.model.target_id).unwrap().unwrap();
     assert_eq!(

@@ -98,6 +98,8 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
         })
     };
     Some(match (change.option, &change.from, &change.to) {
+        ("etcd.tls_enabled" | "etcd.client_cert_auth", Value::Unset, _) => "Access opens: everyone who reaches the client port can read and \
+            delete all keys.".to_owned(),
         ("etcd.tls_enabled", _, Switch(true)) => "Clients need https and the output of `tls authority`; most need a restart for it. http works \
             until you run `plan resume switch-tls`.".to_owned(),
         ("etcd.tls_enabled", ..) => "Access opens: traffic is no longer encrypted. Clients need http. https works until you run \

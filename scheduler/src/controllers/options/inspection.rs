@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 
 use super::zookeeper_place;
 use crate::adapters::secrets::{SecretReader, Unusable};
+use crate::controllers::backups::settings;
 use crate::controllers::certificates::{self, api_tls};
 use crate::controllers::workers::probe_store;
 use crate::options_gate::{Binaries, Configuration, Findings, Proposal, Rule, Way};
@@ -47,6 +48,14 @@ pub(crate) async fn inspect(
         findings
             .unusable_certificates
             .extend(unusable_api_certificate(options));
+    }
+
+    findings.lacks_backup_key = lacks_key_for_default_store(options, secrets).await;
+    if let Some(current) = current
+        && findings.lacks_backup_key
+    {
+        findings.lacked_backup_key =
+            lacks_key_for_default_store(&current.options, secrets).await;
     }
 
     // Only the next scheduler has the new account, and so access to its secrets.
@@ -92,6 +101,24 @@ pub(crate) async fn unusable_certificates(
         );
     }
     unusable.into_iter().map(refusal).collect()
+}
+
+/// Whether a service with client certificates has credentials without a key for its default store. Credentials that
+/// cannot be read let no backup be written, so they expose none.
+async fn lacks_key_for_default_store(options: &Options, secrets: &SecretReader) -> bool {
+    let backup = &options.backup;
+    if !options.etcd.client_cert_auth
+        || backup.store.is_some()
+        || backup.credentials.is_none()
+    {
+        return false;
+    }
+    let read = tokio::time::timeout(
+        TIMEOUT,
+        settings::read(secrets, backup.credentials.as_deref()),
+    )
+    .await;
+    matches!(read, Ok(Ok(settings)) if !etcd_backup::settings::has_key(&settings))
 }
 
 fn unusable_api_certificate(options: &Options) -> Option<Refusal> {

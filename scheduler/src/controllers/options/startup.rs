@@ -92,13 +92,17 @@ pub(crate) fn begin(
         upgrade_state(store, &mut service, &[unreadable::ADVICE.to_owned()])?;
         return begin_without_options(store, &service, &stored);
     }
-    let (permit, refusals) = match (service.validate(findings), &service.current) {
-        (Ok(permit), _) => (permit, Vec::new()),
-        (Err(refusals), Some(current)) => (
-            options_gate::keep_current(current, &start.options),
+    let (permit, refusals) = match (
+        service.validate(findings),
+        &service.current,
+        &service.target,
+    ) {
+        (Ok(permit), ..) => (permit, Vec::new()),
+        (Err(refusals), Some(current), Some(stored)) => (
+            options_gate::keep_current(current, &stored.target, &start.options),
             refusals.lines(),
         ),
-        (Err(refusals), None) => return Err(refusals.into()),
+        (Err(refusals), ..) => return Err(refusals.into()),
     };
     log_decision(&permit, &refusals);
     upgrade_state(store, &mut service, &refusals)?;

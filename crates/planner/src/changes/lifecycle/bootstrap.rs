@@ -3,6 +3,8 @@
 //! etcd derives all IDs from the token and the initial members' peer URLs. They are stored before the first launch, so
 //! no crash can lead to a second cluster under the same IDs. An attempt that fails is cleared away as a whole.
 
+use std::net::IpAddr;
+
 use etcd_config::DeployStrategy;
 use etcd_launch::{ClusterId, ClusterToken, InitialMember, Phase, SlotName};
 
@@ -13,9 +15,10 @@ use crate::members::giving_up;
 use crate::model::finding::Reason;
 use crate::model::overrides::PlanName;
 use crate::model::state::{
-    ClusterInput, Incarnation, MembersPhase, Membership, Restore, RestoreSource, Slot,
-    StopCause,
+    ClusterInput, Incarnation, Lifecycle, MembersPhase, Membership, Restore,
+    RestoreSource, Slot, StopCause,
 };
+use crate::model::target::MissingProtection;
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
 
@@ -37,6 +40,9 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
     }
     let pods = initial_pods(draft);
     if pods.is_empty() || is_held(draft, &pods) || lacks_reservations(draft, &pods) {
+        return;
+    }
+    if lacks_protections(draft, &pods) {
         return;
     }
     if rebuild::awaits_backup(&draft.state, &draft.model.target) {
@@ -209,6 +215,38 @@ fn lacks_reservations(draft: &mut Draft<'_>, pods: &[SlotName]) -> bool {
     let mut unplaced = pods.to_vec();
     unplaced.retain(|pod| draft.slot(*pod).placement().is_none());
     wait_for(draft, pods, &unplaced)
+}
+
+/// Whether the first cluster would lack a protection that no operator has given up. If so, its initial `pods` wait.
+///
+/// The options gate cannot refuse such options, since it does not know whether a scheduler without state will adopt a
+/// service that has always run with them.
+fn lacks_protections(draft: &mut Draft<'_>, pods: &[SlotName]) -> bool {
+    if draft.state.lifecycle() != Lifecycle::Absent {
+        return false;
+    }
+    let is_on_loopback = draft.state.placements().all(|placement| {
+        let address = placement.address.parse::<IpAddr>();
+        address.is_ok_and(|address| address.is_loopback())
+    });
+    let mut missing = draft.model.target.missing_protections.clone();
+    if is_on_loopback {
+        missing.retain(|protection| {
+            !matches!(
+                protection,
+                MissingProtection::Tls | MissingProtection::ClientCertificates
+            )
+        });
+    }
+    if missing.is_empty() {
+        return false;
+    }
+    let reason = WaitingReason::Unprotected { missing };
+    for &pod in pods {
+        draft.wait(pod, reason.clone());
+    }
+    draft.service_waiting = Some(reason);
+    true
 }
 
 /// Lets all `pods` wait for the `late` ones, and returns whether there is any.

@@ -88,7 +88,11 @@ impl Installation {
             kept: json!({}),
             root,
         };
-        let document = installation.document(options);
+        let mut document = installation.document(options);
+        if platform == Platform::Mesos {
+            let open = json!({"etcd": {"tls_enabled": false, "client_cert_auth": false}});
+            document = etcd_config::merged(open, &document);
+        }
         fs::write(installation.options_file(), document.to_string()).unwrap();
         if platform == Platform::Dcos {
             installation.kept = document;

@@ -114,6 +114,7 @@ fn obstacle(code: Code) -> Option<Predicate> {
         Code::NoPlaceToMove => Is("waiting for an agent with enough capacity"),
         Code::NoRoomToGrow => Is("waiting for capacity on its agent"),
         Code::NoBackupToRestore => Is("waiting for a backup to start from"),
+        Code::Unprotected => Is("waiting for options that protect the cluster"),
         Code::NotAdopted => Is("waiting to take over an earlier service"),
         Code::OperationRefused => Has("an operation that Mesos or etcd keeps refusing"),
         Code::Overdue => Is("waiting longer than expected"),

@@ -23,6 +23,7 @@ use etcd_planner::model::state::{
     Cluster, Membership, Resize, ResizeStage, RestoreSource, Rotation, RotationStage,
     Volume, VolumeFault,
 };
+use etcd_planner::model::target::MissingProtection;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::{Event, Timestamp};
 
@@ -362,6 +363,15 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         }
         let why = "there is no complete backup".to_owned();
         scenario.model.observed.rebuild_failure = Some((scenario.model.clock, why));
+    }),
+    (Code::Unprotected, |scenario| {
+        scenario.subscribe();
+        scenario.model.target.missing_protections =
+            vec![MissingProtection::ZooKeeperCredentials];
+        *scenario.model.state.edit_cluster() = Cluster::default();
+        for slot in scenario.model.state.edit_slots().values_mut() {
+            (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
+        }
     }),
     // Certificates.
     (Code::CertificateExpires, |scenario| {

@@ -1,0 +1,135 @@
+//! Options under which others than the operator's clients could get at the keys.
+//!
+//! Client certificates protect nothing on DC/OS while every task can rewrite the options in ZooKeeper, or read a backup
+//! from the scheduler's sandbox. So the gate refuses that combination when a service takes it on. A scheduler without
+//! state may be about to adopt a service that has it already, so there the gate only warns, and tells the planner what
+//! a new cluster would lack.
+
+use etcd_config::{Change, ChangeClass, Options, Refusal, Value};
+use etcd_planner::model::target::MissingProtection;
+
+use super::{Configuration, Facts, Platform, Proposal};
+
+/// Refuses each way around client certificates that the `wanted` options open.
+pub(super) fn validate(
+    current: Option<&Configuration>,
+    wanted: &Options,
+    facts: &Facts<'_>,
+) -> Vec<Refusal> {
+    if facts.platform == Platform::Mesos {
+        return Vec::new();
+    }
+    let mut open = bypasses(wanted, facts.findings.lacks_backup_key);
+    let mut option = "etcd.client_cert_auth";
+    if let Some(Configuration {
+        options: current, ..
+    }) = current
+        && current.etcd.client_cert_auth
+    {
+        if wanted.etcd.auth_enabled && !current.etcd.auth_enabled {
+            option = "etcd.auth_enabled";
+        } else {
+            let known = bypasses(current, facts.findings.lacked_backup_key);
+            open.retain(|bypass| !known.contains(bypass));
+        }
+    }
+    let refuse = |bypass| {
+        let reason = if bypass == MissingProtection::ZooKeeperCredentials {
+            "any task could switch it off through the scheduler's state in ZooKeeper. Set scheduler.zookeeper_credentials, \
+             which the same update may do"
+        } else {
+            "backups would lie unencrypted in the scheduler's sandbox, where everyone who may read logs gets all keys. Set \
+             backup.store, or backup.credentials with an AGE_SECRET_KEY, which the same update may do"
+        };
+        Refusal {
+            option,
+            from: Some(Value::Switch(false)),
+            to: Value::Switch(true),
+            reason: reason.to_owned(),
+        }
+    };
+    open.into_iter().map(refuse).collect()
+}
+
+/// The ways around client certificates that these options leave open on DC/OS.
+fn bypasses(options: &Options, lacks_backup_key: bool) -> Vec<MissingProtection> {
+    let mut bypasses = Vec::new();
+    if !options.etcd.client_cert_auth {
+        return bypasses;
+    }
+    if options.scheduler.zookeeper.is_some()
+        && options.scheduler.zookeeper_credentials.is_none()
+    {
+        bypasses.push(MissingProtection::ZooKeeperCredentials);
+    }
+    if options.backup.store.is_none()
+        && (options.backup.credentials.is_none() || lacks_backup_key)
+    {
+        bypasses.push(MissingProtection::BackupEncryption);
+    }
+    bypasses
+}
+
+/// The protections without which the planner bootstraps no first cluster under this proposal.
+pub(super) fn missing_protections(
+    proposal: &Proposal,
+    facts: &Facts<'_>,
+) -> Vec<MissingProtection> {
+    let options = &proposal.requested;
+    match facts.platform {
+        Platform::Mesos => Vec::from_iter(omitted_protection(options, |option| {
+            proposal.given.contains(option)
+        })),
+        // A rebuild brings back a service that has run with these options.
+        Platform::Dcos if options.backup.restore_from.is_none() => {
+            bypasses(options, facts.findings.lacks_backup_key)
+        }
+        Platform::Dcos | Platform::LocalDcos => Vec::new(),
+    }
+}
+
+/// On plain Mesos, a cluster is open only if an operator has named the option that leaves it so.
+fn omitted_protection(
+    options: &Options,
+    is_given: impl Fn(&str) -> bool,
+) -> Option<MissingProtection> {
+    let etcd = &options.etcd;
+    if !etcd.tls_enabled && !is_given("etcd.tls_enabled") {
+        return Some(MissingProtection::Tls);
+    }
+    if etcd.tls_enabled && !etcd.client_cert_auth && !is_given("etcd.client_cert_auth") {
+        return Some(MissingProtection::ClientCertificates);
+    }
+    None
+}
+
+/// Naming `false` changes no value, but it lets a cluster begin that has waited for it. So it counts as a change.
+pub(super) fn consent(
+    current: &Configuration,
+    proposal: &Proposal,
+    facts: &Facts<'_>,
+) -> Option<Change> {
+    if facts.platform != Platform::Mesos || facts.state.has_begun() {
+        return None;
+    }
+    let option = match omitted_protection(&current.options, |option| {
+        current.given.contains(option)
+    })? {
+        MissingProtection::Tls if !proposal.requested.etcd.tls_enabled => {
+            "etcd.tls_enabled"
+        }
+        MissingProtection::ClientCertificates
+            if !proposal.requested.etcd.client_cert_auth =>
+        {
+            "etcd.client_cert_auth"
+        }
+        _ => return None,
+    };
+    let change = Change {
+        option,
+        from: Value::Unset,
+        to: Value::Switch(false),
+        class: ChangeClass::Free,
+    };
+    proposal.given.contains(option).then_some(change)
+}
