@@ -5,15 +5,15 @@
 //! target only from a permit, so no way can pass a rule by. The gate does no I/O: files, binaries and stores are tried
 //! beforehand, and the results are among its [`Facts`].
 //!
-//! | Rule | Refuses | First start | Start with other options | Start that continues | Merge, replace | Cancel | Restored state |
+//! | Rule | Refuses | First start | Start with other options | Start that continues | Merge, replace, undo | Rollback | Restored state |
 //! |---|---|---|---|---|---|---|---|
-//! | `Protection` | a protection that is switched off without being named | | yes | | yes | | yes |
+//! | `Protection` | a protection that is switched off without being named | | yes | | yes | unless that update has switched it on | yes |
 //! | `Transition` | a change that a running service cannot make, such as another name or an unapproved scale-in | | yes | | yes | yes | |
 //! | `Combination` | options that contradict each other | yes | yes | | yes | yes | warns |
 //! | `Signer` | another issuer while members have certificates | | yes | yes | yes | yes | |
 //! | `Etcd` | an etcd that loses data, cannot follow the current one, or lacks a feature that the options need | yes | yes | yes | yes | yes | yes |
 //! | `Hazard` | flags or authentication with which this etcd fails, unless the service has them already | yes | yes | yes | yes | yes | warns |
-//! | `Bypass` | on DC/OS, client certificates beside an open state or unencrypted backups in the sandbox, unless the service has that already | warns | yes | | yes | yes | warns |
+//! | `Bypass` | on DC/OS, client certificates beside an open state or unencrypted backups in the sandbox, unless the service has that already | warns | yes | | yes | warns | warns |
 //! | `Quota` | a quota that a database has outgrown | | | | yes | yes | |
 //! | `StateLocation` | on DC/OS, options with which the next scheduler would not find the state | | | | yes | yes | |
 //! | `Certificates` | certificates, keys and passwords that the members could not use | yes | yes | | yes | yes | yes |
@@ -22,7 +22,7 @@
 //!
 //! A start that continues has the options of the last start, and perhaps other binaries. It is spared the rules that
 //! would stop what already runs. A first start may be an adoption, and a restored state has no members yet, so neither
-//! is a transition. No start has seen the databases yet, and none depends on the backup store. The first start of a
+//! is a transition. No start has seen the databases yet, and neither a start nor a rollback depends on the backup store. The first start of a
 //! service that DC/OS is removing is spared every rule, since it launches no member. `Bypass` only warns under `make up`,
 //! and until the service has members: see `exposure`.
 
@@ -55,7 +55,10 @@ pub(crate) enum Way {
     Restart,
     Merge,
     Replace,
-    Cancel,
+    /// `update cancel` while the update runs, or after it has failed.
+    Rollback,
+    /// `update cancel` after the update has completed.
+    Undo,
     /// `state restore`, with the options of a lost installation.
     RestoredState,
 }
@@ -105,10 +108,10 @@ impl Rule {
     /// The cell of the table. A rule refuses in every way that is not named here, so a new way is spared nothing.
     pub(crate) fn enforcement(self, way: Way) -> Enforcement {
         use Enforcement::{Refuse, Spare, Warn};
-        use Way::{Cancel, FirstStart, Removal, Restart, RestoredState, Start};
+        use Way::{FirstStart, Removal, Restart, RestoredState, Rollback, Start};
         match (self, way) {
             (_, Removal)
-            | (Rule::Protection, FirstStart | Restart | Cancel)
+            | (Rule::Protection, FirstStart | Restart)
             | (Rule::Transition, FirstStart | Restart | RestoredState)
             | (Rule::Combination | Rule::Bypass | Rule::Certificates, Restart)
             | (Rule::Signer, FirstStart | RestoredState)
@@ -118,10 +121,10 @@ impl Rule {
             )
             | (
                 Rule::Secrets | Rule::BackupStore,
-                FirstStart | Start | Restart | Cancel | RestoredState,
+                FirstStart | Start | Restart | Rollback | RestoredState,
             ) => Spare,
             (Rule::Combination | Rule::Hazard | Rule::Bypass, RestoredState)
-            | (Rule::Bypass, FirstStart) => Warn,
+            | (Rule::Bypass, FirstStart | Rollback) => Warn,
             _ => Refuse,
         }
     }
@@ -190,6 +193,8 @@ pub(crate) struct Proposal {
     pub(crate) requested: Options,
     /// The options that the operator has named for this change.
     pub(crate) named: GivenOptions,
+    /// For a rollback, the last options that all members ran.
+    pub(crate) before_update: Option<Options>,
     /// A request's `etcd.version` or `etcd.sha256` that chooses no etcd.
     pub(crate) ineffective_etcd_option: Option<Refusal>,
 }
@@ -203,6 +208,7 @@ impl Proposal {
             options,
             named: given.clone(),
             given,
+            before_update: None,
             ineffective_etcd_option: None,
         }
     }

@@ -306,6 +306,9 @@ pub struct ChangePreview {
     /// say which members change. Absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order_rule: Option<String>,
+    /// For a cancel after the update has completed, which change it undoes. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<String>,
 }
 
 impl From<TargetChange> for ChangePreview {
@@ -322,6 +325,7 @@ impl From<TargetChange> for ChangePreview {
             removed: Vec::new(),
             undecided: Vec::new(),
             order_rule: None,
+            undoes: None,
         }
     }
 }

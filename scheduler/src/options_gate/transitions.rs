@@ -8,20 +8,33 @@ use super::configuration::SIGNER_OPTIONS;
 use super::{Configuration, Facts, Platform, Proposal, Way};
 
 /// Refuses each protection that the proposal switches off without naming it.
+///
+/// A rollback may switch off what its update has switched on, since no client can have relied on that for long. It must
+/// not reach past that update: the operator may mean another change than the one that is undone.
 pub(super) fn validate_protections(
     current: &Configuration,
     proposal: &Proposal,
 ) -> Vec<Refusal> {
-    let mut refusals = proposal
-        .named
-        .validate_protections(&current.options, &proposal.requested);
-    if proposal.way == Way::RestoredState {
-        for refusal in &mut refusals {
-            refusal.reason = format!(
-                "the copy's options lack it, and a protection is only switched off by name. Run `{}` first",
-                command_to_switch_off(refusal)
-            );
-        }
+    let switched_off = |options| {
+        proposal
+            .named
+            .validate_protections(options, &proposal.requested)
+    };
+    let mut refusals = switched_off(&current.options);
+    if let Some(before_update) = &proposal.before_update {
+        let older = switched_off(before_update);
+        refusals.retain(|refusal| older.iter().any(|old| old.option == refusal.option));
+    }
+    let cause = match proposal.way {
+        Way::Rollback | Way::Undo => "a completed update has switched it on",
+        Way::RestoredState => "the copy's options lack it",
+        _ => return refusals,
+    };
+    for refusal in &mut refusals {
+        refusal.reason = format!(
+            "{cause}, and a protection is only switched off by name. If you want that, run `{}`",
+            command_to_switch_off(refusal)
+        );
     }
     refusals
 }

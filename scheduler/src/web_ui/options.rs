@@ -226,6 +226,7 @@ fn preview(preview: &ChangePreview, again: (&str, &str)) -> Markup {
     let change = &preview.change;
     html! {
         h1 { "Change options" }
+        @if let Some(undoes) = &preview.undoes { p.panel { (undoes) } }
         @if change.changes.is_empty() { p { "Nothing changes." } }
         @for option in &change.changes {
             div.panel {

@@ -100,18 +100,20 @@ pub(crate) async fn update(
         true => client.deployment().await,
         false => deployment::wait_until_replaceable(client, timeout, output.json).await?,
     };
-    let update = Update {
+    let mut update = Update {
         client,
         service,
         args,
         typed,
         output,
         deployment,
+        undoes: None,
     };
     if is_cancel {
         // The scheduler would take back the change before the one that it has not received.
         update.refuse_if_undelivered()?;
-        options = Some(update::previous(client, args).await?);
+        let (previous, undoes) = update::previous(client, args).await?;
+        (options, update.undoes) = (Some(previous), undoes);
     }
     let Plan {
         mut text,
@@ -194,6 +196,8 @@ struct Update<'a> {
     output: &'a Output,
     /// `None` if Marathon does not show the app.
     deployment: Option<Deployment>,
+    /// For a cancel, the completed change that it undoes.
+    undoes: Option<String>,
 }
 
 impl Update<'_> {
@@ -278,6 +282,7 @@ impl Update<'_> {
             && self.runs_what_dcos_keeps(&present).await;
         preview.restarts_scheduler = !is_in_force && !keeps_app;
         preview.change.dry_run = self.args.dry_run;
+        preview.undoes.clone_from(&self.undoes);
         let mut text = update::told(&preview, &started, self.output.paint);
         if !not_previewed.is_empty() {
             if preview.change.changes.is_empty() {

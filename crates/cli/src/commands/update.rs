@@ -7,7 +7,7 @@ pub(crate) mod rollout;
 use std::fs;
 use std::path::Path;
 
-use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
+use etcd_api::configurations::{ChangePreview, OptionChange};
 use etcd_api::requests::configurations::ChangeOptions;
 use etcd_config::load::{Origin, cleared, file_remarks, read_document, read_limited};
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ pub(crate) fn request_with(args: &UpdateArgs, options: String, dry_run: bool) ->
     }
 }
 
-/// The options that a step back changes, as an options file. Where DC/OS keeps the options, they have
+/// The options that a step back changes, as an options file, and the completed change that it undoes. Where DC/OS keeps the options, they have
 /// to come from there.
 ///
 /// # Errors
@@ -73,13 +73,13 @@ pub(crate) fn request_with(args: &UpdateArgs, options: String, dry_run: bool) ->
 pub(crate) async fn previous(
     client: &Client,
     args: &UpdateArgs,
-) -> Result<Value, Failure> {
+) -> Result<(Value, Option<String>), Failure> {
     let tried = Request::of(&ChangeOptions {
         dry_run: true,
         ..args.request()
     });
-    let change: TargetChange = client.read(&tried).await?;
-    as_file(&change.changes)
+    let preview: ChangePreview = client.read(&tried).await?;
+    Ok((as_file(&preview.change.changes)?, preview.undoes))
 }
 
 fn as_file(changes: &[OptionChange]) -> Result<Value, Failure> {
@@ -161,6 +161,9 @@ pub(crate) fn read(path: &Path) -> Result<(String, Value), Failure> {
 pub(crate) fn told(preview: &ChangePreview, started: &str, paint: Paint) -> String {
     let change = &preview.change;
     let mut text = String::new();
+    if let Some(undoes) = &preview.undoes {
+        text.push_str(&format!("{}\n\n", one_line(undoes)));
+    }
     if change.changes.is_empty() && preview.replaces_unreadable {
         text.push_str("These options replace the stored ones, which cannot be read.");
     } else if change.changes.is_empty() {
@@ -227,6 +230,8 @@ pub(crate) fn changes(changes: &[OptionChange], paint: Paint) -> String {
 
 #[cfg(test)]
 mod tests {
+    use etcd_api::configurations::TargetChange;
+
     use super::*;
 
     fn change(dry_run: bool, options: &[(&str, u64, u64)]) -> TargetChange {

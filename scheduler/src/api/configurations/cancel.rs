@@ -1,8 +1,10 @@
-//! The options to which `update cancel` returns.
+//! The options to which `update cancel` returns, and the change that it undoes.
 
 use std::sync::Arc;
 
-use etcd_planner::PersistedState;
+use etcd_config::Options;
+use etcd_planner::model::state::OperationResult;
+use etcd_planner::{Model, PersistedState};
 
 use super::refusals::conflict;
 use crate::api::refusal::{Refusal, Refused};
@@ -43,6 +45,51 @@ pub(crate) async fn previous_options(
     let options =
         from_store(state, move |store| store.options_before(&persisted)).await?;
     options.ok_or_else(|| no_previous(NOTHING_BEFORE))
+}
+
+/// The last options that all members ran, unless the update to the current target has completed.
+pub(super) async fn options_before_update(
+    state: &ApiState,
+    published: &Published,
+) -> Result<Option<Options>, Refusal> {
+    let model = Model::new(
+        published.target_id.clone(),
+        published.target.clone(),
+        published.state.clone(),
+    );
+    from_store(state, move |store| {
+        rollback::options_before_update(store, &model)
+    })
+    .await
+}
+
+/// Says which completed update a cancel undoes. The operator may have a later change in mind, which was refused.
+pub(super) fn describe_undo(state: &PersistedState, options: &[&str]) -> String {
+    let before = state.previous_targets().before_last_change.as_ref();
+    let mut operations = state.operations().all().iter();
+    let update = operations.rfind(|operation| {
+        operation
+            .update()
+            .is_some_and(|update| Some(&update.from) == before)
+    });
+    let origin = match update {
+        Some(update)
+            if !matches!(update.end, Some((_, OperationResult::Superseded { .. }))) =>
+        {
+            let at = std::time::UNIX_EPOCH
+                + std::time::Duration::from_millis(update.started_at.0);
+            format!(
+                ", which {} started at {}",
+                update.author,
+                humantime::format_rfc3339_seconds(at)
+            )
+        }
+        _ => String::new(),
+    };
+    format!(
+        "No update is running or has failed. This undoes the completed change of {}{origin}.",
+        options.join(", ")
+    )
 }
 
 pub(super) async fn find_rollback(

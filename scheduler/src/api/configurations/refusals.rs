@@ -38,34 +38,40 @@ pub(super) fn not_understood(errors: LoadErrors) -> Refused {
     response(StatusCode::BAD_REQUEST, "not_understood", reasons.collect())
 }
 
-impl From<Refusals> for Refused {
-    fn from(Refusals(refusals): Refusals) -> Self {
-        let mut reasons = Vec::new();
-        let (mut status, mut code) = (StatusCode::CONFLICT, "unusable");
-        // A refusal without a previous value holds whatever the service has, so the request itself is wrong.
-        let mut depends_on_service = false;
-        for (rule, refusal) in &refusals {
-            let option = refusal.option;
-            if matches!(rule, Rule::Secrets | Rule::BackupStore) {
-                let reason = format!("{option} cannot be used: {}", refusal.reason);
-                reasons.push(ChangeReason {
-                    option: Some(option.to_owned()),
-                    reason,
-                    detail: None,
-                });
+/// The gate's refusals, after an `introduction` if there is one.
+pub(super) fn refused_by_gate(
+    introduction: Option<String>,
+    refusals: &Refusals,
+) -> Refused {
+    let mut reasons = Vec::from_iter(introduction.map(|reason| ChangeReason {
+        option: None,
+        reason,
+        detail: None,
+    }));
+    let (mut status, mut code) = (StatusCode::CONFLICT, "unusable");
+    // A refusal without a previous value holds whatever the service has, so the request itself is wrong.
+    let mut depends_on_service = false;
+    for (rule, refusal) in &refusals.0 {
+        let option = refusal.option;
+        if matches!(rule, Rule::Secrets | Rule::BackupStore) {
+            let reason = format!("{option} cannot be used: {}", refusal.reason);
+            reasons.push(ChangeReason {
+                option: Some(option.to_owned()),
+                reason,
+                detail: None,
+            });
+        } else {
+            reasons.push(refused_value(option, &refusal.to, &refusal.reason));
+            depends_on_service |= refusal.from.is_some();
+            status = if depends_on_service {
+                StatusCode::CONFLICT
             } else {
-                reasons.push(refused_value(option, &refusal.to, &refusal.reason));
-                depends_on_service |= refusal.from.is_some();
-                status = if depends_on_service {
-                    StatusCode::CONFLICT
-                } else {
-                    StatusCode::BAD_REQUEST
-                };
-                code = "refused";
-            }
+                StatusCode::BAD_REQUEST
+            };
+            code = "refused";
         }
-        response(status, code, reasons)
     }
+    response(status, code, reasons)
 }
 
 fn refused_value(

@@ -13,7 +13,7 @@ use etcd_api::requests::configurations::ChangeOptions;
 use etcd_planner::Model;
 use etcd_planner::model::state::{OperationId, TargetId};
 
-use super::refusals::{conflict, not_understood};
+use super::refusals::{conflict, not_understood, refused_by_gate};
 use super::{cancel, etag, preview};
 use crate::adapters::store::StoredTarget;
 use crate::api::refusal::{Answer, Refusal, Refused};
@@ -21,7 +21,7 @@ use crate::api::{ApiState, Authorized, answer, asking, from_store};
 use crate::controllers::options::rollback::{self, Rollback};
 use crate::controllers::options::stored::configuration_of;
 use crate::controllers::options::{binaries, inspection, proposals, unreadable};
-use crate::options_gate::{self, Configuration, Facts, Permit, Proposal, Refusals};
+use crate::options_gate::{self, Configuration, Facts, Permit, Proposal, Refusals, Way};
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 use crate::state::{clock, freshness};
@@ -144,11 +144,24 @@ pub(crate) async fn update(
 
         let proposal =
             Box::pin(propose(state, &published, &current, request.options)).await?;
+        let mut undoes = None;
+        if proposal.way == Way::Undo {
+            let options = Vec::from_iter(
+                proposal
+                    .changes(Some(&current))
+                    .iter()
+                    .map(|change| change.option),
+            );
+            undoes = Some(cancel::describe_undo(&published.state, &options));
+        }
+        let decision =
+            Box::pin(validate(state, &published, &current, proposal, dry_run)).await;
         let permit =
-            Box::pin(validate(state, &published, &current, proposal, dry_run)).await?;
+            decision.map_err(|refusals| refused_by_gate(undoes.clone(), &refusals))?;
         let mut preview =
             Box::pin(preview::build(state, &published, &permit, dry_run)).await;
         preview.replaces_unreadable = replaces_unreadable;
+        preview.undoes = undoes;
         if dry_run {
             return Ok(preview);
         }
@@ -216,8 +229,9 @@ async fn propose(
             let earlier = cancel::previous_options(state, published)
                 .await?
                 .to_string();
+            let before_update = cancel::options_before_update(state, published).await?;
             run_validation(move || {
-                proposals::cancel(&start, &current, earlier.as_bytes())
+                proposals::cancel(&start, &current, earlier.as_bytes(), before_update)
             })
             .await
         }

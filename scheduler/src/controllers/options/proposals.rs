@@ -41,24 +41,31 @@ pub(crate) fn replace(
     combine(Way::Replace, start, current, sent, &base)
 }
 
-/// Returns to the complete options file of an earlier target.
+/// Returns to the complete options file of an `earlier` target. If the update to the current one runs or has failed,
+/// `before_update` has the last options that all members ran.
 pub(crate) fn cancel(
     start: &StartOptions,
     current: &Configuration,
     earlier: &[u8],
+    before_update: Option<Options>,
 ) -> Result<Proposal, LoadErrors> {
+    let way = if before_update.is_some() {
+        Way::Rollback
+    } else {
+        Way::Undo
+    };
     // The earlier options are complete, so the scheduler's file adds nothing to them.
     let start = StartOptions {
         given: GivenOptions::default(),
         ..start.clone()
     };
-    combine(
-        Way::Cancel,
-        &start,
-        current,
-        earlier,
-        &GivenOptions::default(),
-    )
+    let proposal = combine(way, &start, current, earlier, &GivenOptions::default())?;
+    // A `false` in the earlier options is not the operator's word of today.
+    Ok(Proposal {
+        named: GivenOptions::default(),
+        before_update,
+        ..proposal
+    })
 }
 
 /// Takes the `saved` options of a lost installation, except those for which `is_kept` holds.
@@ -107,6 +114,7 @@ fn combine(
         given,
         requested,
         named,
+        before_update: None,
         ineffective_etcd_option,
     })
 }

@@ -132,6 +132,35 @@ fn is_trying_new_options(slot: &Slot) -> bool {
     })
 }
 
+/// The last options that all members ran, if the update to the current target runs or has failed. `None` if it has
+/// completed.
+pub(crate) fn options_before_update(
+    store: &Store,
+    model: &Model,
+) -> Result<Option<Options>, StoreError> {
+    let state = &model.state;
+    // A member that an operator has skipped differs from the target for ever, so the operation has to agree.
+    let is_running = state
+        .operations()
+        .running()
+        .any(|operation| operation.update().is_some());
+    let has_work = !state.cluster().is_formed()
+        || state.slots().values().any(is_trying_new_options)
+        || !rollout::predict(model).members.is_empty();
+    if !has_failed_update(model) && !(is_running && has_work) {
+        return Ok(None);
+    }
+    let previous = state.previous_targets();
+    match previous
+        .rollback_point
+        .as_ref()
+        .or(previous.before_last_change.as_ref())
+    {
+        Some(target) => store.options(target),
+        None => Ok(None),
+    }
+}
+
 /// As [`after_failure`], for `status`. Advice is not worth failing a start or an accepted change.
 pub(crate) fn advice(
     store: &Store,

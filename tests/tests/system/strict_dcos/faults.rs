@@ -243,9 +243,14 @@ fn the_backup_store_is_only_removed_by_name() {
     let store = format!("file://{}/store", shell.0.display());
     let set_store = format!("dcos-etcd update start --set backup.store={store} --wait");
     shell.run(&set_store);
-    shell.run("dcos-etcd update cancel --wait");
-    assert_eq!(shell.option_in_force("backup", "store"), Value::Null);
-    shell.run(&set_store);
+    let refusal = shell.refused("dcos-etcd update cancel --wait");
+    assert_contains(
+        &refusal,
+        &[
+            "undoes the completed change of backup.store",
+            "--set backup.store=",
+        ],
+    );
 
     for flag in ["--dry-run", "--wait"] {
         let refusal = shell.refused(&format!(

@@ -65,7 +65,13 @@ fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) ->
     };
     let file = file.to_string();
     let current = configuration_of(failed).unwrap();
-    let proposal = proposals::cancel(&started, &current, file.as_bytes()).unwrap();
+    let proposal = proposals::cancel(
+        &started,
+        &current,
+        file.as_bytes(),
+        options_of(previous).map(|(options, _)| options),
+    )
+    .unwrap();
     let facts = Facts {
         platform: started.platform(),
         state: &state,

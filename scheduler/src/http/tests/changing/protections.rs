@@ -74,11 +74,81 @@ async fn the_preview_for_dcos_is_refused_too() {
 }
 
 #[tokio::test]
-async fn a_rollback_is_no_omission() {
+async fn a_rollback_switches_off_what_its_update_has_switched_on() {
+    for has_failed in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let service = Changing::new();
+        service.complete_update();
+        service
+            .set(etcd_config::merged(
+                access_control(),
+                &backup_options(&directory),
+            ))
+            .await;
+        if has_failed {
+            service.fail_update();
+        }
+        let answer = service.cancel().await;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+        assert_eq!(answer.json()["changes"].as_array().unwrap().len(), 5);
+        assert_eq!(answer.json()["undoes"], Value::Null);
+    }
+}
+
+#[tokio::test]
+async fn the_cancel_of_a_completed_update_switches_no_protection_off() {
     let directory = tempfile::tempdir().unwrap();
-    let all = etcd_config::merged(access_control(), &backup_options(&directory));
-    let service = service_with(&all).await;
-    let answer = service.put("?previous=true", None, &json!({})).await;
-    assert_eq!(answer.status, 200, "{}", answer.body);
-    assert_eq!(answer.json()["changes"].as_array().unwrap().len(), 5);
+    let service = Changing::new();
+    // The earlier options name `false`, which is not the operator's word for this cancel.
+    service
+        .set(json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}}))
+        .await;
+    service.complete_update();
+    let certificates = json!({"etcd": {"client_cert_auth": true}});
+    service
+        .set(etcd_config::merged(
+            certificates,
+            &backup_options(&directory),
+        ))
+        .await;
+    service.complete_update();
+    let refused_update = service.put("", None, &json!({"node": {"count": 2}})).await;
+    assert_eq!(refused_update.status, 400);
+
+    let answer = service.cancel().await;
+    assert_eq!(answer.status, 409, "{}", answer.body);
+    let message = answer.json()["message"].as_str().unwrap().to_owned();
+    let lines: Vec<&str> = message.lines().collect();
+    assert!(
+        lines[0].contains(
+            "undoes the completed change of etcd.client_cert_auth, backup.store"
+        ),
+        "{message}"
+    );
+    assert!(lines[0].contains("which alice started at"), "{message}");
+    for (line, setting) in lines[1..].iter().zip([
+        "etcd.client_cert_auth=false",
+        "backup.store=",
+        "backup.credentials=",
+    ]) {
+        assert!(
+            line.ends_with(&format!("`update start --set {setting}`")),
+            "{message}"
+        );
+    }
+    assert_eq!(lines.len(), 4);
+}
+
+#[tokio::test]
+async fn the_cancel_of_a_completed_update_says_first_what_it_undoes() {
+    let service = Changing::new();
+    service
+        .set(json!({"etcd": {"heartbeat_interval": 150}}))
+        .await;
+    service.complete_update();
+    let undoes = service.cancel().await.json()["undoes"].to_string();
+    assert!(
+        undoes.contains("completed change of etcd.heartbeat_interval"),
+        "{undoes}"
+    );
 }
