@@ -17,6 +17,9 @@ const NO_TLS: &str = "corrupt message";
 /// How `object_store` prints that HTTP status.
 const STORE_FULL: &str = "507 Insufficient Storage";
 
+/// How `object_store` begins the text of the HTTP status for a request that is too large.
+const TOO_LARGE: &str = "status code: 413 ";
+
 /// How rustls begins each error about a server's certificate.
 const INVALID_CERTIFICATE: &str = "invalid peer certificate";
 const UNTRUSTED: [&str; 3] = ["UnknownIssuer", "CaUsedAsEndEntity", "BadSignature"];
@@ -103,6 +106,12 @@ impl Place {
             _ => {}
         }
         let text = why.to_string();
+        if text.contains(TOO_LARGE) {
+            return format!(
+                "{server}, or a proxy before it, refuses requests of {} MiB. Raise its limit",
+                crate::writing::PART_BYTES >> 20
+            );
+        }
         if let Some(message) = element(&text, "Message") {
             let code = element(&text, "Code").unwrap_or_default();
             let hint = if is_archived(code) {

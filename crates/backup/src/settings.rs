@@ -40,6 +40,9 @@ pub fn has_key(settings: &[(String, String)]) -> bool {
 /// environment, where it is often set for other programs.
 pub const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 
+/// `virtual` puts the bucket before the host of an S3 server, and `path`, the default, after it.
+const ADDRESSING_STYLE: &str = "AWS_S3_ADDRESSING_STYLE";
+
 /// The first line of a certificate in PEM format.
 pub const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 
@@ -81,10 +84,28 @@ fn meant(name: &str) -> Option<&'static str> {
     if ["CA_", "CERT"].iter().any(|part| name.contains(part)) {
         return Some(CA_BUNDLE);
     }
-    let alike = USUAL.map(|usual| (strsim::jaro_winkler(&name, usual), usual));
-    let alike = alike.into_iter().filter(|it| it.0 > ALIKE);
+    if name.contains("STYLE") {
+        return Some(ADDRESSING_STYLE);
+    }
+    let related = USUAL.into_iter().filter(|usual| is_related(&name, usual));
+    let alike = related.map(|usual| (strsim::jaro_winkler(&name, usual), usual));
+    let alike = alike.filter(|it| it.0 > ALIKE);
     let nearest = alike.max_by(|one, other| one.0.total_cmp(&other.0));
     nearest.map(|it| it.1)
+}
+
+/// Whether two names differ by a typing error, or share a word beyond that of their provider. Similarity alone would
+/// propose a secret for any name that begins with `AWS_`.
+fn is_related(name: &str, usual: &str) -> bool {
+    const PROVIDER_WORDS: [&str; 4] = ["AWS", "AZURE", "STORAGE", "GOOGLE"];
+    let mut words = usual
+        .split('_')
+        .filter(|word| !PROVIDER_WORDS.contains(word));
+    let shares = |word| {
+        name.split(|letter: char| !letter.is_ascii_alphanumeric())
+            .any(|other| other == word)
+    };
+    strsim::osa_distance(name, usual) <= WRONG_LETTERS || words.any(shares)
 }
 
 /// What is said of a name that nothing understands. A line with only a secret in it can look like a
@@ -176,6 +197,7 @@ pub(crate) fn for_store(
     mut settings: Settings,
 ) -> Result<Settings, BackupError> {
     check_encryption(&settings)?;
+    let is_virtual_hosted = take_addressing_style(&mut settings)?;
     let is_ours = |name: &str| {
         [AGE_SECRET_KEY, ALLOW_UNENCRYPTED, HOST_IDENTITY, CA_BUNDLE].contains(&name)
     };
@@ -200,10 +222,86 @@ pub(crate) fn for_store(
         )));
     }
     if *kind == Kind::AmazonS3 {
-        check_s3(url.host_str().unwrap_or_default(), &settings)?;
+        let bucket = url.host_str().unwrap_or_default();
+        check_s3(bucket, &settings)?;
+        if is_virtual_hosted {
+            address_bucket_by_host(bucket, &mut settings)?;
+        }
     }
     settings.retain(|(name, _)| !is_ours(name));
     Ok(settings)
+}
+
+/// Removes the addressing style from the settings, and returns whether it is `virtual`.
+fn take_addressing_style(settings: &mut Settings) -> Result<bool, BackupError> {
+    // The AWS CLI's files have `addressing_style` below an empty `s3`.
+    settings.retain(|(name, value)| name != "AWS_S3" || !value.is_empty());
+    let is_style = |(name, _): &mut (String, String)| {
+        name == ADDRESSING_STYLE || name == "AWS_ADDRESSING_STYLE"
+    };
+    let style = settings.extract_if(.., is_style).last();
+    match style
+        .map(|(_, value)| value.to_ascii_lowercase())
+        .as_deref()
+    {
+        Some("virtual") => Ok(true),
+        None | Some("path" | "auto" | "") => Ok(false),
+        Some(_) => Err(wrong(format!("{ADDRESSING_STYLE} must be path or virtual"))),
+    }
+}
+
+/// For virtual-hosted requests, `object_store` takes a custom endpoint as it is, so that has to name the bucket.
+fn address_bucket_by_host(
+    bucket: &str,
+    settings: &mut Settings,
+) -> Result<(), BackupError> {
+    if let Some((name, address)) = endpoint(settings).cloned() {
+        let no_host_name = || {
+            wrong(format!(
+                "{ADDRESSING_STYLE}=virtual needs a host name in {name}"
+            ))
+        };
+        let mut url = Url::parse(&address).map_err(|_| no_host_name())?;
+        let server = url.domain().ok_or_else(no_host_name)?;
+        if !server.starts_with(&format!("{bucket}.")) {
+            let host = format!("{bucket}.{server}");
+            url.set_host(Some(&host)).map_err(|_| no_host_name())?;
+        }
+        settings.push((name, url.as_str().trim_end_matches('/').to_owned()));
+    }
+    settings.push((
+        S3::VirtualHostedStyleRequest.as_ref().to_owned(),
+        true.to_string(),
+    ));
+    Ok(())
+}
+
+/// A sentence for each setting that is valid, but often the cause if a store does not work.
+#[must_use]
+pub fn likely_mistakes(url: &str, settings: &[(String, String)]) -> Vec<String> {
+    let settings = settings.to_vec();
+    let with_comment = settings
+        .iter()
+        .filter(|(_, value)| value.contains(" #") || value.contains("\t#"));
+    let mut mistakes: Vec<String> = with_comment
+        .map(|(name, _)| format!("The value of {name} includes what follows its #. Put a comment on a line of its own"))
+        .collect();
+    if let Ok(url) = Url::parse(url)
+        && let Some(bucket) = url.host_str()
+        && let Some((switch, _)) = value(&settings, S3::VirtualHostedStyleRequest)
+            .filter(|setting| is_on(setting))
+        && let Some((name, _)) =
+            endpoint(&settings).filter(|(_, address)| !address.contains(bucket))
+    {
+        mistakes.push(format!(
+            "With {switch}, no request names the bucket unless {name} does. Write {ADDRESSING_STYLE}=virtual instead"
+        ));
+    }
+    mistakes
+}
+
+fn is_on((_, value): &(String, String)) -> bool {
+    ["true", "1", "yes", "on", "t", "y"].contains(&value.as_str())
 }
 
 /// The value that counts: the last one.
@@ -286,8 +384,6 @@ fn check_s3(bucket: &str, settings: &Settings) -> Result<(), BackupError> {
             check_url(name, value)?;
         }
     }
-    let is_on =
-        |it: &(String, String)| ["true", "1", "yes", "on", "t", "y"].contains(&&*it.1);
     if value(settings, S3::VirtualHostedStyleRequest).is_some_and(is_on) {
         return Ok(());
     }
@@ -411,6 +507,84 @@ mod tests {
             ("c2VjcmV0X2Zvb", "="),
             "a setting has an unknown name",
         );
+    }
+
+    #[test]
+    fn no_unrelated_secret_is_proposed() {
+        for name in ["AWS_S3_FORCE_PATH_STYLE", "S3_PATH_STYLE"] {
+            check(
+                "s3://bucket",
+                (name, "false"),
+                "Did you mean AWS_S3_ADDRESSING_STYLE?",
+            );
+        }
+        for name in [
+            "AWS_S3_SIGNATURE_VERSION",
+            "AWS_SSE",
+            "AWS_STORAGE_CLASS",
+            "AZURE_STORAGE_TIER",
+        ] {
+            let said = said("s3://bucket", &[(name, "x")]);
+            assert_eq!(said, format!("the setting {name} is unknown"));
+        }
+        check(
+            "s3://bucket",
+            ("AWS_SECRET_KEY", "x"),
+            "Did you mean AWS_SECRET_ACCESS_KEY?",
+        );
+    }
+
+    #[test]
+    fn the_virtual_addressing_style_puts_the_bucket_before_the_host() {
+        let endpoint = |server: &str, style: &[(&str, &str)]| {
+            let settings = [&KEYS[..], &[("AWS_ENDPOINT", server)], style].concat();
+            let settings = settings
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            let url = "s3://vault/etcd".parse().unwrap();
+            let settings =
+                super::for_store(&super::Kind::AmazonS3, &url, settings.collect());
+            let settings = settings.map_err(|error| error.to_string())?;
+            let is_virtual =
+                super::value(&settings, super::S3::VirtualHostedStyleRequest).is_some();
+            Ok::<_, String>((super::endpoint(&settings).unwrap().1.clone(), is_virtual))
+        };
+        let (server, of_bucket) =
+            ("http://s3.example:9100", "http://vault.s3.example:9100");
+        let virtual_style = [("AWS_S3_ADDRESSING_STYLE", "virtual")];
+        let nested = [("AWS_S3", ""), ("AWS_ADDRESSING_STYLE", "virtual")];
+        for (server, style) in [
+            (server, &virtual_style[..]),
+            (of_bucket, &virtual_style),
+            (server, &nested),
+        ] {
+            assert_eq!(endpoint(server, style), Ok((of_bucket.to_owned(), true)));
+        }
+        assert_eq!(
+            endpoint(server, &[("AWS_S3_ADDRESSING_STYLE", "path")]),
+            Ok((server.to_owned(), false))
+        );
+        assert!(
+            endpoint("http://10.0.0.9", &virtual_style)
+                .unwrap_err()
+                .contains("needs a host name")
+        );
+    }
+
+    #[test]
+    fn likely_mistakes_name_their_setting_without_its_value() {
+        let settings = [
+            ("AWS_SECRET_ACCESS_KEY", "hunter22  # note"),
+            ("AWS_ENDPOINT", "http://s3.example"),
+            ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true"),
+        ];
+        let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let mistakes = super::likely_mistakes("s3://vault/etcd", &settings);
+        assert!(
+            mistakes[0].contains("AWS_SECRET_ACCESS_KEY includes")
+                && !mistakes[0].contains("hunter22")
+        );
+        assert!(mistakes[1].ends_with("Write AWS_S3_ADDRESSING_STYLE=virtual instead"));
     }
 
     #[test]

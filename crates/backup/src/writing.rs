@@ -29,7 +29,7 @@ mod stage;
 mod writeback;
 
 /// An archive is sent in parts of so many bytes. S3 takes 10,000 parts.
-const PART_BYTES: usize = 8 << 20;
+pub(crate) const PART_BYTES: usize = 8 << 20;
 /// Parts that are sent at once. Each is in memory.
 const PARTS_AT_ONCE: usize = 2;
 /// What a stage takes at once: enough to outweigh the switch of threads, and little enough to stay in the CPU's cache.

@@ -204,3 +204,19 @@ fn a_full_store_is_named_whatever_its_code() {
         "s3://bucket answers: No space (NoSpace, 507 Insufficient Storage)"
     );
 }
+
+#[test]
+fn the_page_of_a_proxy_that_limits_requests_is_not_quoted() {
+    let status = reqwest::StatusCode::PAYLOAD_TOO_LARGE;
+    let error = object_store::Error::Generic {
+        store: "S3",
+        source: format!("Server returned non-2xx status code: {status}: <html></html>")
+            .into(),
+    };
+    assert_eq!(
+        Place::new("s3://bucket", &Vec::new())
+            .explain(error)
+            .to_string(),
+        "s3://bucket, or a proxy before it, refuses requests of 8 MiB. Raise its limit"
+    );
+}
