@@ -18,7 +18,8 @@
 //! | `StateLocation` | on DC/OS, options with which the next scheduler would not find the state | | | | yes | yes | |
 //! | `Certificates` | certificates, keys and passwords that the members could not use | yes | yes | | yes | yes | yes |
 //! | `Secrets` | a changed secret that cannot be read, even if it is not needed yet | | | | yes | | |
-//! | `BackupStore` | a changed backup store that does not work | | | | yes | | |
+//! | `BackupKey` | new credentials that omit the encryption key of the current ones | | yes | | yes | | |
+//! | `BackupStore` | a changed store or credentials with which backups would fail | | | | yes | | |
 //!
 //! A start that continues has the options of the last start, and perhaps other binaries. It is spared the rules that
 //! would stop what already runs. A first start may be an adoption, and a restored state has no members yet, so neither
@@ -77,6 +78,7 @@ pub(crate) enum Rule {
     StateLocation,
     Certificates,
     Secrets,
+    BackupKey,
     BackupStore,
 }
 
@@ -90,7 +92,7 @@ pub(crate) enum Enforcement {
 
 impl Rule {
     /// All rules, in the order in which their refusals are reported.
-    pub(crate) const ALL: [Rule; 12] = [
+    pub(crate) const ALL: [Rule; 13] = [
         Rule::Protection,
         Rule::Transition,
         Rule::Combination,
@@ -102,6 +104,7 @@ impl Rule {
         Rule::StateLocation,
         Rule::Certificates,
         Rule::Secrets,
+        Rule::BackupKey,
         Rule::BackupStore,
     ];
 
@@ -115,6 +118,7 @@ impl Rule {
             | (Rule::Transition, FirstStart | Restart | RestoredState)
             | (Rule::Combination | Rule::Bypass | Rule::Certificates, Restart)
             | (Rule::Signer, FirstStart | RestoredState)
+            | (Rule::BackupKey, FirstStart | Restart | Rollback | RestoredState)
             | (
                 Rule::Quota | Rule::StateLocation,
                 FirstStart | Start | Restart | RestoredState,
@@ -155,6 +159,7 @@ impl Rule {
             (Rule::Bypass, _) => exposure::validate(current, wanted, facts),
             (Rule::Certificates, _) => findings.unusable_certificates.clone(),
             (Rule::Secrets, _) => findings.unreadable_secrets.clone(),
+            (Rule::BackupKey, _) => Vec::from_iter(findings.lost_backup_key.clone()),
             (Rule::BackupStore, _) => Vec::from_iter(findings.unusable_store.clone()),
             // The remaining rules compare with the current options.
             (_, None) => Vec::new(),
@@ -247,6 +252,7 @@ pub(crate) struct Findings {
     pub(crate) binaries: Binaries,
     pub(crate) unusable_certificates: Vec<Refusal>,
     pub(crate) unreadable_secrets: Vec<Refusal>,
+    pub(crate) lost_backup_key: Option<Refusal>,
     pub(crate) unusable_store: Option<Refusal>,
     /// Whether the proposed `backup.credentials` were read, and have no encryption key.
     pub(crate) lacks_backup_key: bool,
@@ -261,6 +267,7 @@ impl From<Binaries> for Findings {
             binaries,
             unusable_certificates: Vec::new(),
             unreadable_secrets: Vec::new(),
+            lost_backup_key: None,
             unusable_store: None,
             lacks_backup_key: false,
             lacked_backup_key: false,

@@ -36,6 +36,7 @@ mod placeholders;
 mod saved_users;
 mod segments;
 mod state_copies;
+mod trial;
 
 pub(crate) use folders::Folders;
 pub use halves::Half;

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 pub(crate) use super::backups::full::importing::Upload;
 pub(crate) use super::backups::repository::Moved;
 pub(crate) use super::backups::settings::read as read_store_settings;
-pub(crate) use super::backups::stores::{probe_store, validate_store};
+pub(crate) use super::backups::stores::validate_store;
 pub(crate) use super::context::Context;
 pub(crate) use super::errors::{NoBackup, NoKeys};
 pub(crate) use super::keyspace::aside;

@@ -53,7 +53,7 @@ pub(super) fn refused_by_gate(
     let mut depends_on_service = false;
     for (rule, refusal) in &refusals.0 {
         let option = refusal.option;
-        if matches!(rule, Rule::Secrets | Rule::BackupStore) {
+        if matches!(rule, Rule::Secrets | Rule::BackupKey | Rule::BackupStore) {
             let reason = format!("{option} cannot be used: {}", refusal.reason);
             reasons.push(ChangeReason {
                 option: Some(option.to_owned()),

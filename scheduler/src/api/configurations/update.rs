@@ -18,6 +18,7 @@ use super::{cancel, etag, preview};
 use crate::adapters::store::StoredTarget;
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, Authorized, answer, asking, from_store};
+use crate::controllers::options::inspection::Access;
 use crate::controllers::options::rollback::{self, Rollback};
 use crate::controllers::options::stored::configuration_of;
 use crate::controllers::options::{binaries, inspection, proposals, unreadable};
@@ -249,12 +250,15 @@ pub(crate) async fn validate(
 ) -> Result<Permit, Refusals> {
     let binaries =
         binaries::requested(current, &proposal, &state.artifacts, dry_run).await;
-    let secrets = &state.backups.context.secrets;
+    let access = Access {
+        secrets: &state.backups.context.secrets,
+        fence: &state.store.fence(),
+    };
     let findings = Box::pin(inspection::inspect(
         Some(current),
         &proposal,
         binaries,
-        secrets,
+        access,
     ))
     .await;
     let (current, persisted) = (current.clone(), published.state.clone());

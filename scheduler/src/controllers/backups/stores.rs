@@ -111,17 +111,6 @@ async fn open_store(
     Ok(Some(store))
 }
 
-/// Checks that `backup.store` answers and accepts the credentials. It may be read-only, as for a drill.
-pub(crate) async fn probe_store(
-    options: &Options,
-    secrets: &SecretReader,
-) -> Result<(), BackupError> {
-    match open_store(options, secrets).await? {
-        Some(store) => store.probe().await,
-        None => Ok(()),
-    }
-}
-
 /// Checks that this host can list `backup.store` and decrypt its newest backup. Writes nothing.
 pub(crate) async fn validate_store(
     options: &Options,

@@ -1,16 +1,18 @@
 //! Tries the certificates, secrets and backup store that a proposal names, so that the gate can refuse it before a
 //! member stops.
 
+mod backup_store;
+
 use std::time::Duration;
 
 use etcd_config::{Change, Options, Refusal, Value};
 use futures_util::future::join_all;
 
+use self::backup_store::lacks_key_for_default_store;
 use super::zookeeper_place;
 use crate::adapters::secrets::{SecretReader, Unusable};
-use crate::controllers::backups::settings;
+use crate::adapters::store::Fence;
 use crate::controllers::certificates::{self, api_tls};
-use crate::controllers::workers::probe_store;
 use crate::options_gate::{Binaries, Configuration, Findings, Proposal, Rule, Way};
 
 /// The time limit of each check. They run at once, and a client waits 30 s for the answer.
@@ -26,14 +28,22 @@ const CERTIFICATE_OPTIONS: [&str; 6] = [
     "etcd.root_password",
 ];
 
+/// What the checks need to reach secrets and the backup store.
+#[derive(Clone, Copy)]
+pub(crate) struct Access<'a> {
+    pub(crate) secrets: &'a SecretReader,
+    /// Only the holder of the lock may write to the backup store.
+    pub(crate) fence: &'a Fence,
+}
+
 /// Tries what the proposal changes, as far as a rule of its way depends on that.
 pub(crate) async fn inspect(
     current: Option<&Configuration>,
     proposal: &Proposal,
     binaries: Binaries,
-    secrets: &SecretReader,
+    access: Access<'_>,
 ) -> Findings {
-    let (way, options) = (proposal.way, &proposal.requested);
+    let (way, options, secrets) = (proposal.way, &proposal.requested, access.secrets);
     let changes = proposal.changes(current);
     let mut findings = Findings::from(binaries);
 
@@ -65,6 +75,9 @@ pub(crate) async fn inspect(
     {
         return findings;
     }
+    let changed = |option| changes.iter().find(|change| change.option == option);
+    let credentials_change = changed("backup.credentials");
+    let store_change = changed("backup.store").or(credentials_change);
     tokio::join!(
         async {
             if Rule::Secrets.applies_to(way) {
@@ -73,9 +86,20 @@ pub(crate) async fn inspect(
             }
         },
         async {
-            if Rule::BackupStore.applies_to(way) {
+            if let Some(change) =
+                store_change.filter(|_| Rule::BackupStore.applies_to(way))
+            {
                 findings.unusable_store =
-                    unusable_store(options, &changes, secrets).await;
+                    check(change, backup_store::try_out(options, access)).await;
+            }
+        },
+        async {
+            if let (Some(current), Some(change)) = (current, credentials_change)
+                && let Err(reason) =
+                    backup_store::validate_key_is_kept(&current.options, options, secrets)
+                        .await
+            {
+                findings.lost_backup_key = Some(refuse_change(change, reason));
             }
         },
     );
@@ -101,24 +125,6 @@ pub(crate) async fn unusable_certificates(
         );
     }
     unusable.into_iter().map(refusal).collect()
-}
-
-/// Whether a service with client certificates has credentials without a key for its default store. Credentials that
-/// cannot be read let no backup be written, so they expose none.
-async fn lacks_key_for_default_store(options: &Options, secrets: &SecretReader) -> bool {
-    let backup = &options.backup;
-    if !options.etcd.client_cert_auth
-        || backup.store.is_some()
-        || backup.credentials.is_none()
-    {
-        return false;
-    }
-    let read = tokio::time::timeout(
-        TIMEOUT,
-        settings::read(secrets, backup.credentials.as_deref()),
-    )
-    .await;
-    matches!(read, Ok(Ok(settings)) if !etcd_backup::settings::has_key(&settings))
 }
 
 fn unusable_api_certificate(options: &Options) -> Option<Refusal> {
@@ -162,17 +168,6 @@ async fn unreadable_secrets(
     join_all(reads).await.into_iter().flatten().collect()
 }
 
-async fn unusable_store(
-    options: &Options,
-    changes: &[Change],
-    secrets: &SecretReader,
-) -> Option<Refusal> {
-    let change = changes
-        .iter()
-        .find(|change| matches!(change.option, "backup.store" | "backup.credentials"))?;
-    check(change, probe_store(options, secrets)).await
-}
-
 /// Refuses the change if `attempt` fails or takes too long.
 async fn check<T>(
     change: &Change,
@@ -183,10 +178,14 @@ async fn check<T>(
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {TIMEOUT:?}"),
     };
-    Some(Refusal {
+    Some(refuse_change(change, reason))
+}
+
+fn refuse_change(change: &Change, reason: String) -> Refusal {
+    Refusal {
         option: change.option,
         from: Some(change.from.clone()),
         to: change.to.clone(),
         reason,
-    })
+    }
 }

@@ -15,6 +15,7 @@ use tracing::{info, warn};
 
 pub(crate) use self::preview::{Preview, PreviewError, preview};
 use self::stored_service::StoredService;
+use super::inspection::Access;
 use super::start_options::StartOptions;
 use super::stored::options_of;
 use super::{inspection, rollback, unreadable};
@@ -60,9 +61,13 @@ pub(crate) async fn inspect(
     binaries: Binaries,
     secrets: &SecretReader,
 ) -> Result<Findings, StoreError> {
+    let access = Access {
+        secrets,
+        fence: &store.fence(),
+    };
     let Some(service) = StoredService::read(store, start, &binaries.programs)? else {
         return Ok(
-            inspection::inspect(None, &first_proposal(start), binaries, secrets).await,
+            inspection::inspect(None, &first_proposal(start), binaries, access).await,
         );
     };
     if service.unreadable_target().is_some() {
@@ -72,7 +77,7 @@ pub(crate) async fn inspect(
         service.current.as_ref(),
         &service.proposal(),
         binaries,
-        secrets,
+        access,
     )
     .await)
 }

@@ -220,3 +220,40 @@ fn the_page_of_a_proxy_that_limits_requests_is_not_quoted() {
         "s3://bucket, or a proxy before it, refuses requests of 8 MiB. Raise its limit"
     );
 }
+
+#[tokio::test]
+async fn a_trial_leaves_nothing_behind() {
+    for (directory, store) in [on_disk(), behind_rclone()] {
+        store.try_out().await.unwrap();
+        assert!(!directory.path().join("etcd").exists());
+    }
+}
+
+#[tokio::test]
+async fn a_trial_needs_a_write_a_listing_and_a_read_but_no_deletion() {
+    for (command, replacement, expected) in [
+        ("rcat)", "rcat) exit 1 ;;", Some("rclone")),
+        ("lsjson)", "lsjson) exit 0 ;;", Some("does not list it")),
+        (
+            "cat)",
+            "cat) exec echo other ;;",
+            Some("returns other content"),
+        ),
+        ("deletefile)", "deletefile) exit 1 ;;", None),
+    ] {
+        let (directory, store) = behind_rclone();
+        let script = RCLONE.replace(
+            &format!("\n{command}"),
+            &format!("\n{replacement}\nunused)"),
+        );
+        etcd_launch::write_program(&directory.path().join("rclone"), &script).unwrap();
+        let error = store.try_out().await.err().map(|error| error.to_string());
+        assert_eq!(error.is_some(), expected.is_some(), "{command} {error:?}");
+        assert!(
+            error
+                .unwrap_or_default()
+                .contains(expected.unwrap_or_default()),
+            "{command}"
+        );
+    }
+}

@@ -1,0 +1,71 @@
+//! Tries out a store before backups depend on it.
+
+use futures_util::TryStreamExt;
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+
+use super::{ARCHIVE, BackupError, ENCRYPTED, SILENT_FOR, Store, read_whole};
+
+const CONTENT: &str = "test";
+
+impl Store {
+    /// Writes a small object, finds it in a listing, and reads it back. A listing alone proves little, since a server
+    /// may answer it with something that only parses as an empty one.
+    ///
+    /// # Errors
+    ///
+    /// If one of the three fails. A store may refuse to delete the object, as it may for backups.
+    pub async fn try_out(&self) -> Result<(), BackupError> {
+        // A store that refuses deletions may also refuse to overwrite the object of an earlier trial.
+        let folder = self
+            .service
+            .clone()
+            .join(format!("write-test-{:016x}", fastrand::u64(..)));
+        let object = folder.clone().join("object");
+        (self.fence)()?;
+        self.answer(SILENT_FOR, self.store.put(&object, CONTENT.into()))
+            .await?;
+        let result = self.read_back(&folder, &object).await;
+        if self.remove(object).await.is_ok() && self.folders.remove(&folder).await {
+            // The service's folder goes only if this trial has created it, and so left it empty.
+            self.folders.remove(&self.service).await;
+        }
+        result
+    }
+
+    /// Whether the store has an encrypted archive of this service. This reads no manifest.
+    ///
+    /// # Errors
+    ///
+    /// If the store cannot be listed.
+    pub async fn has_encrypted_backup(&self) -> Result<bool, BackupError> {
+        let encrypted = format!("{ARCHIVE}{ENCRYPTED}");
+        let mut objects = self.store.list(Some(&self.service));
+        while let Some(object) = self.answer(SILENT_FOR, objects.try_next()).await? {
+            if object.location.filename() == Some(&encrypted) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn read_back(&self, folder: &Path, object: &Path) -> Result<(), BackupError> {
+        let problem = |what: &str| {
+            BackupError::Store(format!(
+                "the store has accepted {}, but {what}",
+                self.place.url_of(object)
+            ))
+        };
+        let listed: Vec<_> = self
+            .answer(SILENT_FOR, self.store.list(Some(folder)).try_collect())
+            .await?;
+        if listed.iter().all(|found| found.location != *object) {
+            return Err(problem("does not list it"));
+        }
+        let read = async { read_whole(self.store.get(object).await?).await };
+        if self.answer(SILENT_FOR, read).await? != CONTENT {
+            return Err(problem("returns other content"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,101 @@
+//! Tries a new backup store or new credentials, so that a change does not stop all backups.
+
+use etcd_backup::Store;
+use etcd_backup::settings::{
+    ALLOW_UNENCRYPTED, allows_unencrypted, has_key, likely_mistakes,
+};
+use etcd_backup::store::SILENT_FOR;
+use etcd_config::Options;
+
+use super::{Access, TIMEOUT};
+use crate::adapters::secrets::SecretReader;
+use crate::controllers::backups::config::store_url;
+use crate::controllers::backups::settings;
+
+/// The content of `backup.credentials`. `None` without that option, or if it cannot be read in time.
+async fn credentials(
+    options: &Options,
+    secrets: &SecretReader,
+) -> Option<Vec<(String, String)>> {
+    let read = settings::read(secrets, Some(options.backup.credentials.as_deref()?));
+    tokio::time::timeout(TIMEOUT, read).await.ok()?.ok()
+}
+
+/// Whether a service with client certificates has credentials without a key for its default store. Credentials that
+/// cannot be read let no backup be written, so they expose none.
+pub(super) async fn lacks_key_for_default_store(
+    options: &Options,
+    secrets: &SecretReader,
+) -> bool {
+    if !options.etcd.client_cert_auth || options.backup.store.is_some() {
+        return false;
+    }
+    credentials(options, secrets)
+        .await
+        .is_some_and(|settings| !has_key(&settings))
+}
+
+/// Refuses credentials that omit the encryption key of the `current` ones. This does not contact the store.
+pub(super) async fn validate_key_is_kept(
+    current: &Options,
+    wanted: &Options,
+    secrets: &SecretReader,
+) -> Result<(), String> {
+    let Some(new) = credentials(wanted, secrets).await else {
+        return Ok(());
+    };
+    if omits_key(&new)
+        && credentials(current, secrets)
+            .await
+            .is_some_and(|old| has_key(&old))
+    {
+        return Err(missing_key("the current credentials have one"));
+    }
+    Ok(())
+}
+
+/// Writes, lists and reads a small object in `backup.store`, and checks that backups may be stored there with these
+/// credentials.
+pub(super) async fn try_out(options: &Options, access: Access<'_>) -> Result<(), String> {
+    let settings =
+        settings::read(access.secrets, options.backup.credentials.as_deref()).await?;
+    let url = store_url(&options.backup, &options.scheduler.state_dir);
+    let explain = |error: etcd_backup::BackupError| {
+        let sentences = [error.to_string()]
+            .into_iter()
+            .chain(likely_mistakes(&url, &settings));
+        Vec::from_iter(sentences).join(". ")
+    };
+    let store = Store::open(&url, settings.clone(), options.service.name.as_str())
+        .map_err(explain)?;
+    let fence = access.fence.clone();
+    let store = store.fenced(move || {
+        fence
+            .check()
+            .map_err(|error| etcd_backup::BackupError::Store(error.to_string()))
+    });
+    // The scheduler creates the default store itself.
+    if options.backup.store.is_some() {
+        store
+            .look_for_directory(false, SILENT_FOR)
+            .await
+            .map_err(explain)?;
+        store.try_out().await.map_err(explain)?;
+    }
+    // No plaintext is stored beside encrypted backups, so each new backup would fail.
+    if omits_key(&settings) && store.has_encrypted_backup().await.map_err(explain)? {
+        return Err(missing_key("the store has encrypted backups"));
+    }
+    Ok(())
+}
+
+fn omits_key(settings: &[(String, String)]) -> bool {
+    !has_key(settings) && !allows_unencrypted(settings)
+}
+
+fn missing_key(although: &str) -> String {
+    format!(
+        "AGE_SECRET_KEY is missing although {although}, so backups would stop. Add that key to backup.credentials, or switch \
+         the encryption off there with the line {ALLOW_UNENCRYPTED}=true"
+    )
+}
